@@ -13,6 +13,7 @@ mod parse;
 mod position;
 mod process;
 mod quantities;
+mod queue_limits;
 mod raw;
 mod replicas;
 mod route;
@@ -113,12 +114,21 @@ pub struct ManifestProvider {
     pub per: Option<String>,
     /// The migrations of its SQL databases.
     pub migrations: Option<ManifestMigrations>,
+    /// The retention and size of a messaging provider's queue.
+    pub queue: crate::record::QueueLimits,
 }
 
 impl ManifestProvider {
     /// A provider of this kind that any node may serve, and that no file declares.
     pub fn new(kind: ProviderKind) -> Self {
-        Self { kind, position: (0, 0), on: LabelSelector::new(), per: None, migrations: None }
+        Self {
+            kind,
+            position: (0, 0),
+            on: LabelSelector::new(),
+            per: None,
+            migrations: None,
+            queue: Default::default(),
+        }
     }
 }
 

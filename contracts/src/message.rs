@@ -3,11 +3,14 @@
 //! A [`Delivery`] and its [`Receipt`] are the payloads of a call with
 //! [`crate::call::Encoding::Message`].
 
+mod site;
+
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::site::GroupSite;
 use crate::id::{AppName, Digest, IdError, LocalName, NodeId, Subject};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire::{self, WireError};
@@ -16,27 +19,54 @@ use crate::wire::{self, WireError};
 pub const MAX_BODY: usize = 512 * 1024;
 
 /// A consumer group: the subscribers that share a subscription, so that each message goes to one of
-/// them. Written `app/group`.
+/// them. Written `app/group`, or `app/group:label=value` for the instance at one site.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Group {
     /// The app that subscribes.
     pub app: AppName,
     /// The group's name within the app.
     pub name: LocalName,
+    /// The site, if the subscriber has an instance at each. Such apps need Wattle 0.3 on all nodes.
+    pub site: Option<GroupSite>,
+}
+
+impl Group {
+    /// The group `name` of `app`, without a site.
+    pub fn new(app: AppName, name: LocalName) -> Self {
+        Self { app, name, site: None }
+    }
+
+    /// This group's instance at `site`.
+    pub fn at(&self, site: GroupSite) -> Self {
+        Self { site: Some(site), ..self.clone() }
+    }
+
+    /// The group as its app declares it, without a site.
+    pub fn declared(&self) -> Self {
+        Self::new(self.app.clone(), self.name.clone())
+    }
+
+    /// Whether `queue` is this group, or one of its instances.
+    pub fn includes(&self, queue: &Self) -> bool {
+        (&self.app, &self.name) == (&queue.app, &queue.name)
+            && (self.site.is_none() || self.site == queue.site)
+    }
 }
 
 impl FromStr for Group {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
+        let (text, site) = text.split_once(':').map_or((text, None), |(text, at)| (text, Some(at)));
         let (app, name) = text.split_once('/').unwrap_or((text, text));
-        Ok(Self { app: app.parse()?, name: name.parse()? })
+        Ok(Self { app: app.parse()?, name: name.parse()?, site: site.map(str::parse).transpose()? })
     }
 }
 
 impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.app, self.name)
+        write!(f, "{}/{}", self.app, self.name)?;
+        self.site.as_ref().map_or(Ok(()), |site| write!(f, ":{site}"))
     }
 }
 

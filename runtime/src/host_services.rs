@@ -2,6 +2,7 @@
 
 mod blobs;
 mod http_out;
+mod outage;
 mod sql;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::http_body::HttpBody;
 
 pub use blobs::{BlobAnswer, BlobData};
 pub use http_out::{HttpOutError, HttpTimeouts};
+pub use outage::OutageWatch;
 pub use sql::{SqlDatabase, SqlTransaction};
 
 /// The context that accompanies a call from its first caller to its last callee.
@@ -38,6 +40,8 @@ pub struct CallContext {
     /// The nesting depth of calls between components of this node. The runtime maintains it. Zero
     /// for a call that enters the node.
     pub depth: u8,
+    /// The watch to which unavailable dependencies are reported, if there is one.
+    pub outage: Option<OutageWatch>,
 }
 
 impl CallContext {
@@ -46,7 +50,7 @@ impl CallContext {
 
     /// The context of a new call by `source`.
     pub fn new(source: Source, deadline: Instant) -> Self {
-        Self { source, deadline, trace: TraceContext::default(), hops: 0, depth: 0 }
+        Self { source, deadline, trace: TraceContext::default(), hops: 0, depth: 0, outage: None }
     }
 
     /// The context of a call on a deterministic engine, where the polling caller enforces the timeout.

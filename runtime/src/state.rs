@@ -17,7 +17,7 @@ use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
 use crate::host::{CommandOutput, CurrentTrace, InstanceClock};
-use crate::host_services::CallContext;
+use crate::host_services::{CallContext, OutageWatch};
 
 /// Maximum number of host resources (streams, pollables, headers, buckets …) per instance. They are
 /// held in host memory, which the component's limits don't cover.
@@ -34,6 +34,7 @@ pub(crate) struct ActiveCall {
     trace: TraceContext,
     hops: u8,
     depth: u8,
+    outage: Option<OutageWatch>,
     outbound_left: u32,
     begun: Instant,
     /// The number of host function calls.
@@ -46,12 +47,13 @@ pub(crate) struct ActiveCall {
 
 impl ActiveCall {
     pub(crate) fn new(actor: Arc<Shared>, context: CallContext, begun: Instant) -> Self {
-        let CallContext { deadline, trace, hops, depth, .. } = context;
+        let CallContext { deadline, trace, hops, depth, outage, .. } = context;
         Self {
             deadline: Deadline::Fixed(deadline),
             trace,
             hops,
             depth,
+            outage,
             outbound_left: actor.limits.outbound,
             begun,
             host_calls: 0,
@@ -79,13 +81,19 @@ impl ActiveCall {
             return Err(CallError::new(ErrorKind::Trapped, message));
         };
         self.outbound_left = left;
-        Ok(CallContext {
+        Ok(self.context())
+    }
+
+    /// The context of the calls that it makes.
+    fn context(&self) -> CallContext {
+        CallContext {
             source: Source::Component(self.actor.id.clone()),
             deadline: self.deadline.at(),
             trace: self.trace,
             hops: self.hops,
             depth: self.depth,
-        })
+            outage: self.outage.clone(),
+        }
     }
 }
 
@@ -136,6 +144,11 @@ impl State {
     /// the arguments.
     pub(crate) fn run_as(&mut self, command: Command, output: &CommandOutput) {
         self.wasi = Some(context::for_command(&self.call.actor, command, output));
+    }
+
+    /// Releases the finished call's outage watch, so that it can be reused.
+    pub(crate) fn end_watch(&mut self) {
+        self.call.outage = None;
     }
 
     pub(crate) fn actor(&self) -> &Arc<Shared> {
@@ -189,6 +202,11 @@ impl State {
     /// See [`ActiveCall::under_way`].
     pub(crate) fn under_way(&self) -> Option<Arc<()>> {
         self.call.under_way()
+    }
+
+    /// The context for reporting the failure of an operation that is not counted as an outbound call.
+    pub(crate) fn context(&self) -> CallContext {
+        self.call.context()
     }
 
     /// See [`ActiveCall::outbound`].

@@ -315,7 +315,7 @@ impl Machine {
             Wake::Gossip => self.gossip.advance(&mut self.node, cx),
             Wake::Reconcile => self.changed = true,
             Wake::Compiled(number) => self.compiled(number, cx),
-            Wake::Messages => self.step_messages(cx),
+            Wake::Messages => self.step_changed_queues(cx),
             Wake::Call(id) => self.advance_call(id, cx),
             Wake::Attempt(id) => self.attempt_late(id, cx),
             Wake::Admit(id) => self.advance_arrived(id, cx),

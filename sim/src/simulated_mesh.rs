@@ -33,6 +33,7 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::key::remembered::Remembered;
 use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy};
 use wattle_contracts::wire;
+use wattle_mesh_core::outbox::PublishedFrom;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
@@ -298,12 +299,14 @@ impl SimulatedMesh {
 
     /// Publishes a durable message at a node. False if it is down.
     pub fn publish(&mut self, number: usize, subject: &Subject, size: usize) -> bool {
-        self.with(number, |machine, cx| _ = machine.publish(subject, size, None, None, cx))
+        let message = (&PublishedFrom::operator(None), subject);
+        self.with(number, |machine, cx| _ = machine.publish(message, size, None, None, cx))
     }
 
     /// Publishes a durable message with a body that a real component reads.
     pub fn publish_body(&mut self, number: usize, subject: &Subject, body: Arc<[u8]>) -> bool {
-        self.with(number, |machine, cx| _ = machine.publish(subject, 0, Some(body), None, cx))
+        let message = (&PublishedFrom::operator(None), subject);
+        self.with(number, |machine, cx| _ = machine.publish(message, 0, Some(body), None, cx))
     }
 
     /// Makes a call at a node, to `to` or along a link of `from`. Returns false if the node is down or

@@ -145,6 +145,18 @@ pub enum AuditEvent {
         /// The rule that denied the call.
         why: String,
     },
+    /// An operator retried or deleted messages in this node's outbox.
+    OutboxChanged {
+        /// The operator, unless the request came through this node's socket or was unsigned.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        operator: Option<OperatorKey>,
+        /// The group, with its site if only one was selected.
+        group: String,
+        /// `retry`, `drop-parked` or `drop-all`.
+        change: String,
+        /// The number of messages.
+        messages: u64,
+    },
     /// A component requested a secret.
     SecretUsed {
         /// The component.

@@ -202,9 +202,10 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
     };
     let position = at.place(raw.contract.span().start);
     let per = raw.per.as_ref().map(|key| label(at, key)).transpose()?;
+    let queue = super::queue_limits::parse(at, raw, &kind)?;
     let migrations =
         raw.migrations.as_ref().map(|raw| super::migrations::parse(at, raw, &kind)).transpose()?;
-    Ok(ManifestProvider { kind, position, on: selector(at, &raw.on)?, per, migrations })
+    Ok(ManifestProvider { kind, position, on: selector(at, &raw.on)?, per, migrations, queue })
 }
 
 /// Parses a provider that is embedded in every node.

@@ -89,6 +89,9 @@ pub(super) struct RawProvider {
     pub(super) per: Option<Text>,
     pub(super) hosts: Option<Spanned<Vec<Text>>>,
     pub(super) subjects: Option<Spanned<Vec<Text>>>,
+    pub(super) keep: Option<Text>,
+    pub(super) max_messages: Option<Spanned<u32>>,
+    pub(super) max_size: Option<Text>,
 }
 
 #[derive(Deserialize)]

@@ -97,6 +97,7 @@ impl Manifest {
                 }
             }
             provider.migrations.iter().try_for_each(|one| super::migrations::write(out, one))?;
+            super::queue_limits::write(out, &provider.queue)?;
             selector(out, "on", &provider.on)?;
             per(out, provider.per.as_deref())?;
         }

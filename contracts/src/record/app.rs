@@ -127,12 +127,26 @@ pub struct ProviderSpec {
     /// The migrations of its SQL databases. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub migrations: Option<Migrations>,
+    /// The retention and size of a messaging provider's queue. Needs Wattle 0.3.
+    #[serde(
+        default,
+        skip_serializing_if = "super::QueueLimits::is_empty",
+        with = "super::in_text"
+    )]
+    pub queue: super::QueueLimits,
 }
 
 impl ProviderSpec {
     /// A provider of this kind without a home, which any node may serve.
     pub fn new(kind: ProviderKind) -> Self {
-        Self { kind, node: None, on: LabelSelector::new(), per: None, migrations: None }
+        Self {
+            kind,
+            node: None,
+            on: LabelSelector::new(),
+            per: None,
+            migrations: None,
+            queue: Default::default(),
+        }
     }
 }
 

@@ -184,6 +184,7 @@ impl App {
             || self.components.values().any(|spec| !spec.from_node.labels.is_empty())
             || self.providers.values().any(ProviderSpec::is_elected)
             || self.providers.values().any(|spec| spec.migrations.is_some())
+            || self.providers.values().any(|spec| !spec.queue.is_empty())
             || self.http.iter().any(|route| !route.on.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
     }

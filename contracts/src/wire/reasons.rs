@@ -33,6 +33,8 @@ pub enum Reason<'a> {
     HostFailed(&'a ComponentId),
     /// A request to this node failed.
     NodeFailed(NodeId),
+    /// A component failed after one of its calls had found a dependency unreachable or overloaded.
+    Outage,
     /// A store fails because its data is damaged.
     Damaged,
     /// A provider is applying its migrations. The detail is the current step.
@@ -74,6 +76,7 @@ impl fmt::Display for Reason<'_> {
             Self::NamesTarget(target) => write!(f, "{target}"),
             Self::HostFailed(provider) => write!(f, "`{provider}`: "),
             Self::NodeFailed(node) => write!(f, "node {}: ", node.short()),
+            Self::Outage => f.write_str("a dependency is unavailable: "),
             Self::Damaged => f.write_str("damaged: "),
             Self::Migrating => f.write_str("migrating: "),
             Self::MigrationFailed => f.write_str("migration failed: "),
@@ -105,6 +108,7 @@ impl Reason<'_> {
             Self::NotRelayed(_) => text.contains(&fixed) && text.ends_with(NOT_BEGUN),
             Self::HostFailed(_)
             | Self::NodeFailed(_)
+            | Self::Outage
             | Self::Damaged
             | Self::Migrating
             | Self::MigrationFailed
@@ -182,6 +186,7 @@ mod tests {
             (Reason::NamesTarget(&target), "", "shop/web"),
             (Reason::HostFailed(&target), "x", "`shop/web`: x"),
             (Reason::NodeFailed(node), "x", node_failed.as_str()),
+            (Reason::Outage, "x", "a dependency is unavailable: x"),
             (Reason::Damaged, "x", "damaged: x"),
             (Reason::BackendFailed(&target.name), "x", "provider `web`: x"),
             (Reason::InManifest { file: "app.toml", line: 3, column: 8 }, "x", "app.toml:3:8: x"),

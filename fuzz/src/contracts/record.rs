@@ -105,13 +105,7 @@ fn app() -> App {
         spread: None,
         per: None,
     };
-    let provider = |kind| ProviderSpec {
-        kind,
-        node: Some(node()),
-        on: Default::default(),
-        per: None,
-        migrations: None,
-    };
+    let provider = |kind| ProviderSpec { node: Some(node()), ..ProviderSpec::new(kind) };
     let hosts = vec!["*.example.com".to_string()];
     let subjects = vec!["orders.>".parse().unwrap()];
     App {

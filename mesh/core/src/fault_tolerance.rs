@@ -154,6 +154,7 @@ mod tests {
             on: Default::default(),
             per: None,
             migrations: None,
+            queue: Default::default(),
         };
         app.providers.insert("carts".parse().unwrap(), carts);
         app.http.push(HttpRoute {

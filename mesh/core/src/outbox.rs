@@ -19,6 +19,9 @@
 //! only after the first has been unreachable, or has kept responding that the component does not
 //! run there, for [`Config::move_after`]. That message may then be handled twice.
 //!
+//! A per-site subscriber has one queue for each site ([`MessageRouter`]). All queues share one
+//! copy of a message.
+//!
 //! This module does no I/O: the driver writes to disk, sends, and reports the outcome. A message
 //! counts as settled only once that is on disk ([`Outbox::settled`]), so the floor sent to a
 //! receiver never decreases, whatever crashes. After a restore from a backup, the node continues in
@@ -26,6 +29,7 @@
 
 mod age;
 mod call;
+mod directory;
 mod epoch;
 mod handling;
 mod inbox;
@@ -33,6 +37,8 @@ mod limits;
 mod queue;
 mod reach;
 mod refused;
+mod router;
+mod sequence_map;
 mod space;
 mod status;
 mod subscriptions;
@@ -47,6 +53,7 @@ use wattle_contracts::trust::UnixMillis;
 
 pub use self::age::{AgeClock, BootTime, ClockNote, OutboxTime};
 pub use self::call::{CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, call_header};
+pub use self::directory::SiteDirectory;
 pub use self::epoch::Epoch;
 pub use self::handling::{Conditions, Handling, Next};
 pub use self::inbox::Inbox;
@@ -54,8 +61,10 @@ pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
-use self::space::Space;
-pub use self::space::{Full, is_within_share};
+pub use self::router::{MessageRouter, PublishedFrom, SitePublishError};
+use self::sequence_map::SequenceMap;
+pub use self::space::{Full, PublishedThrough, is_within_share};
+use self::space::{Held, Space};
 pub use self::status::{GroupStatus, ParkedMessage};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
 use super::time::Time;
@@ -70,18 +79,16 @@ pub struct Outbox {
     /// The sequence of the next message.
     next: u64,
     space: Space,
-    messages: BTreeMap<u64, Held>,
+    messages: SequenceMap<Held>,
+    /// The groups of the messages that are not on disk yet.
+    writing: BTreeMap<u64, BTreeSet<Group>>,
     queues: BTreeMap<Group, Queue>,
-}
-
-/// A message that is held; its body is on disk.
-#[derive(Debug)]
-struct Held {
-    subject: Subject,
-    size: u64,
-    taken: OutboxTime,
-    /// The groups that have not settled it.
-    groups: BTreeSet<Group>,
+    /// The queues that have changed since their last step.
+    changed: BTreeSet<Group>,
+    /// The times at which queues are due.
+    due: BTreeSet<(Time, Group)>,
+    /// The time of the next step of all queues.
+    next_check: Time,
 }
 
 /// A message as it is found on disk at the start.
@@ -95,6 +102,8 @@ pub struct StoredMessage {
     pub size: usize,
     /// The time at which it was published.
     pub taken: OutboxTime,
+    /// The provider that accepted it, if that is known.
+    pub through: Option<PublishedThrough>,
     /// The groups that have not settled it, with the last failure where it is parked.
     pub groups: Vec<(Group, Option<String>)>,
 }
@@ -180,8 +189,17 @@ impl Outbox {
         stored: impl IntoIterator<Item = StoredMessage>,
         groups: impl IntoIterator<Item = (Group, StoredGroup)>,
     ) -> Self {
-        let (messages, queues) = (BTreeMap::new(), BTreeMap::new());
-        let mut outbox = Self { config, next, space: Space::default(), messages, queues };
+        let mut outbox = Self {
+            config,
+            next,
+            space: Space::default(),
+            messages: SequenceMap::default(),
+            writing: BTreeMap::new(),
+            queues: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            due: BTreeSet::new(),
+            next_check: Time::ZERO,
+        };
         for (group, known) in groups {
             outbox.queues.insert(group, Queue::new(known));
         }
@@ -195,30 +213,39 @@ impl Outbox {
     }
 
     fn load(&mut self, message: StoredMessage) {
-        let StoredMessage { sequence, subject, size, taken, groups } = message;
+        let StoredMessage { sequence, subject, size, taken, through, groups } = message;
         self.next = self.next.max(sequence.saturating_add(1));
         let recipients = groups.iter().map(|(group, _)| group.clone()).collect();
-        self.hold(sequence, subject.clone(), size, taken, recipients);
+        let account = self.space.account(through.as_ref());
+        self.hold(sequence, (account, cost(&subject, size)), taken, &recipients);
         for (group, parked) in groups {
             let queue = self.queues.entry(group).or_default();
             match parked {
-                Some(why) => queue.park(sequence, why),
+                Some(why) => queue.park(sequence, subject.clone(), why),
                 None => queue.push(sequence, &subject, size, true),
             }
         }
     }
 
+    /// Counts a message of `size` bytes against `account`, for each of `groups`.
     fn hold(
         &mut self,
         sequence: u64,
-        subject: Subject,
-        size: usize,
+        (account, size): (u32, u64),
         taken: OutboxTime,
-        groups: BTreeSet<Group>,
+        groups: &BTreeSet<Group>,
     ) {
-        let size = cost(&subject, size);
-        self.space.add(size, &groups);
-        self.messages.insert(sequence, Held { subject, size, taken, groups });
+        if groups.is_empty() {
+            return;
+        }
+        let size = u32::try_from(size).unwrap_or(u32::MAX);
+        let queues = u32::try_from(groups.len()).unwrap_or(u32::MAX);
+        let held = Held { taken, size, account, queues };
+        self.space.add(sequence, &held, groups);
+        self.messages.insert(sequence, held);
+        for group in groups {
+            self.queues.entry(group.clone()).or_default().hold(account, sequence);
+        }
     }
 
     /// Accepts a message, and returns its sequence. It is not sent before the driver calls
@@ -229,25 +256,40 @@ impl Outbox {
         subject: &Subject,
         size: usize,
         groups: &BTreeSet<Group>,
+        through: Option<&PublishedThrough>,
     ) -> Result<u64, Full> {
-        let sequence = self.next;
         if groups.is_empty() {
             self.next += 1;
-            return Ok(sequence);
+            return Ok(self.next - 1);
         }
-        self.check_room(cost(subject, size), groups)?;
+        let account = self.space.account(through);
+        self.check_room(account, cost(subject, size), groups)?;
+        Ok(self.accept(time, account, subject, size, groups.clone()))
+    }
+
+    fn accept(
+        &mut self,
+        time: OutboxTime,
+        account: u32,
+        subject: &Subject,
+        size: usize,
+        groups: BTreeSet<Group>,
+    ) -> u64 {
+        let sequence = self.next;
         self.next += 1;
-        self.hold(sequence, subject.clone(), size, time, groups.clone());
-        for group in groups {
-            self.queues.entry(group.clone()).or_default().push(sequence, subject, size, false);
+        self.hold(sequence, (account, cost(subject, size)), time, &groups);
+        for group in &groups {
+            if let Some(queue) = self.queues.get_mut(group) {
+                queue.push(sequence, subject, size, false);
+            }
         }
-        Ok(sequence)
+        self.writing.insert(sequence, groups);
+        sequence
     }
 
     /// Reports whether an accepted message has reached the disk. If not, it is dropped.
     pub fn written(&mut self, sequence: u64, on_disk: bool) {
-        let Some(held) = self.messages.get(&sequence) else { return };
-        for group in held.groups.clone() {
+        for group in self.writing.remove(&sequence).unwrap_or_default() {
             let Some(queue) = self.queues.get_mut(&group) else { continue };
             if on_disk {
                 queue.written(sequence);
@@ -255,10 +297,12 @@ impl Outbox {
                 queue.forget(sequence, self.next);
                 self.release(sequence, &group);
             }
+            self.changed.insert(group);
         }
     }
 
-    /// Computes the actions that are due. `now` is the node's clock, and `time` the outbox's own.
+    /// Computes the actions that are due in all queues. `now` is the node's clock, and `time` the
+    /// outbox's own.
     pub fn step(
         &mut self,
         now: Time,
@@ -266,18 +310,49 @@ impl Outbox {
         reach: &impl Reach,
         actions: &mut Vec<Action>,
     ) {
+        self.next_check = now.plus(EXPIRY_CHECK_INTERVAL);
         self.expire(time, actions);
+        self.changed.clear();
+        self.due.clear();
         for (group, queue) in &mut self.queues {
+            // The delay lets an operator replace a site's last node without losing its messages.
+            let vacated = group.site.as_ref().and_then(|site| reach.vacated(site));
+            queue.set_vacated(vacated.is_some());
+            if vacated.is_some_and(|since| time.since(since) > self.config.max_age) {
+                queue.expire(group, |_, _| true, actions);
+            }
             queue.send(now, group, &self.config, self.next, reach, actions);
+            self.due.extend(queue.wake_at(now, &self.config).map(|at| (at, group.clone())));
+        }
+    }
+
+    /// Like [`Outbox::step`], if `reach` is the same as in the last step. Its cost does not depend
+    /// on the number of idle queues.
+    pub fn step_changed(
+        &mut self,
+        now: Time,
+        time: OutboxTime,
+        reach: &impl Reach,
+        actions: &mut Vec<Action>,
+    ) {
+        if now >= self.next_check {
+            return self.step(now, time, reach, actions);
+        }
+        while self.due.first().is_some_and(|(at, _)| *at <= now) {
+            self.changed.extend(self.due.pop_first().map(|(_, group)| group));
+        }
+        for group in std::mem::take(&mut self.changed) {
+            let Some(queue) = self.queues.get_mut(&group) else { continue };
+            queue.send(now, &group, &self.config, self.next, reach, actions);
+            self.due.extend(queue.wake_at(now, &self.config).map(|at| (at, group)));
         }
     }
 
     /// Expires the messages that are too old.
     pub fn expire(&mut self, time: OutboxTime, actions: &mut Vec<Action>) {
-        let (messages, max_age) = (&self.messages, self.config.max_age);
-        let is_old = |sequence: u64| {
-            let taken = messages.get(&sequence).map_or(time, |held| held.taken);
-            time.since(taken) > max_age
+        let is_old = |account: u32, sequence: u64| {
+            let taken = self.messages.get(sequence).map_or(time, |held| held.taken);
+            time.since(taken) > self.space.limits(account).max_age(self.config.max_age)
         };
         for (group, queue) in &mut self.queues {
             queue.expire(group, is_old, actions);
@@ -295,18 +370,23 @@ impl Outbox {
     ) {
         if let Some(queue) = self.queues.get_mut(&sending.group) {
             queue.outcome(now, sending, outcome, &self.config, random, actions);
+            self.changed.insert(sending.group.clone());
         }
     }
 
     /// Reports that an [`Action::Settle`] has reached the disk.
     pub fn settled(&mut self, group: &Group, sequence: u64, how: Settled) {
         let Some(queue) = self.queues.get_mut(group) else { return };
-        queue.settled(sequence, &how, self.next);
-        if let Settled::Parked(why) = how {
-            queue.park(sequence, why);
-        } else {
+        let is_parked = matches!(how, Settled::Parked(_));
+        // A long queue expires in batches, and the next one need not wait.
+        if how == Settled::Expired {
+            self.next_check = Time::ZERO;
+        }
+        queue.settled(sequence, how, self.next);
+        if !is_parked {
             self.release(sequence, group);
         }
+        self.changed.insert(group.clone());
     }
 
     /// Requeues each message that is parked for `group`, with a new sequence and a full lifetime.
@@ -317,17 +397,14 @@ impl Outbox {
         let parked = self.take_parked(group);
         let mut moved = Vec::new();
         for old in parked {
-            let Some(held) = self.messages.get(&old) else { continue };
-            let subject = held.subject.clone();
-            let body = held.size.saturating_sub(cost(&subject, 0));
+            let subject = self.queues.get(group).and_then(|queue| queue.leaving_subject(old));
+            let (Some(held), Some(subject)) = (self.messages.get(old), subject) else { continue };
+            let body = u64::from(held.size).saturating_sub(cost(&subject, 0));
             let body = usize::try_from(body).unwrap_or(usize::MAX);
-            let new = self.next;
-            self.next += 1;
-            self.hold(new, subject.clone(), body, time, [group.clone()].into());
-            if let Some(queue) = self.queues.get_mut(group) {
-                queue.push(new, &subject, body, false);
-            }
-            moved.push((old, new));
+            moved.push((
+                old,
+                self.accept(time, held.account, &subject, body, [group.clone()].into()),
+            ));
         }
         moved
     }
@@ -370,25 +447,37 @@ impl Outbox {
 
     /// The next time at which [`Outbox::step`] may have work without any input.
     pub fn wake_at(&self, now: Time) -> Time {
-        let wakes = self.queues.values().map(|queue| queue.wake_at(now, &self.config));
-        let expiry = (!self.is_empty()).then(|| now.plus(EXPIRY_CHECK_INTERVAL));
-        wakes.chain(expiry).min().unwrap_or(Time::NEVER)
+        let changed = self.changed.iter().filter_map(|group| self.queues.get(group));
+        let changed = changed.filter_map(|queue| queue.wake_at(now, &self.config));
+        let due = self.due.iter().map(|(at, _)| *at).find(|at| *at > now);
+        let check = Some(self.next_check).filter(|at| *at > now);
+        let check = check.unwrap_or_else(|| now.plus(EXPIRY_CHECK_INTERVAL));
+        let check = (!self.is_empty()).then_some(check);
+        changed.chain(due).chain(check).min().unwrap_or(Time::NEVER)
     }
 
     /// Whether it holds nothing.
     pub fn is_empty(&self) -> bool {
-        debug_assert!(!self.messages.is_empty() || self.space == Space::default());
+        debug_assert!(!self.messages.is_empty() || self.space.is_empty());
         self.messages.is_empty()
+    }
+
+    /// The queues of `group`: its own, and those of its instances.
+    pub fn queues_of(&self, group: &Group) -> Vec<Group> {
+        let from = self.queues.range(group..).map(|(queue, _)| queue);
+        from.take_while(|queue| group.includes(queue)).cloned().collect()
     }
 
     /// Releases a message for one group, and drops it after the last group.
     fn release(&mut self, sequence: u64, group: &Group) {
-        let Some(held) = self.messages.get_mut(&sequence) else { return };
-        if held.groups.remove(group) {
-            self.space.remove(held.size, group, &held.groups);
+        let Some(held) = self.messages.get_mut(sequence) else { return };
+        if !self.queues.get_mut(group).is_some_and(|queue| queue.release(held.account, sequence)) {
+            return;
         }
-        if held.groups.is_empty() {
-            self.messages.remove(&sequence);
+        held.queues = held.queues.saturating_sub(1);
+        self.space.remove(sequence, held, group);
+        if held.queues == 0 {
+            self.messages.remove(sequence);
         }
     }
 }

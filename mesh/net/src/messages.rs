@@ -5,16 +5,19 @@
 //! Every queue is bounded, and a caller that finds one full gets an error.
 
 mod age;
+mod changes;
 mod counts;
 mod drain;
 mod live;
 mod reach;
 mod receive;
 mod send;
+mod sites;
 mod store;
 mod traces;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -27,8 +30,8 @@ use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
 use wattle_contracts::message::{Group, MAX_BODY, MessageId};
 use wattle_mesh_core::outbox::{
-    AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, MessageOrigin, Outbox,
-    OutboxTime, ParkedMessage, Settled, Subscriptions, call_header,
+    AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, Outbox, OutboxTime,
+    ParkedMessage, PublishedFrom, SitePublishError, StoredMessage, Subscriptions, call_header,
 };
 use wattle_mesh_core::time::Time;
 
@@ -37,6 +40,7 @@ use self::counts::{Counters, one_more};
 use self::drain::DeliveryTracker;
 use self::live::LiveSlots;
 pub use self::live::NotTaken;
+use self::sites::SiteTracker;
 pub use self::store::{
     DeliveredMessage, KeptMessage, MessageHandler, MessageStore, StoredMessages,
 };
@@ -49,11 +53,9 @@ use super::records::RecordSnapshot;
 /// Maximum number of live messages in flight from this node.
 const MAX_LIVE_MESSAGES: usize = 1024;
 
-/// Maximum number of dropped messages in one write, for which other writes have to wait.
-const DROP_BATCH: usize = 1024;
-
-/// Maximum time that a caller waits for dropped messages to be deleted from disk.
-const DROP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum number of live messages in flight from this node to per-site subscribers. One message
+/// counts once for each site.
+const MAX_LIVE_SITE_MESSAGES: usize = 16 * 1024;
 
 /// Publishes, delivers and handles messages on one node. Cheap to clone.
 #[derive(Clone)]
@@ -66,6 +68,7 @@ struct Inner {
     store: Arc<dyn MessageStore>,
     handler: Arc<dyn MessageHandler>,
     contract: ContractId,
+    config: Config,
     started: Instant,
     ages: AgeClock,
     /// The outbox time at the last checkpoint of the clock.
@@ -75,10 +78,14 @@ struct Inner {
     /// The cached subscriptions, with the records they were built from. Weak, so that the records
     /// can be changed without a copy.
     subscriptions: RwLock<(Weak<RecordSnapshot>, Arc<Subscriptions>)>,
+    sites: SiteTracker,
     wake: Notify,
+    /// Whether a local subscriber has started or stopped since the last step.
+    has_new_handlers: AtomicBool,
     deliveries: DeliveryTracker,
     traces: MessageTraces,
     live: Arc<LiveSlots>,
+    live_at_sites: Arc<LiveSlots>,
     counters: Counters,
 }
 
@@ -101,6 +108,9 @@ pub enum MeshPublishError {
          {MAX_LIVE_MESSAGES} in total"
     )]
     Busy,
+    /// It would miss a site that it is meant for.
+    #[error(transparent)]
+    Site(#[from] SitePublishError),
     /// The message could not be written to disk.
     #[error("failed to store the message: {0}")]
     Disk(StoreError),
@@ -116,9 +126,21 @@ impl Messenger {
     ) -> Result<Self, StoreError> {
         let stored = store.load()?;
         let next = Outbox::next_sequence(stored.next, WallClock::default().now());
-        let newest = stored.messages.iter().map(|message| message.taken).max().unwrap_or_default();
+        let records = mesh.records();
+        let subscriptions = Subscriptions::declared(|| records.iter());
+        let subscriptions =
+            subscriptions.with_versions(&Subscriptions::default(), |key| records.get(key));
+        let (mut newest, mut failure) = (OutboxTime::default(), None);
+        let messages = read_pages(&*store, &mut failure).map(|mut message| {
+            newest = newest.max(message.taken);
+            let groups = message.groups.iter().map(|(group, _)| group);
+            let through = message.through.take();
+            message.through = subscriptions.limits_for(through, &message.subject, groups, &config);
+            message
+        });
+        let outbox = Outbox::new(config.clone(), next, messages, stored.groups);
+        failure.map_or(Ok(()), Err)?;
         let ages = AgeClock::resume(stored.clock.as_ref(), newest, age::machine_time());
-        let outbox = Outbox::new(config, next, stored.messages, stored.groups);
         let mut inbox = Inbox::default();
         for ((group, publisher), (floor, handled)) in stored.handled {
             inbox.load(group, publisher, floor, handled);
@@ -127,23 +149,25 @@ impl Messenger {
             inbox.load(group, publisher, floor, BTreeSet::new());
         }
         let contract = CONTRACT.parse().map_err(|error| StoreError(format!("{error}")))?;
-        let records = mesh.records();
-        let subscriptions = Arc::new(Subscriptions::declared(|| records.iter()));
         let inner = Inner {
             mesh,
             store,
             handler,
             contract,
+            config,
             started: Instant::now(),
             ages,
             noted: Mutex::default(),
             outbox: Mutex::new((outbox, SmallRng::from_os_rng())),
             inbox: Mutex::new(inbox),
-            subscriptions: RwLock::new((Arc::downgrade(&records), subscriptions)),
+            subscriptions: RwLock::new((Arc::downgrade(&records), Arc::new(subscriptions))),
+            sites: SiteTracker::load(stored.sites.as_deref()),
             wake: Notify::new(),
+            has_new_handlers: AtomicBool::new(false),
             deliveries: DeliveryTracker::default(),
             traces: MessageTraces::default(),
-            live: Arc::default(),
+            live: LiveSlots::new(MAX_LIVE_MESSAGES),
+            live_at_sites: LiveSlots::new(MAX_LIVE_SITE_MESSAGES),
             counters: Counters::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -151,19 +175,28 @@ impl Messenger {
 
     /// Delivers queued messages for as long as the future is polled.
     pub async fn run(&self) {
+        tokio::select! {
+            () = self.deliver_all() => {}
+            () = self.keep_sites_saved() => {}
+        }
+    }
+
+    async fn deliver_all(&self) {
         let (mut view, mut records) =
             (self.inner.mesh.watch_view(), self.inner.mesh.watch_records());
         self.note_clock().await;
+        let mut has_new_reach = true;
         loop {
-            view.mark_unchanged();
-            records.mark_unchanged();
-            let pause = self.step();
-            tokio::select! {
-                () = self.inner.wake.notified() => {}
-                changed = view.changed() => if changed.is_err() { return },
-                changed = records.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(pause) => {}
-            }
+            has_new_reach |= view.borrow_and_update().has_changed();
+            has_new_reach |= records.borrow_and_update().has_changed();
+            has_new_reach |= self.inner.has_new_handlers.swap(false, Ordering::Relaxed);
+            let pause = self.step(has_new_reach);
+            has_new_reach = tokio::select! {
+                () = self.inner.wake.notified() => false,
+                changed = view.changed() => if changed.is_ok() { true } else { return },
+                changed = records.changed() => if changed.is_ok() { true } else { return },
+                () = tokio::time::sleep(pause) => false,
+            };
         }
     }
 
@@ -173,24 +206,27 @@ impl Messenger {
         subject: &Subject,
         body: Vec<u8>,
     ) -> Result<MessageId, MeshPublishError> {
-        self.keep(&MessageOrigin::Mesh, subject, body, TraceContext::default())?.await
+        self.keep(&PublishedFrom::operator(None), subject, body, TraceContext::default())?.await
     }
 
-    /// Accepts a durable message from `origin` for all its recipient groups. Its position in the
+    /// Accepts a durable message for all its recipient groups. Its position in the
     /// order is fixed when this returns, and it is on disk once the returned future succeeds. Its
     /// delivery belongs to `trace`, unless this node restarts first.
     pub fn keep(
         &self,
-        origin: &MessageOrigin,
+        from: &PublishedFrom,
         subject: &Subject,
         body: Vec<u8>,
         trace: TraceContext,
     ) -> Result<BoxFuture<'static, Result<MessageId, MeshPublishError>>, MeshPublishError> {
         check_size(&body)?;
-        let groups = self.subscriptions().recipients(origin, subject);
-        let groups: BTreeSet<Group> = groups.into_iter().collect();
+        let reach = self.reach();
+        let groups = reach.recipients(from, subject)?;
+        let through = from.through.clone();
+        let through = reach.subscriptions.limits_for(through, subject, &groups, &self.inner.config);
         let time = self.time();
-        let sequence = self.outbox().0.publish(time, subject, body.len(), &groups);
+        let sequence =
+            self.outbox().0.publish(time, subject, body.len(), &groups, through.as_ref());
         let sequence = sequence.map_err(|full| {
             one_more(&self.inner.counters.refused_full);
             MeshPublishError::Full(full)
@@ -201,7 +237,7 @@ impl Messenger {
             return Ok(Box::pin(async move { Ok(id) }));
         }
         self.inner.traces.keep(sequence, trace);
-        let kept = KeptMessage { subject: subject.clone(), body, taken: time, groups };
+        let kept = KeptMessage { subject: subject.clone(), body, taken: time, through, groups };
         let messenger = self.clone();
         // Spawned, so that a cancelled publisher can't leave a message that is neither stored nor discarded.
         let write = tokio::spawn(async move {
@@ -222,6 +258,7 @@ impl Messenger {
 
     /// Re-evaluates deliveries, after a local subscriber has started or stopped.
     pub fn wake(&self) {
+        self.inner.has_new_handlers.store(true, Ordering::Relaxed);
         self.inner.wake.notify_one();
     }
 
@@ -230,59 +267,15 @@ impl Messenger {
         self.outbox().0.status(self.time())
     }
 
-    /// The parked messages.
-    pub fn parked(&self) -> Vec<ParkedMessage> {
-        self.outbox().0.parked(self.time())
-    }
-
-    /// Moves the parked messages of `group` to the end of its queue, and returns their number.
-    pub async fn retry_parked(&self, group: &Group) -> Result<usize, StoreError> {
-        let time = self.time();
-        let moved = self.outbox().0.unpark(time, group);
-        let (count, messenger, group) = (moved.len(), self.clone(), group.clone());
-        let write = async move {
-            let written = messenger.inner.store.unpark(&group, moved.clone(), time).await;
-            messenger.outbox().0.unparked(&group, &moved, written.is_ok());
-            messenger.inner.wake.notify_one();
-            written
-        };
-        tokio::spawn(write).await.unwrap_or_else(|error| Err(StoreError(format!("{error}"))))?;
-        Ok(count)
-    }
-
-    /// Deletes the parked messages of `group`, and returns their number.
-    pub async fn drop_parked(&self, group: &Group) -> Result<usize, StoreError> {
-        let sequences = self.outbox().0.take_parked(group);
-        let (count, messenger, group) = (sequences.len(), self.clone(), group.clone());
-        // Spawned, because the caller may be cancelled, and the removed messages must be restored or deleted.
-        let write = async move {
-            let written = messenger.inner.store.drop_parked(&group, sequences.clone()).await;
-            messenger.outbox().0.dropped(&group, &sequences, written.is_ok());
-            written
-        };
-        tokio::spawn(write).await.unwrap_or_else(|error| Err(StoreError(format!("{error}"))))?;
-        Ok(count)
-    }
-
-    /// Deletes all messages for `group`, waiting or parked, and returns their number.
-    pub async fn drop_all(&self, group: &Group) -> Result<usize, StoreError> {
-        let parked = self.drop_parked(group).await?;
-        let sequences = self.outbox().0.drop_waiting(group);
-        let (count, messenger, group) = (sequences.len(), self.clone(), group.clone());
-        // In a task of its own: the caller may go away, and these are no longer delivered.
-        let write = tokio::spawn(async move {
-            for batch in sequences.chunks(DROP_BATCH) {
-                let one = |sequence: &u64| (group.clone(), *sequence, Settled::Handled);
-                messenger.settle(batch.iter().map(one).collect()).await;
-            }
-        });
-        let late =
-            "the messages are not deleted from disk yet, and the node keeps trying: see its log";
-        let written = tokio::time::timeout(DROP_TIMEOUT, write).await;
-        written
-            .map_err(|_| StoreError(late.into()))?
-            .map_err(|error| StoreError(error.to_string()))?;
-        Ok(parked + count)
+    /// The first `limit` parked messages of the wanted queues, and the number of the others.
+    pub fn parked(
+        &self,
+        is_wanted: impl Fn(&Group) -> bool,
+        limit: usize,
+    ) -> (Vec<ParkedMessage>, usize) {
+        let outbox = &self.outbox().0;
+        let mut all = outbox.parked(self.time()).filter(|message| is_wanted(&message.group));
+        (all.by_ref().take(limit).collect(), all.count())
     }
 
     fn me(&self) -> NodeId {
@@ -300,13 +293,16 @@ impl Messenger {
     /// The subscriptions according to the current records.
     pub fn subscriptions(&self) -> Arc<Subscriptions> {
         let current = self.inner.mesh.records();
-        {
+        let before = {
             let known = self.inner.subscriptions.read().unwrap_or_else(PoisonError::into_inner);
             if std::ptr::eq(known.0.as_ptr(), Arc::as_ptr(&current)) {
                 return Arc::clone(&known.1);
             }
-        }
-        let made = Arc::new(Subscriptions::declared(|| current.iter()));
+            Arc::clone(&known.1)
+        };
+        let made = Subscriptions::declared(|| current.iter());
+        let made = made.with_versions(&before, |key| current.get(key));
+        let made = if made == *before { before } else { Arc::new(made) };
         let mut known = self.inner.subscriptions.write().unwrap_or_else(PoisonError::into_inner);
         *known = (Arc::downgrade(&current), Arc::clone(&made));
         made
@@ -332,7 +328,9 @@ impl Messenger {
     ) -> Result<Bytes, CallError> {
         match header.route.function.as_str() {
             DELIVERY_FUNCTION => self.serve_delivery(from, header, &payload).await,
-            live::FUNCTION => self.serve_live(header, &payload).await,
+            function if let Some(site) = live::site_in(function) => {
+                self.serve_live(header.origin(from), site.as_ref(), header, &payload).await
+            }
             other => {
                 let message = format!("unknown messaging function `{other}`");
                 Err(CallError::new(ErrorKind::NotLinked, message))
@@ -345,6 +343,20 @@ impl std::fmt::Debug for Messenger {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Messenger").finish_non_exhaustive()
     }
+}
+
+/// The stored messages, read a page at a time to bound the memory. Ends at the first `failure`.
+fn read_pages<'a>(
+    store: &'a dyn MessageStore,
+    failure: &'a mut Option<StoreError>,
+) -> impl Iterator<Item = StoredMessage> + 'a {
+    let mut from = Some(0);
+    let pages = std::iter::from_fn(move || {
+        let page = store.messages(from?).map_err(|error| *failure = Some(error)).ok()?;
+        from = page.last()?.sequence.checked_add(1);
+        Some(page)
+    });
+    pages.flatten()
 }
 
 fn check_size(body: &[u8]) -> Result<(), MeshPublishError> {

@@ -61,6 +61,7 @@ pub fn app(
                 on: declared.on.clone(),
                 per: declared.per.clone(),
                 migrations: declared.migrations.as_ref().and_then(|one| one.signed.clone()),
+                queue: declared.queue,
             },
         )
     });

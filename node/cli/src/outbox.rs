@@ -1,48 +1,74 @@
 //! `wattle outbox`.
 
+mod holders;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use wattle_contracts::message::Group;
-use wattle_node_api::{Names, OutboxReply, ParkedChange, ParkedReply};
+use serde::Serialize;
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
+use wattle_contracts::message::{Group, GroupSite};
+use wattle_node_api::{
+    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, OutboxChange, OutboxChangeRequest, OutboxGroup,
+    OutboxReply, PARKED_QUESTION, ParkedChange, ParkedQuery, ParkedReply,
+};
 
+use self::holders::{OutboxHolders, OutboxScope, UnansweredHolder};
 use super::NodeArgs;
 use super::output::{print, print_json, table};
 
-/// List messages that wait for their subscribers.
+/// Time for which a node may list its messages.
+const LIST_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Time for which a node may retry or delete messages.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// List messages that wait for their subscribers, on all nodes.
 ///
-/// These are the messages that this node accepted. A message is parked if its handler fails too often.
+/// A message waits on the node that accepted it, and is parked if its handler fails too often. Nodes that can't be
+/// asked are listed with their last report.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct OutboxArgs {
     #[command(subcommand)]
     verb: Option<OutboxVerb>,
     #[command(flatten)]
+    scope: OutboxScope,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
 #[derive(Subcommand)]
 enum OutboxVerb {
-    /// List the parked messages, with their handlers' errors.
+    /// List the parked messages of all nodes, with their handlers' errors.
     Parked(Parked),
-    /// Move a group's parked messages to the end of its queue.
+    /// Move a group's parked messages to the end of its queue, on all nodes.
+    ///
+    /// Exits with status 1 if a node could not be asked.
     Retry(Change),
     /// Delete a group's parked messages, or all of its messages.
+    ///
+    /// Covers only the connected node, unless --everywhere, --cell, --site or --on is given.
     Drop(DropMessages),
 }
 
 #[derive(Args)]
 struct Parked {
     #[command(flatten)]
+    scope: OutboxScope,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
 #[derive(Args)]
 struct Change {
-    /// The group: app/group, or just the app if the group has the same name.
+    /// The group: app/group, or just the app if the group has the same name. app/group:cell=north is one site's queue.
     #[arg(value_name = "APP/GROUP")]
     group: Group,
+    #[command(flatten)]
+    scope: OutboxScope,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -54,19 +80,39 @@ struct DropMessages {
     /// Also delete the messages that still wait for delivery.
     #[arg(long)]
     waiting: bool,
+    /// Delete them on all nodes of the mesh.
+    #[arg(long, conflicts_with_all = ["here", "on", "site_cell", "site_label"])]
+    everywhere: bool,
+}
+
+/// The JSON output. The top-level fields of `own` are those that earlier versions print.
+#[derive(Serialize)]
+struct MeshOutput<'a, T> {
+    #[serde(flatten)]
+    own: &'a T,
+    nodes: Vec<NodeOutput<'a, T>>,
+    unanswered: &'a [UnansweredHolder<'a>],
+    /// Whether every node in the scope has responded.
+    complete: bool,
+}
+
+#[derive(Serialize)]
+struct NodeOutput<'a, T> {
+    node: NodeId,
+    name: Option<&'a str>,
+    cell: Option<&'a CellName>,
+    #[serde(flatten)]
+    answer: &'a T,
 }
 
 impl OutboxArgs {
     pub(super) async fn run(self) -> Result<()> {
         match self.verb {
-            None => show(&self.node).await,
-            Some(OutboxVerb::Parked(verb)) => parked(&verb.node).await,
-            Some(OutboxVerb::Retry(verb)) => {
-                let Group { app, name } = &verb.group;
-                let path = format!("/v1/outbox/parked/{app}/{name}/retry");
-                let done: ParkedChange = verb.node.client()?.post(&path, &()).await?;
-                changed(&verb.node, &done, "tried again")
+            None => show(&self.scope.holders(&self.node, false).await?, &self.node).await,
+            Some(OutboxVerb::Parked(Parked { scope, node })) => {
+                parked(&scope.holders(&node, false).await?, &node).await
             }
+            Some(OutboxVerb::Retry(verb)) => verb.apply(OutboxChange::Retry, false).await,
             Some(OutboxVerb::Drop(verb)) => verb.run().await,
         }
     }
@@ -74,85 +120,201 @@ impl OutboxArgs {
 
 impl DropMessages {
     async fn run(self) -> Result<()> {
-        let Change { group, node } = &self.change;
-        let client = node.client()?;
-        let scope = if self.waiting { "waiting" } else { "parked" };
-        let path = format!("/v1/outbox/{scope}/{}/{}", group.app, group.name);
-        let done: ParkedChange = client.delete(&path).await?;
-        changed(node, &done, "dropped")?;
+        let Change { group, scope, node } = &self.change;
+        let change = if self.waiting { OutboxChange::DropAll } else { OutboxChange::DropParked };
+        let is_local = scope.is_whole_mesh() && !self.everywhere;
+        self.change.apply(change, is_local).await?;
+        if !is_local {
+            return Ok(());
+        }
+        let Ok(all) = scope.holders(node, false).await else { return Ok(()) };
         if !self.waiting
-            && let Ok(outbox) = client.get::<OutboxReply>("/v1/outbox").await
-            && let Some(left) = outbox.groups.iter().find(|left| left.group == *group)
-            && left.waiting > 0
+            && let Ok(outbox) = all.client.get::<OutboxReply>("/v1/outbox").await
         {
+            let left = outbox.groups.iter().filter(|left| group.includes(&left.queue()));
+            if let left @ 1.. = left.map(|left| left.waiting).sum::<u64>() {
+                eprintln!(
+                    "{left} more wait for delivery; to delete them too: wattle outbox drop {group} --waiting"
+                );
+            }
+        }
+        let others = all.selected.values().filter(|holder| holder.node != all.me);
+        let mut backlogs = others.filter_map(|holder| holder.backlog.as_ref()?.get(&group.app));
+        if backlogs.any(|backlog| backlog.parked > 0 || self.waiting) {
             eprintln!(
-                "{} more wait for delivery; to delete them too: wattle outbox drop {group} --waiting",
-                left.waiting
+                "other nodes hold messages for this app too; to delete those, add --everywhere"
             );
         }
         Ok(())
     }
 }
 
-async fn show(node: &NodeArgs) -> Result<()> {
-    let client = node.client()?;
-    let reply: OutboxReply = client.get("/v1/outbox").await?;
-    if node.json {
-        return print_json(&reply);
+impl Change {
+    async fn apply(&self, change: OutboxChange, is_local: bool) -> Result<()> {
+        let Self { group, scope, node: args } = self;
+        let holders = scope.holders(args, is_local).await?;
+        let queues = |node| match (holders.queues_at(node), &group.site) {
+            (Some(site), None) => Some(group.at(site.clone())),
+            (Some(site), Some(named)) if site != named => None,
+            _ => Some(group.clone()),
+        };
+        let mut nodes: Vec<NodeId> = holders.selected.keys().copied().collect();
+        nodes.retain(|node| queues(*node).is_some());
+        // Earlier versions have these routes, but not the question.
+        let own = nodes
+            .extract_if(.., |node| *node == holders.me && queues(*node) == Some(group.declared()));
+        let own = match own.last() {
+            Some(me) => Some((me, self.apply_here(&holders, change).await?)),
+            None => None,
+        };
+        let target = ComponentId::new(group.app.clone(), group.name.clone());
+        let request = |node| queues(node).map(|group| OutboxChangeRequest { group, change });
+        let question = (&target, OUTBOX_CHANGE_QUESTION, CHANGE_TIMEOUT);
+        let (mut done, unanswered) = holders.ask(args, &nodes, question, request).await?;
+        done.extend(own);
+        let messages = done.values().map(|done: &ParkedChange| done.messages).sum();
+        if args.json {
+            let total = ParkedChange { group: group.clone(), messages };
+            print_mesh(&holders, &total, &done, &unanswered)?;
+        } else {
+            let what = if change == OutboxChange::Retry { "tried again" } else { "dropped" };
+            print(&format!("{messages} of {group} {what}\n{}", holders.gaps(&unanswered)))?;
+        }
+        if !unanswered.is_empty() || holders.is_partial {
+            bail!(
+                "not all nodes have confirmed this, so messages may remain there; run it again when they respond, \
+                 or narrow it with --cell, --on or --here"
+            );
+        }
+        Ok(())
     }
-    if reply.groups.is_empty() {
-        return print("no message has been queued on this node\n");
+
+    async fn apply_here(
+        &self,
+        holders: &OutboxHolders,
+        change: OutboxChange,
+    ) -> Result<ParkedChange> {
+        let (client, group) = (&holders.client, &self.group);
+        Ok(match change {
+            OutboxChange::Retry => {
+                client.post(&format!("/v1/outbox/parked/{group}/retry"), &()).await?
+            }
+            OutboxChange::DropParked => {
+                client.delete(&format!("/v1/outbox/parked/{group}")).await?
+            }
+            OutboxChange::DropAll => client.delete(&format!("/v1/outbox/waiting/{group}")).await?,
+        })
     }
-    let names = Names::known_to(&client).await?;
-    let rows: Vec<_> = reply
-        .groups
-        .iter()
-        .map(|group| {
+}
+
+async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
+    let question = (&holders.any_target(args).await?, OUTBOX_QUESTION, LIST_TIMEOUT);
+    let (mut all, unanswered) = holders.ask(args, &holders.others(), question, |_| ()).await?;
+    if holders.selected.contains_key(&holders.me) {
+        all.insert(holders.me, holders.client.get::<OutboxReply>("/v1/outbox").await?);
+    }
+    for (node, reply) in &mut all {
+        reply.groups.retain(|group| is_selected(holders.queues_at(*node), group.site.as_ref()));
+    }
+    if args.json {
+        let none = OutboxReply::default();
+        return print_mesh(holders, all.get(&holders.me).unwrap_or(&none), &all, &unanswered);
+    }
+    let mut rows = Vec::new();
+    for (node, reply) in &all {
+        let is_shown = |group: &&OutboxGroup| {
+            group.waiting + group.parked + group.expired > 0
+                || (*node == holders.me && group.site.is_none())
+        };
+        rows.extend(reply.groups.iter().filter(is_shown).map(|group| {
+            let [name, cell] = holders.place(*node);
             [
-                group.group.to_string(),
+                group.queue().to_string(),
                 group.waiting.to_string(),
                 group.bytes.to_string(),
                 group.oldest_millis.map_or("-".into(), age),
                 group.parked.to_string(),
                 group.expired.to_string(),
-                group.node.map_or("-".into(), |node| names.short(node)),
+                name,
+                cell,
+                group.node.map_or("-".into(), |node| holders.names.short(node)),
                 group.problem.clone().unwrap_or("-".into()),
             ]
-        })
-        .collect();
-    let header = ["GROUP", "WAITING", "BYTES", "OLDEST", "PARKED", "EXPIRED", "TO", "PROBLEM"];
-    print(&table(header, &rows))
+        }));
+    }
+    rows.sort_by_key(|[group, .., node, cell, _, _]| (group.clone(), cell.clone(), node.clone()));
+    let header =
+        ["GROUP", "WAITING", "BYTES", "OLDEST", "PARKED", "EXPIRED", "ON", "CELL", "TO", "PROBLEM"];
+    let gaps = holders.gaps(&unanswered);
+    let list =
+        if rows.is_empty() { nothing("no message waits", &gaps) } else { table(header, &rows) };
+    print(&(list + &gaps))
 }
 
-async fn parked(node: &NodeArgs) -> Result<()> {
-    let reply: ParkedReply = node.client()?.get("/v1/outbox/parked").await?;
-    if node.json {
-        return print_json(&reply);
+async fn parked(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
+    let question = (&holders.any_target(args).await?, PARKED_QUESTION, LIST_TIMEOUT);
+    let query = |node| ParkedQuery { site: holders.queues_at(node).cloned() };
+    let (mut all, unanswered) = holders.ask(args, &holders.others(), question, query).await?;
+    if holders.selected.contains_key(&holders.me) {
+        let mut own: ParkedReply = holders.client.get("/v1/outbox/parked").await?;
+        own.messages.retain(|one| is_selected(holders.queues_at(holders.me), one.site.as_ref()));
+        all.insert(holders.me, own);
     }
-    if reply.messages.is_empty() {
-        return print("nothing is parked\n");
+    if args.json {
+        let none = ParkedReply::default();
+        return print_mesh(holders, all.get(&holders.me).unwrap_or(&none), &all, &unanswered);
     }
-    let rows: Vec<_> = reply
-        .messages
-        .iter()
-        .map(|message| {
+    let (mut rows, mut gaps) = (Vec::new(), holders.gaps(&unanswered));
+    for (node, reply) in &all {
+        rows.extend(reply.messages.iter().map(|message| {
+            let [name, cell] = holders.place(*node);
             [
-                message.group.to_string(),
+                message.queue().to_string(),
                 message.sequence.to_string(),
                 message.subject.to_string(),
                 age(message.age_millis),
+                name,
+                cell,
                 message.why.clone(),
             ]
-        })
-        .collect();
-    print(&table(["GROUP", "SEQUENCE", "SUBJECT", "AGE", "WHY"], &rows))
+        }));
+        if reply.omitted > 0 {
+            gaps +=
+                &format!("{} more are parked on {}\n", reply.omitted, holders.names.short(*node));
+        }
+    }
+    let header = ["GROUP", "SEQUENCE", "SUBJECT", "AGE", "ON", "CELL", "WHY"];
+    let list =
+        if rows.is_empty() { nothing("nothing is parked", &gaps) } else { table(header, &rows) };
+    print(&(list + &gaps))
 }
 
-fn changed(node: &NodeArgs, done: &ParkedChange, what: &str) -> Result<()> {
-    if node.json {
-        return print_json(done);
-    }
-    print(&format!("{} of {} {what}\n", done.messages, done.group))
+fn is_selected(only: Option<&GroupSite>, site: Option<&GroupSite>) -> bool {
+    only.is_none() || only == site
+}
+
+/// The line for an empty list, which claims nothing about the nodes that `gaps` names.
+fn nothing(claim: &str, gaps: &str) -> String {
+    format!("{claim}{}\n", if gaps.is_empty() { "" } else { " on the nodes that responded" })
+}
+
+fn print_mesh<T: Serialize>(
+    holders: &OutboxHolders,
+    own: &T,
+    answers: &BTreeMap<NodeId, T>,
+    unanswered: &[UnansweredHolder<'_>],
+) -> Result<()> {
+    let nodes = answers.iter().filter_map(|(node, answer)| {
+        let holder = holders.selected.get(node)?;
+        Some(NodeOutput {
+            node: *node,
+            name: holder.name.as_deref(),
+            cell: holder.cell.as_ref(),
+            answer,
+        })
+    });
+    let complete = unanswered.is_empty() && !holders.is_partial;
+    print_json(&MeshOutput { own, nodes: nodes.collect(), unanswered, complete })
 }
 
 fn age(millis: u64) -> String {

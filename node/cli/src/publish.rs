@@ -8,15 +8,19 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use wattle_contracts::manifest::{read_limited, too_large};
-use wattle_contracts::message::MAX_BODY;
+use wattle_contracts::message::{GroupSite, MAX_BODY};
 use wattle_node_api::{PublishMessageReply, PublishMessageRequest};
 use wattle_node_local::input::read_file;
 
 use super::NodeArgs;
 use super::output::{print, print_json};
+use super::site::SiteArgs;
 
 /// Publish a message to the subscribers of its subject.
 #[derive(Args)]
+#[command(
+    mut_arg("site_cell", |cell| cell.help("The only cell whose per-site subscribers (`per`) get it. Default: all sites"))
+)]
 pub(super) struct Publish {
     /// The subject: tokens separated by dots, such as orders.eu.placed.
     subject: String,
@@ -33,6 +37,8 @@ pub(super) struct Publish {
     /// is stored. Otherwise only the currently reachable subscribers get it, at most once.
     #[arg(long)]
     durable: bool,
+    #[command(flatten)]
+    site: SiteArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -74,6 +80,7 @@ impl Publish {
             subject: self.subject.clone(),
             body: STANDARD.encode(body),
             durable: self.durable,
+            site: self.site.named().map(|site| GroupSite::new(&site.label, &site.value)),
         };
         let reply: Result<PublishMessageReply, _> =
             self.node.client()?.post("/v1/messages", &request).await;

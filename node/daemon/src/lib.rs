@@ -16,6 +16,7 @@ mod gateway;
 mod inbound;
 mod memory;
 mod node;
+mod outbox;
 mod pace;
 mod peers;
 mod prefetch;

@@ -34,6 +34,7 @@ use crate::deploy::Deployer;
 use crate::exporters::MetricSources;
 use crate::gateway::RequestHandler;
 use crate::inbound::InboundDispatcher;
+use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
 use crate::prefetch::{self, Prefetcher};
 use crate::providers::{ProviderHost, brokers, check_backends, follow_migrations};
@@ -57,6 +58,7 @@ pub(crate) struct Node {
     pub(crate) providers: Arc<ProviderHost>,
     pub(crate) stores: Arc<StoreAdmin>,
     pub(crate) router: Arc<CallRouter>,
+    pub(crate) outbox: OutboxAdmin,
     pub(crate) questions: Arc<QuestionService>,
     pub(crate) dispatcher: Arc<InboundDispatcher>,
     pub(crate) deployer: Arc<Deployer>,
@@ -223,6 +225,7 @@ impl Node {
             tracer.clone(),
             logs.clone(),
         ));
+        let outbox = OutboxAdmin { state: state.clone(), audit: audit.clone() };
         let questions = Arc::new(QuestionService::new(
             state.clone(),
             authorizer.clone(),
@@ -234,6 +237,7 @@ impl Node {
                 audit: audit.clone(),
                 remote_operators,
             },
+            outbox.clone(),
             running.clone(),
             logs.clone(),
         ));
@@ -280,6 +284,7 @@ impl Node {
             providers,
             stores,
             router,
+            outbox,
             questions,
             dispatcher,
             deployer,

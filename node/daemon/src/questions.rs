@@ -19,8 +19,8 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
-    ComponentCalls, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS, MIGRATIONS_QUESTION, QUESTIONS,
-    SQL_QUESTION,
+    ComponentCalls, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS, MIGRATIONS_QUESTION,
+    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS, SQL_QUESTION,
 };
 use wattle_node_providers::keyvalue::in_parts;
 use wattle_runtime::CallContext;
@@ -28,6 +28,7 @@ use wattle_runtime::CallContext;
 use crate::apps::{Running, call_stats};
 use crate::calls::CallAuthorizer;
 use crate::data_access::DataAccess;
+use crate::outbox::OutboxAdmin;
 use crate::peers::{PeerClient, Question, call_header, contract, json_line};
 use crate::state::NodeState;
 use crate::stores::StoreAdmin;
@@ -57,21 +58,24 @@ pub(crate) struct QuestionService {
     peers: Arc<PeerClient>,
     stores: Arc<StoreAdmin>,
     data: DataAccess,
+    outbox: OutboxAdmin,
     running: Arc<Running>,
     logs: Arc<Logs>,
 }
 
 impl QuestionService {
+    #[expect(clippy::too_many_arguments, reason = "each handle is an argument of its own type")]
     pub(crate) fn new(
         state: Arc<NodeState>,
         authorizer: Arc<CallAuthorizer>,
         peers: Arc<PeerClient>,
         stores: Arc<StoreAdmin>,
         data: DataAccess,
+        outbox: OutboxAdmin,
         running: Arc<Running>,
         logs: Arc<Logs>,
     ) -> Self {
-        Self { state, authorizer, peers, stores, data, running, logs }
+        Self { state, authorizer, peers, stores, data, outbox, running, logs }
     }
 
     /// Answers a question about this node with lines of JSON. The caller has checked who asks.
@@ -88,6 +92,9 @@ impl QuestionService {
             "delete-store" => self.stores.answer_delete(question),
             "open-store" => self.stores.answer_open(question),
             "copy-store" => self.stores.answer_copy(question),
+            OUTBOX_QUESTION => self.outbox.answer_groups(question),
+            PARKED_QUESTION => self.outbox.answer_parked(question),
+            OUTBOX_CHANGE_QUESTION => self.outbox.answer_change(question),
             SQL_QUESTION => self.data.answer_sql(question),
             KEY_VALUE_QUESTION => self.data.answer_key_value(question),
             MIGRATIONS_QUESTION => self.data.answer_migrations(question),

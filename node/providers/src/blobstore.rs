@@ -179,7 +179,7 @@ pub async fn serve(
         Ok(_) => Err(BackendError::other(format!("`{provider}` is not a blob store"))),
         Err(error) => Err(error),
     };
-    Ok(done.unwrap_or_else(|error| BlobReply::Failed(error.to_string()).into()))
+    Ok(done.unwrap_or_else(|error| BlobReply::Failed(error.for_component()).into()))
 }
 
 /// Executes `request`. `data` is its body.

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
+use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::ComponentId;
 
 /// The backend's own error, or a description if it has none.
@@ -62,6 +63,14 @@ impl BackendError {
     /// An unclassified failure with this `cause`.
     pub fn other(cause: impl Into<Cause>) -> Self {
         Self::Other(cause.into())
+    }
+
+    /// The text for a contract whose error is a string. An outage begins with `unreachable: `, as in the mesh.
+    pub(crate) fn for_component(&self) -> String {
+        match self {
+            Self::Unreachable(why) => format!("{}: {why}", ErrorKind::Unreachable),
+            other => other.to_string(),
+        }
     }
 
     /// The constructor of this error's variant.

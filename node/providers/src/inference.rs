@@ -73,7 +73,7 @@ pub async fn serve(
                 let why = format!("`{provider}` has no models");
                 return Err(InferenceError::Failed(why));
             }
-            Err(error) => return Err(InferenceError::Failed(error.to_string())),
+            Err(error) => return Err(InferenceError::Failed(error.for_component())),
         };
         models.ask(&model, request).await
     };

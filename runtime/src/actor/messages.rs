@@ -8,7 +8,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
 
 use super::{Actor, Export};
-use crate::host_services::{CallContext, IncomingMessage};
+use crate::host_services::{CallContext, IncomingMessage, OutageWatch};
 
 /// The handler interface, in the version that is called.
 static HANDLER: LazyLock<Option<ContractId>> =
@@ -35,10 +35,11 @@ impl Actor {
     /// Delivers a message to the component. The error kind shows whether the handler started.
     /// [`ErrorKind::Overloaded`] means that this node has no capacity for another call of the
     /// component. Any kind other than that and [`ErrorKind::Unreachable`] means that the component
-    /// received the message and failed, even if the cause was an overloaded callee.
+    /// received the message and failed, even if the cause was an overloaded callee. If a
+    /// dependency was unavailable, the error says so ([`OutageWatch::explain`]).
     pub async fn handle_message(
         &self,
-        context: CallContext,
+        mut context: CallContext,
         message: IncomingMessage,
     ) -> Result<(), CallError> {
         let export = self.export(HANDLER.as_ref(), "handle")?;
@@ -46,7 +47,17 @@ impl Actor {
         let id =
             id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
         let message = Message { subject, body, id };
-        self.call_handler(context, export, (message,), "the message").await
+        let watch = OutageWatch::begin(&mut context);
+        let handled = self.call_handler(context, export, (message,), "the message").await;
+        let outage = watch.end();
+        handled.map_err(|error| {
+            // A failed call of another component traps the handler with that call's error.
+            let trapped = || OutageWatch::is_outage(&error.message).then(|| error.message.clone());
+            match outage.or_else(trapped) {
+                Some(outage) => OutageWatch::explain(&outage, error),
+                None => error,
+            }
+        })
     }
 
     /// Calls a handler that returns nothing or an error text. `what` names its input in the error,

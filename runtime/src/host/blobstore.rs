@@ -71,10 +71,11 @@ impl State {
         }
         let actor = Arc::clone(self.actor());
         let answer = actor.host_services.blobs(context, &actor.id, request, None).await;
-        Ok(answer.and_then(|answer| match answer.reply {
+        let answer = answer.and_then(|answer| match answer.reply {
             BlobReply::Failed(why) => Err(why),
             _ => Ok(answer),
-        }))
+        });
+        Ok(answer.inspect_err(|why| self.context().note_failure(why)))
     }
 
     /// Executes an operation without data. `read` extracts the result from a reply of the expected kind.

@@ -74,7 +74,8 @@ impl State {
         let context = self.outbound()?;
         let Bucket { name, store } = self.table().get(bucket)?.clone();
         let reply = store.handle(&context, &name, operation).await;
-        Ok(reply.and_then(|reply| result(reply, read)).map_err(Into::into))
+        let result = reply.and_then(|reply| result(reply, read));
+        Ok(result.inspect_err(|error| context.note_failure(error)).map_err(Into::into))
     }
 }
 
@@ -114,12 +115,14 @@ impl store::Host for State {
             return Ok(Err(store::Error::Other(why)));
         }
         let actor = self.actor();
-        let store = match actor.host_services.key_value(&actor.id, &identifier) {
+        let store = actor.host_services.key_value(&actor.id, &identifier);
+        let store = match store.inspect_err(|error| context.note_failure(error)) {
             Ok(store) => store,
             Err(error) => return Ok(Err(error.into())),
         };
         let opened = store.handle(&context, &identifier, Op::Open).await;
         if let Err(error) = opened.and_then(|reply| result(reply, done)) {
+            context.note_failure(&error);
             return Ok(Err(error.into()));
         }
         Ok(Ok(self.table().push(Bucket { name: identifier.into(), store })?))

@@ -55,11 +55,21 @@ impl From<Error> for PublishError {
     }
 }
 
+impl State {
+    /// Reports a full queue as an outage: it drains when its subscriber is back.
+    fn note_refusal<T>(&self, published: &Result<T, PublishError>) {
+        if let Err(PublishError::Full(why)) = published {
+            self.context().note_outage(why);
+        }
+    }
+}
+
 impl producer::Host for State {
     async fn publish(&mut self, subject: String, body: Vec<u8>) -> Outcome<()> {
         let context = self.outbound()?;
         let actor = self.actor();
         let published = actor.host_services.publish(context, &actor.id, subject, body, false).await;
+        self.note_refusal(&published);
         Ok(published.map(drop).map_err(Into::into))
     }
 
@@ -71,6 +81,7 @@ impl producer::Host for State {
         let context = self.outbound()?;
         let actor = self.actor();
         let published = actor.host_services.publish(context, &actor.id, subject, body, true).await;
+        self.note_refusal(&published);
         Ok(match published {
             Ok(Some(id)) => {
                 Ok(types::MessageId { publisher: id.publisher.to_string(), sequence: id.sequence })

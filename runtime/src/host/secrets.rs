@@ -32,6 +32,8 @@ impl store::Host for State {
         let context = self.outbound()?;
         let actor = self.actor();
         let secret = actor.host_services.secret(context, &actor.id, &name).await;
-        Ok(secret.map_err(store::Error::Unavailable))
+        Ok(secret
+            .inspect_err(|why| self.context().note_outage(why))
+            .map_err(store::Error::Unavailable))
     }
 }

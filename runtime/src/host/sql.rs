@@ -9,7 +9,7 @@ use wattle_contracts::provider::{
 
 use self::wattle::sql::database;
 pub(crate) use self::wattle::sql::database::{Answer, Error, Value};
-use crate::host_services::{SqlDatabase, SqlTransaction};
+use crate::host_services::{CallContext, SqlDatabase, SqlTransaction};
 use crate::state::State;
 
 wasmtime::component::bindgen!({
@@ -125,6 +125,14 @@ fn result<T>(
     })
 }
 
+/// Passes on a reply, after reporting it if the database was unavailable.
+fn noted(context: &CallContext, reply: Result<SqlReply, SqlError>) -> Result<SqlReply, SqlError> {
+    if let Ok(SqlReply::Failed(error)) | Err(error) = &reply {
+        context.note_sql(error);
+    }
+    reply
+}
+
 fn answer(reply: SqlReply) -> Option<Answer> {
     let SqlReply::Rows(found) = reply else { return None };
     let row = |row: Vec<SqlValue>| row.into_iter().map(Into::into).collect();
@@ -147,7 +155,7 @@ impl State {
     ) -> wasmtime::Result<Result<SqlReply, SqlError>> {
         let context = self.outbound()?;
         let Connection(database) = self.table().get(connection)?.clone();
-        Ok(database.run(&context, statement).await)
+        Ok(noted(&context, database.run(&context, statement).await))
     }
 
     async fn run_in(
@@ -157,13 +165,14 @@ impl State {
     ) -> wasmtime::Result<Result<SqlReply, SqlError>> {
         let context = self.outbound()?;
         let Transaction(transaction) = self.table().get(transaction)?.clone();
-        Ok(transaction.run(&context, statement).await)
+        Ok(noted(&context, transaction.run(&context, statement).await))
     }
 
     async fn end(&mut self, transaction: Resource<Transaction>, commit: bool) -> Outcome<()> {
         let context = self.outbound()?;
         let Transaction(transaction) = self.table().delete(transaction)?;
-        Ok(transaction.end(&context, commit).await.map_err(Into::into))
+        let ended = transaction.end(&context, commit).await;
+        Ok(ended.inspect_err(|error| context.note_sql(error)).map_err(Into::into))
     }
 }
 
@@ -175,7 +184,7 @@ impl database::HostConnection for State {
         let actor = self.actor();
         let opened =
             SqlRequest::check_name(&name).and_then(|()| actor.host_services.sql(&actor.id, &name));
-        match opened {
+        match opened.inspect_err(|error| self.context().note_sql(error)) {
             Ok(database) => Ok(Ok(self.table().push(Connection(database))?)),
             Err(error) => Ok(Err(error.into())),
         }
@@ -204,7 +213,7 @@ impl database::HostConnection for State {
     async fn begin(&mut self, connection: Resource<Connection>) -> Outcome<Resource<Transaction>> {
         let context = self.outbound()?;
         let Connection(database) = self.table().get(&connection)?.clone();
-        match database.begin(&context).await {
+        match database.begin(&context).await.inspect_err(|error| context.note_sql(error)) {
             Ok(transaction) => Ok(Ok(self.table().push(Transaction(transaction))?)),
             Err(error) => Ok(Err(error.into())),
         }

@@ -199,6 +199,12 @@ impl InferenceReply {
         }
         bytes
     }
+
+    /// The error in an encoded result, if it is one.
+    pub fn error_in(bytes: &[u8]) -> Option<InferenceError> {
+        let (error,) = super::decode_plain(bytes.strip_prefix(&[1])?).ok()?;
+        Some(error)
+    }
 }
 
 fn read<P: PlainList, R: PlainList>(arguments: &[u8]) -> Result<P, DecodeError> {

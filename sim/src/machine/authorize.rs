@@ -10,6 +10,7 @@ use wattle_mesh_core::authorization::ingress::{self, OperatorAccess};
 use wattle_mesh_core::authorization::{Granted, authorize};
 use wattle_mesh_core::grants::Meters;
 use wattle_mesh_core::links::{Import, ImportTarget};
+use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom};
 use wattle_mesh_core::placement::Candidate;
 use wattle_mesh_core::routing::MeshView as _;
 use wattle_mesh_core::time::Time;
@@ -182,13 +183,14 @@ impl Machine {
         is_durable: bool,
         bytes: usize,
         now: Time,
-    ) -> bool {
+    ) -> Option<PublishedFrom> {
         let contract = ContractId::fixed("wattle", "messaging", "producer");
-        let Ok(import) = self.desired.import(from, &contract) else { return false };
+        let import = self.desired.import(from, &contract).ok()?;
         let call = EgressCall::publish(from, &contract, subject, is_durable);
         let target = call.publish_target(&self.desired, import, subject);
-        let Ok((_, MessageSink::Mesh, links)) = target else { return false };
-        spend(&mut self.meters, now, None, &call, links, bytes as u64).is_ok()
+        let Ok((provider, MessageSink::Mesh, links)) = target else { return None };
+        spend(&mut self.meters, now, None, &call, links, bytes as u64).ok()?;
+        PublishedFrom::of(&self.desired, MessageOrigin::Mesh, from, provider).ok()
     }
 }
 

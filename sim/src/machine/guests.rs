@@ -185,7 +185,7 @@ impl Machine {
                 }
                 GuestOutput::Ended(ends, result) => match ends {
                     Ends::Serve(id) => self.executed_with(id, told(result), cx),
-                    Ends::Handle(id) => self.handled_with(id, told(result).map(drop), cx),
+                    Ends::Handle(id) => self.handled_with(id, result.map(drop), cx),
                     Ends::Timer(id) => self.timer_ended(id, told(result).map(drop), cx),
                     Ends::Probe(id) => self.probe_ended(id, result, cx),
                 },
@@ -212,13 +212,14 @@ impl Machine {
     ) -> Result<(), CallError> {
         let subject = subject.parse::<Subject>();
         let subject = subject.map_err(|e| CallError::new(ErrorKind::NotLinked, e.to_string()))?;
-        if !self.authorize_publish(&from, &subject, durable, body.len(), cx.now) {
+        let Some(from) = self.authorize_publish(&from, &subject, durable, body.len(), cx.now)
+        else {
             return Err(CallError::new(ErrorKind::NotAllowed, "no link lets it publish that"));
-        }
+        };
         if !durable {
             return Err(CallError::new(ErrorKind::Internal, "only durable messages are rehearsed"));
         }
-        if !self.publish(&subject, 0, Some(body.into()), Some(asked_by), cx) {
+        if !self.publish((&from, &subject), 0, Some(body.into()), Some(asked_by), cx) {
             self.guest_published(asked_by, None, cx);
         }
         Ok(())

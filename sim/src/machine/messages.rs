@@ -1,18 +1,19 @@
 //! The outbox, which keeps messages until every subscribed group has handled them. The publisher's side of
 //! `mesh::net::messages`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::{DeliveryReply, Group, MessageId};
+use wattle_contracts::message::{DeliveryReply, Group, GroupSite, MessageId};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::{
-    Action, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY,
-    DeliveryCandidate, Outbox, OutboxTime, Reach, Refused, SendOutcome, Sending, Settled,
-    by_preference, call_header,
+    Action, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, MessageRouter,
+    Outbox, OutboxTime, PublishedFrom, Reach, SendOutcome, Sending, Settled, SiteDirectory,
+    call_header,
 };
+use wattle_mesh_core::statement::Runs;
 use wattle_mesh_core::time::Time;
 
 use super::frame::{self, ResponseBody};
@@ -28,6 +29,7 @@ pub(crate) type Settling = (Group, u64, Settled);
 #[derive(Debug)]
 pub(super) struct Messages {
     pub(super) outbox: Outbox,
+    sites: SiteDirectory,
     /// The components that wait for a message to be persisted.
     publishing: BTreeMap<u64, (u64, u64)>,
     wakes: Time,
@@ -39,7 +41,14 @@ impl Messages {
     pub(super) fn load(kept: &DiskContents, config: Config, wall: UnixMillis) -> Self {
         let (next, messages, groups) = kept.messages();
         let outbox = Outbox::new(config, Outbox::next_sequence(next, wall), messages, groups);
-        Self { outbox, publishing: BTreeMap::new(), wakes: Time::NEVER, unsettled: Vec::new() }
+        let sites = SiteDirectory::from_bytes(kept.sites()).unwrap_or_default();
+        Self {
+            outbox,
+            sites,
+            publishing: BTreeMap::new(),
+            wakes: Time::NEVER,
+            unsettled: Vec::new(),
+        }
     }
 }
 
@@ -53,38 +62,62 @@ impl Reach for ReachNow<'_> {
 
     fn serving(&self, group: &Group) -> Vec<NodeId> {
         let Self(machine) = self;
-        let Some(component) = machine.subscriptions.component(group) else {
-            return Vec::new();
-        };
-        let own = machine.runs(component).then_some(machine.me);
-        let node = &machine.node;
-        let runs = |id| node.runs(id).is_some_and(|runs| runs.components.contains_key(component));
-        let others = node.everybody().filter(|id| *id != machine.me);
-        let others = others.map(|id| DeliveryCandidate {
-            node: id,
-            is_reachable: node.is_reachable(id),
-            runs_handler: runs(id),
-            round_trip: node.round_trip(id),
-        });
-        by_preference(own, others)
+        machine.message_router().serving(group, &machine.node, |component| machine.runs(component))
+    }
+
+    fn vacated(&self, site: &GroupSite) -> Option<OutboxTime> {
+        self.0.messages.sites.vacated(site)
     }
 }
 
 impl Machine {
+    pub(super) fn message_router(&self) -> MessageRouter<'_> {
+        MessageRouter {
+            me: self.me,
+            subscriptions: &self.subscriptions,
+            sites: &self.messages.sites,
+        }
+    }
+
+    /// Updates the directory of sites from the nodes' statements, and saves it.
+    fn update_sites(&mut self, cx: &mut Cx<'_>) {
+        let (sites, nothing) = (&mut self.messages.sites, Runs::default());
+        if !sites.is_needed(&self.subscriptions) {
+            return;
+        }
+        for id in self.node.everybody() {
+            let labels = if id == self.me { &*self.labels } else { self.node.labels(id) };
+            if !labels.is_empty() {
+                let runs = self.node.runs(id).unwrap_or(&nothing);
+                sites.hear(cx.age, (id, labels, runs), &self.subscriptions);
+            }
+        }
+        if let Some(bytes) = sites.take_changes() {
+            cx.out.push(Effect::Write { ops: vec![Op::Sites(bytes)], then: Then::Nothing });
+        }
+    }
+
     /// Publishes a message of this size, or with this body, for which the component `asked_by` waits. Returns
     /// false if it is refused.
     pub(crate) fn publish(
         &mut self,
-        subject: &Subject,
+        (from, subject): (&PublishedFrom, &Subject),
         size: usize,
         body: Option<Arc<[u8]>>,
         asked_by: Option<(u64, u64)>,
         cx: &mut Cx<'_>,
     ) -> bool {
-        let groups = self.subscriptions.of(subject);
-        let set: BTreeSet<Group> = groups.iter().cloned().collect();
+        let is_partial = self.node.cell_plan().is_leaf;
+        let set = self.message_router().checked_recipients(from, subject, &self.node, is_partial);
+        let Ok(set) = set else {
+            cx.happens(SimEvent::PublishRefused);
+            return false;
+        };
+        let groups: Vec<Group> = set.iter().cloned().collect();
+        let config = &self.settings.outbox;
+        let through = self.subscriptions.limits_for(from.through.clone(), subject, &set, config);
         let size = body.as_ref().map_or(size, |body| body.len());
-        let taken = self.messages.outbox.publish(cx.age, subject, size, &set);
+        let taken = self.messages.outbox.publish(cx.age, subject, size, &set, through.as_ref());
         let Ok(sequence) = taken else {
             cx.happens(SimEvent::PublishRefused);
             return false;
@@ -99,7 +132,7 @@ impl Machine {
         }
         self.messages.publishing.extend(asked_by.map(|asked_by| (sequence, asked_by)));
         let (subject, taken) = (subject.clone(), cx.age);
-        let mut ops = vec![Op::Keep { sequence, subject, size, taken, groups: set }];
+        let mut ops = vec![Op::Keep { sequence, subject, size, taken, through, groups: set }];
         ops.extend(body.map(|body| Op::Body(sequence, body)));
         cx.out.push(Effect::Write { ops, then: Then::Kept { sequence, groups } });
         true
@@ -120,11 +153,22 @@ impl Machine {
         if let Some(asked_by) = self.messages.publishing.remove(&sequence) {
             self.guest_published(asked_by, is_done.then_some(id), cx);
         }
-        self.step_messages(cx);
+        self.step_changed_queues(cx);
     }
 
-    /// Executes the outbox's due actions.
+    /// Executes the due actions of all queues, after the node's view or records have changed.
     pub(super) fn step_messages(&mut self, cx: &mut Cx<'_>) {
+        self.update_sites(cx);
+        self.messages.outbox.set_limits(&self.subscriptions);
+        self.step_outbox(true, cx);
+    }
+
+    /// Executes the due actions of the queues that have changed.
+    pub(super) fn step_changed_queues(&mut self, cx: &mut Cx<'_>) {
+        self.step_outbox(false, cx);
+    }
+
+    fn step_outbox(&mut self, has_new_reach: bool, cx: &mut Cx<'_>) {
         if self.messages.wakes <= cx.now {
             self.messages.wakes = Time::NEVER;
         }
@@ -135,7 +179,11 @@ impl Machine {
         // Taken out, so that it can borrow the rest of the machine.
         let empty = Outbox::new(self.settings.outbox.clone(), 0, [], []);
         let mut outbox = std::mem::replace(&mut self.messages.outbox, empty);
-        outbox.step(cx.now, cx.age, &ReachNow(self), &mut actions);
+        if has_new_reach {
+            outbox.step(cx.now, cx.age, &ReachNow(self), &mut actions);
+        } else {
+            outbox.step_changed(cx.now, cx.age, &ReachNow(self), &mut actions);
+        }
         let wake = outbox.wake_at(cx.now);
         self.messages.outbox = outbox;
         self.act_on_messages(actions, cx);
@@ -190,7 +238,7 @@ impl Machine {
             cx.happens(SimEvent::Settled { group: group.clone(), id, how: name });
             self.messages.outbox.settled(&group, sequence, how);
         }
-        self.step_messages(cx);
+        self.step_changed_queues(cx);
     }
 
     /// Persists the settlements, retrying for as long as the disk refuses.
@@ -200,8 +248,9 @@ impl Machine {
     }
 
     fn deliver(&mut self, sending: Sending, cx: &mut Cx<'_>) {
-        let Some(component) = self.subscriptions.component(&sending.group).cloned() else {
-            return self.outcome(sending, Refused::Unsubscribed.into(), cx);
+        let component = match self.message_router().destination(&sending, sending.node) {
+            Ok(component) => component.clone(),
+            Err(refused) => return self.outcome(sending, refused.into(), cx),
         };
         let body = |sequence: &u64| (*sequence, cx.disk.body(*sequence));
         let messages = sending.sequences.iter().map(body).collect();

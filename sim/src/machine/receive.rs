@@ -93,7 +93,7 @@ impl Machine {
         let answers = Whom::Peer { connection, id };
         let first = self.node.status(publisher).map(|_| publisher);
         let target = &header.route.target;
-        match check_delivery(delivery, target, first, &self.subscriptions) {
+        match check_delivery(delivery, target, first, self.message_router()) {
             Ok(()) => self.handle_all(target.clone(), delivery.clone(), answers, cx),
             Err(refused) => self.reply(answers, refused.into(), cx),
         }
@@ -160,15 +160,16 @@ impl Machine {
     pub(super) fn handle_next(&mut self, id: u64, cx: &mut Cx<'_>) {
         let Some(one) = self.receiving.deliveries.get(&id) else { return };
         let has_failed = draw(self.behaviour_of(&one.component).fails_ppm, cx.rng);
-        self.handled_with(id, if has_failed { Err(ErrorKind::Trapped) } else { Ok(()) }, cx);
+        let failure = || CallError::new(ErrorKind::Trapped, "the message was not handled");
+        self.handled_with(id, if has_failed { Err(failure()) } else { Ok(()) }, cx);
     }
 
     /// Handles a component's result for a message.
-    pub(super) fn handled_with(&mut self, id: u64, result: Result<(), ErrorKind>, cx: &mut Cx<'_>) {
+    pub(super) fn handled_with(&mut self, id: u64, result: Result<(), CallError>, cx: &mut Cx<'_>) {
         let Receiving { inbox, deliveries, .. } = &mut self.receiving;
         let Some(one) = deliveries.get_mut(&id) else { return };
-        if let Err(kind) = result {
-            one.handling.not_handled(&CallError::new(kind, "the message was not handled"));
+        if let Err(error) = result {
+            one.handling.not_handled(&error);
         } else if let Some((message, floor)) = one.handling.handled(inbox) {
             let group = one.handling.group().clone();
             cx.happens(SimEvent::Handled { group: group.clone(), id: message });

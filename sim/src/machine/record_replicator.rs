@@ -69,7 +69,9 @@ impl Machine {
 
     fn refresh_subscriptions(&mut self) {
         let records = || self.records().into_iter().flat_map(Records::iter).map(|record| &**record);
-        self.subscriptions = Subscriptions::declared(records);
+        let get = |key: &RecordKey| self.records()?.get(key).map(|record| &**record);
+        self.subscriptions =
+            Subscriptions::declared(records).with_versions(&self.subscriptions, get);
     }
 
     /// Hands the state machine the summaries of the cells.

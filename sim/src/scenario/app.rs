@@ -110,7 +110,14 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
         let migrations = provider.migrations.and_then(|declared| declared.signed);
         providers.insert(
             name,
-            ProviderSpec { kind, node, on: provider.on, per: provider.per, migrations },
+            ProviderSpec {
+                kind,
+                node,
+                on: provider.on,
+                per: provider.per,
+                migrations,
+                queue: provider.queue,
+            },
         );
     }
     Ok(App {

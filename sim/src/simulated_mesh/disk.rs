@@ -12,7 +12,7 @@ use rand::Rng;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::Group;
-use wattle_mesh_core::outbox::{OutboxTime, Settled, StoredGroup, StoredMessage};
+use wattle_mesh_core::outbox::{OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage};
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_core::versions::Versions;
 
@@ -34,6 +34,8 @@ pub enum Op {
         size: usize,
         /// The time at which it was accepted, by the outbox's clock.
         taken: OutboxTime,
+        /// The provider whose limits apply to it.
+        through: Option<PublishedThrough>,
         /// The subscribed groups.
         groups: BTreeSet<Group>,
     },
@@ -60,6 +62,8 @@ pub enum Op {
     Versions(Versions),
     /// The body of a durable message, stored only if a component reads it.
     Body(u64, Arc<[u8]>),
+    /// The encoded directory of sites.
+    Sites(Vec<u8>),
     /// A write of a store, which applies it when the flush has ended.
     Store,
 }
@@ -74,6 +78,7 @@ pub struct DiskContents {
     next: u64,
     remembered: Vec<(NodeId, Vec<String>)>,
     said: u64,
+    sites: Vec<u8>,
     versions: Versions,
     stores: DiskStores,
     bodies: BTreeMap<u64, Arc<[u8]>>,
@@ -100,7 +105,10 @@ impl Disk {
     pub fn write(&mut self, ops: Vec<Op>) -> Option<u64> {
         // Data about peers replaces the previous data, so it always fits.
         let takes_room = ops.iter().any(|op| {
-            !matches!(op, Op::Remember(_) | Op::Said(_) | Op::Versions(_) | Op::Settle(..))
+            !matches!(
+                op,
+                Op::Remember(_) | Op::Said(_) | Op::Versions(_) | Op::Sites(_) | Op::Settle(..)
+            )
         });
         if self.is_full && takes_room {
             return None;
@@ -171,6 +179,11 @@ impl DiskContents {
         (self.next, self.messages.values().cloned().collect(), groups.collect())
     }
 
+    /// The encoded directory of sites; empty if none was saved.
+    pub fn sites(&self) -> &[u8] {
+        &self.sites
+    }
+
     /// The messages that components have handled.
     pub fn handled(&self) -> impl Iterator<Item = (&(Group, NodeId), &(u64, BTreeSet<u64>))> {
         self.handled.iter()
@@ -213,10 +226,10 @@ impl DiskContents {
     fn apply(&mut self, op: Op) {
         match op {
             Op::Record(write) => self.records.write(&write),
-            Op::Keep { sequence, subject, size, taken, groups } => {
+            Op::Keep { sequence, subject, size, taken, through, groups } => {
                 self.next = self.next.max(sequence + 1);
                 let groups = groups.into_iter().map(|group| (group, None)).collect();
-                let message = StoredMessage { sequence, subject, size, taken, groups };
+                let message = StoredMessage { sequence, subject, size, taken, through, groups };
                 self.messages.insert(sequence, message);
             }
             Op::Settle(group, sequence, how) => self.settle(&group, sequence, &how),
@@ -233,6 +246,7 @@ impl DiskContents {
             Op::Said(number) => self.said = number,
             Op::Versions(versions) => self.versions = versions,
             Op::Body(sequence, body) => _ = self.bodies.insert(sequence, body),
+            Op::Sites(sites) => self.sites = sites,
             Op::Store => {}
         }
     }
@@ -264,7 +278,7 @@ mod tests {
 
     fn keep(sequence: u64) -> Vec<Op> {
         let (subject, groups) = ("a".parse().unwrap(), ["shop/g".parse().unwrap()].into());
-        vec![Op::Keep { sequence, subject, size: 1, taken: OutboxTime(0), groups }]
+        vec![Op::Keep { sequence, subject, size: 1, taken: OutboxTime(0), through: None, groups }]
     }
 
     #[test]

@@ -268,12 +268,13 @@ impl HostServices for Shared {
 
     fn send_http<'a>(
         &'a self,
-        _: CallContext,
+        context: CallContext,
         source: &'a ComponentId,
         request: http::Request<HttpBody>,
         timeouts: HttpTimeouts,
     ) -> BoxFuture<'a, Result<http::Response<HttpBody>, HttpOutError>> {
         Box::pin(async move {
+            let host = request.uri().host().unwrap_or_default().to_owned();
             let (head, body) = request.into_parts();
             let body = body.whole(BODY).await.map_err(|e| HttpOutError::Internal(e.to_string()))?;
             let request = pack_request(&http::Request::from_parts(head, body.to_vec()))?;
@@ -285,8 +286,10 @@ impl HostServices for Shared {
                 input: Input::Http(request),
                 timeout: timeouts.first_byte,
             };
-            let bytes = self.ask(HostCall::Import(call)).await?;
-            Ok(unpack_response(&bytes)?.map(HttpBody::full))
+            let answer = self.ask(HostCall::Import(call)).await.map_err(HttpOutError::from);
+            let answer = answer.and_then(|bytes| Ok(unpack_response(&bytes)?.map(HttpBody::full)));
+            context.note_http(&host, answer.as_ref().map(http::Response::status));
+            answer
         })
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{ConfigName, LabelSelector, NodeId, NodeValueName, SubjectPattern};
-use crate::record::{Backend, Migrations, ProviderKind, ProviderSpec};
+use crate::record::{Backend, Migrations, ProviderKind, ProviderSpec, QueueLimits};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct OpenProvider {
@@ -25,11 +25,13 @@ pub(super) struct OpenProvider {
     per: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     migrations: Option<Migrations>,
+    #[serde(default, skip_serializing_if = "QueueLimits::is_empty")]
+    queue: QueueLimits,
 }
 
 impl From<ProviderSpec> for OpenProvider {
     fn from(spec: ProviderSpec) -> Self {
-        let ProviderSpec { kind, node, on, per, migrations } = spec;
+        let ProviderSpec { kind, node, on, per, migrations, queue } = spec;
         let contract = kind.contract().to_owned();
         let (mut hosts, mut subjects) = (Vec::new(), Vec::new());
         let (backend, settings, secrets) = match kind {
@@ -43,7 +45,19 @@ impl From<ProviderSpec> for OpenProvider {
                 (Backend::EMBEDDED.to_owned(), BTreeMap::new(), BTreeMap::new())
             }
         };
-        Self { contract, backend, settings, secrets, hosts, subjects, node, on, per, migrations }
+        Self {
+            contract,
+            backend,
+            settings,
+            secrets,
+            hosts,
+            subjects,
+            node,
+            on,
+            per,
+            migrations,
+            queue,
+        }
     }
 }
 
@@ -60,6 +74,7 @@ impl From<OpenProvider> for ProviderSpec {
             on,
             per,
             migrations,
+            queue,
         } = provider;
         let own = ProviderKind::embedded(&contract).filter(|_| backend == Backend::EMBEDDED);
         let kind = match own {
@@ -73,6 +88,6 @@ impl From<OpenProvider> for ProviderSpec {
                 secrets,
             })),
         };
-        Self { kind, node, on, per, migrations }
+        Self { kind, node, on, per, migrations, queue }
     }
 }

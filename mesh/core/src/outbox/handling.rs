@@ -7,6 +7,7 @@ use std::vec;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, MessageId};
+use wattle_contracts::wire::reasons::Reason;
 
 use super::{Inbox, Refused};
 use crate::time::Time;
@@ -128,6 +129,10 @@ impl Handling {
         let (stop, has_failed) = match error.kind {
             ErrorKind::Unreachable => (DeliveryStop::NotHere, false),
             ErrorKind::Overloaded => (DeliveryStop::Busy(error.message.clone()), false),
+            // The message is not at fault. Every version retries this reply without counting a try.
+            _ if Reason::Outage.matches(&error.message) => {
+                (DeliveryStop::Busy(error.message.clone()), true)
+            }
             _ => (DeliveryStop::Failed(error.to_string()), true),
         };
         self.current = None;

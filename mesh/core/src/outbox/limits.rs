@@ -12,9 +12,9 @@ pub const DISK_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub struct Config {
     /// Maximum total size of the messages, in bytes.
     pub max_bytes: u64,
-    /// Maximum number of messages. Each also takes a few hundred bytes of memory.
+    /// Maximum number of messages. Each also takes about a hundred bytes of memory.
     pub max_messages: usize,
-    /// Maximum age of a message.
+    /// Maximum age of a message, unless its provider sets `keep`.
     pub max_age: Duration,
     /// Number of handler failures after which a message is parked.
     pub tries: u32,

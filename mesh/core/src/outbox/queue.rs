@@ -1,5 +1,6 @@
 //! The queue of one group, with its waiting, in-flight and settled messages.
 
+mod held;
 mod next;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,21 +9,27 @@ use std::time::Duration;
 use rand::Rng;
 use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::{DeliveryReply, DeliveryStop, Group};
+use wattle_contracts::wire::reasons::Reason;
 
-use super::{Action, Config, SendOutcome, Sending, Settled, StoredGroup, backoff};
+use self::held::Parked;
+use super::{
+    Action, Config, SendOutcome, Sending, SequenceMap, Settled, StoredGroup, backoff, cost,
+};
 use crate::time::Time;
 
-/// Maximum delay before resending to a node that did not respond, since it may be back.
+/// Maximum delay before resending to a node that did not respond, or whose handler lacked a
+/// dependency, since either may be back.
 const MAX_RESEND_DELAY: Duration = Duration::from_secs(5);
-/// Maximum number of messages that expire in one step. Each needs a write, which delays everything
-/// else.
-const EXPIRE_AT_ONCE: usize = 1024;
 
 /// The messages for one group.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     /// The messages that are not yet settled on disk.
-    entries: BTreeMap<u64, Entry>,
+    entries: SequenceMap<Entry>,
+    /// Their total size with the overhead, in bytes.
+    bytes: u64,
+    /// The waiting and the parked messages, by account. Those of one account expire in order.
+    held: Vec<(u32, SequenceMap<()>)>,
     /// One for each subject that has messages to be sent.
     lanes: BTreeMap<Subject, Lane>,
     /// The lanes that may send, by their first message.
@@ -30,13 +37,17 @@ pub(super) struct Queue {
     /// The lanes that wait after a failure.
     later: BTreeSet<(Time, Subject)>,
     busy: usize,
+    /// The lanes whose handler lacks a dependency. Each probes with a single message.
+    stalled: BTreeSet<Subject>,
+    /// The time since which lanes have been stalled at the current node.
+    stalled_since: Option<Time>,
     /// The settled messages above the oldest unsettled one.
     ahead: BTreeSet<u64>,
     /// The messages that were sent, and may have been handled.
     doubt: BTreeSet<u64>,
-    parked: BTreeMap<u64, String>,
+    parked: BTreeMap<u64, Parked>,
     /// The parked messages whose requeueing or deletion is being stored.
-    leaving: BTreeMap<u64, String>,
+    leaving: BTreeMap<u64, Parked>,
     expired: u64,
     /// The node to which the messages go.
     node: Option<NodeId>,
@@ -48,12 +59,16 @@ pub(super) struct Queue {
     lost: u32,
     held_until: Time,
     problem: Option<String>,
+    /// Whether the last search for a node found none.
+    is_unserved: bool,
+    /// Whether the group's site has no members any more.
+    is_vacated: bool,
 }
 
 #[derive(Debug)]
 struct Entry {
     subject: Subject,
-    size: usize,
+    size: u32,
     state: State,
     tries: u32,
 }
@@ -94,19 +109,23 @@ impl Queue {
     /// Finishes loading from disk. Some of the messages may have been sent before the restart.
     pub(super) fn loaded(&mut self, window: usize) {
         if self.node.is_some() {
-            self.doubt = self.entries.keys().take(window).copied().collect();
+            self.doubt = self.entries.keys().take(window).collect();
         }
     }
 
     pub(super) fn push(&mut self, sequence: u64, subject: &Subject, size: usize, on_disk: bool) {
         let state = if on_disk { State::Waiting } else { State::Writing };
-        self.entries.insert(sequence, Entry { subject: subject.clone(), size, state, tries: 0 });
+        self.bytes += cost(subject, size);
+        // The messages of a lane share one copy of their subject.
+        let shared = self.lanes.get_key_value(subject).map_or(subject, |(own, _)| own).clone();
+        let size = u32::try_from(size).unwrap_or(u32::MAX);
+        self.entries.insert(sequence, Entry { subject: shared, size, state, tries: 0 });
         self.lanes.entry(subject.clone()).or_default().order.push_back(sequence);
         self.refresh(subject);
     }
 
     pub(super) fn written(&mut self, sequence: u64) {
-        let Some(entry) = self.entries.get_mut(&sequence) else { return };
+        let Some(entry) = self.entries.get_mut(sequence) else { return };
         entry.state = State::Waiting;
         let subject = entry.subject.clone();
         self.refresh(&subject);
@@ -116,27 +135,6 @@ impl Queue {
     pub(super) fn forget(&mut self, sequence: u64, next: u64) {
         self.leave_lane(sequence);
         self.remove(sequence, next);
-    }
-
-    /// Expires the messages that are too old, unless they are in flight.
-    pub(super) fn expire(
-        &mut self,
-        group: &Group,
-        is_old: impl Fn(u64) -> bool,
-        actions: &mut Vec<Action>,
-    ) {
-        let old = self.entries.iter().take_while(|(sequence, _)| is_old(**sequence));
-        let old = old.filter(|(_, entry)| entry.state == State::Waiting);
-        let old = old.map(|(sequence, _)| *sequence).take(EXPIRE_AT_ONCE);
-        for sequence in old.collect::<Vec<_>>() {
-            self.settle(group, sequence, Settled::Expired, actions);
-        }
-        let old = self.parked.keys().copied().take_while(|sequence| is_old(*sequence));
-        for sequence in old.take(EXPIRE_AT_ONCE).collect::<Vec<_>>() {
-            self.parked.remove(&sequence);
-            let (group, how) = (group.clone(), Settled::Expired);
-            actions.push(Action::Settle { group, sequence, how });
-        }
     }
 
     pub(super) fn outcome(
@@ -154,12 +152,13 @@ impl Queue {
         self.busy = self.busy.saturating_sub(1);
         for sequence in &sending.sequences {
             // An operator may have dropped it meanwhile.
-            if let Some(entry) = self.entries.get_mut(sequence)
+            if let Some(entry) = self.entries.get_mut(*sequence)
                 && entry.state == State::UnderWay
             {
                 entry.state = State::Waiting;
             }
         }
+        self.stalled.remove(&sending.subject);
         let again = match outcome {
             SendOutcome::Lost(why) => {
                 self.lost = self.lost.saturating_add(1);
@@ -176,6 +175,7 @@ impl Queue {
                 wait.map(|wait| now.plus(wait))
             }
         };
+        self.stalled_since = (!self.stalled.is_empty()).then(|| self.stalled_since.unwrap_or(now));
         if let Some(lane) = self.lanes.get_mut(&sending.subject) {
             match again {
                 Some(at) => {
@@ -217,7 +217,7 @@ impl Queue {
         });
         let (why, wait) = match stop {
             DeliveryStop::Failed(why) => {
-                let tries = self.entries.get_mut(first).map_or(0, |entry| {
+                let tries = self.entries.get_mut(*first).map_or(0, |entry| {
                     entry.tries = entry.tries.saturating_add(1);
                     entry.tries
                 });
@@ -226,6 +226,14 @@ impl Queue {
                     return None;
                 }
                 (why, backoff(tries, config.first_retry, config.last_retry, random))
+            }
+            DeliveryStop::Busy(why) if Reason::Outage.matches(&why) => {
+                // The node has not handled this message, and therefore none that follows it.
+                let subject = |sequence| self.entries.get(sequence).map(|entry| &entry.subject);
+                self.doubt.retain(|sequence| subject(*sequence) != Some(&sending.subject));
+                self.stalled.insert(sending.subject.clone());
+                let most = config.last_retry.min(MAX_RESEND_DELAY);
+                (why, backoff(failures, config.first_retry, most, random))
             }
             DeliveryStop::Busy(why) => {
                 (why, backoff(failures, config.first_retry, config.last_retry, random))
@@ -253,7 +261,7 @@ impl Queue {
 
     /// Stops the delivery of a message. Returns false if it was stopped before.
     fn begin_settling(&mut self, sequence: u64) -> bool {
-        match self.entries.get_mut(&sequence) {
+        match self.entries.get_mut(sequence) {
             Some(entry) if entry.state != State::Settling => entry.state = State::Settling,
             _ => return false,
         }
@@ -265,41 +273,42 @@ impl Queue {
     /// Stops the delivery of all messages that are on disk, and returns their sequences.
     pub(super) fn drop_waiting(&mut self) -> Vec<u64> {
         let stored = self.entries.iter().filter(|(_, entry)| entry.state != State::Writing);
-        let mut sequences: Vec<u64> = stored.map(|(sequence, _)| *sequence).collect();
+        let mut sequences: Vec<u64> = stored.map(|(sequence, _)| sequence).collect();
         sequences.retain(|sequence| self.begin_settling(*sequence));
         sequences
     }
 
-    pub(super) fn settled(&mut self, sequence: u64, how: &Settled, next: u64) {
-        if *how == Settled::Expired {
-            self.expired = self.expired.saturating_add(1);
+    pub(super) fn settled(&mut self, sequence: u64, how: Settled, next: u64) {
+        match (how, self.remove(sequence, next)) {
+            (Settled::Expired, _) => self.expired = self.expired.saturating_add(1),
+            (Settled::Parked(why), Some(entry)) => self.park(sequence, entry.subject, why),
+            (Settled::Parked(_) | Settled::Handled, _) => {}
         }
-        self.remove(sequence, next);
     }
 
-    fn remove(&mut self, sequence: u64, next: u64) {
-        if self.entries.remove(&sequence).is_none() {
-            return;
-        }
+    fn remove(&mut self, sequence: u64, next: u64) -> Option<Entry> {
+        let entry = self.entries.remove(sequence)?;
+        self.bytes = self.bytes.saturating_sub(cost(&entry.subject, entry.size as usize));
         self.ahead.insert(sequence);
         let floor = self.floor(next);
         self.ahead = self.ahead.split_off(&floor);
+        Some(entry)
     }
 
     /// Everything below is settled, and that is on disk.
     fn floor(&self, next: u64) -> u64 {
-        self.entries.keys().next().copied().unwrap_or(next)
+        self.entries.keys().next().unwrap_or(next)
     }
 
     fn leave_lane(&mut self, sequence: u64) {
-        let Some(entry) = self.entries.get(&sequence) else { return };
+        let Some(entry) = self.entries.get(sequence) else { return };
         let subject = entry.subject.clone();
         if let Some(lane) = self.lanes.get_mut(&subject) {
             // It is nearly always the first. Scanning a long lane for each message would be slow.
             if lane.order.front() == Some(&sequence) {
                 lane.order.pop_front();
-            } else {
-                lane.order.retain(|other| *other != sequence);
+            } else if let Ok(at) = lane.order.binary_search(&sequence) {
+                lane.order.remove(at);
             }
         }
         self.refresh(&subject);
@@ -315,45 +324,15 @@ impl Queue {
         if lane.state == LaneState::Idle {
             let Some(first) = lane.order.front().copied() else {
                 self.lanes.remove(subject);
+                self.stalled.remove(subject);
                 return;
             };
             let waits = |entry: &Entry| entry.state == State::Waiting;
-            if self.entries.get(&first).is_some_and(waits) {
+            if self.entries.get(first).is_some_and(waits) {
                 lane.state = LaneState::Ready(first);
                 self.ready.insert(first, subject.clone());
             }
         }
-    }
-
-    pub(super) fn park(&mut self, sequence: u64, why: String) {
-        self.parked.insert(sequence, why);
-    }
-
-    /// Takes all parked messages, each of which is later reported to [`Queue::left`]. Until then,
-    /// no other operation can take them.
-    pub(super) fn take_parked(&mut self) -> Vec<u64> {
-        let taken = std::mem::take(&mut self.parked);
-        let sequences = taken.keys().copied().collect();
-        self.leaving.extend(taken);
-        sequences
-    }
-
-    /// Handles the result of storing that a message is no longer parked. If that failed, it is
-    /// parked again. Returns whether it is gone.
-    pub(super) fn left(&mut self, sequence: u64, on_disk: bool) -> bool {
-        let Some(why) = self.leaving.remove(&sequence) else { return false };
-        if !on_disk {
-            self.parked.insert(sequence, why);
-        }
-        on_disk
-    }
-
-    pub(super) fn parked(&self) -> impl Iterator<Item = (u64, &str)> {
-        self.parked.iter().map(|(sequence, why)| (*sequence, why.as_str()))
-    }
-
-    pub(super) fn parked_count(&self) -> usize {
-        self.parked.len()
     }
 
     /// Number of unsettled messages.
@@ -362,7 +341,16 @@ impl Queue {
     }
 
     pub(super) fn sequences(&self) -> impl Iterator<Item = u64> {
-        self.entries.keys().copied()
+        self.entries.keys()
+    }
+
+    /// The size of the unsettled messages, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn set_vacated(&mut self, is_vacated: bool) {
+        self.is_vacated = is_vacated;
     }
 
     pub(super) fn expired(&self) -> u64 {
@@ -374,6 +362,14 @@ impl Queue {
     }
 
     pub(super) fn problem(&self) -> Option<&str> {
-        self.problem.as_deref()
+        if self.is_vacated {
+            Some(
+                "its site has no members any more; the messages will expire unless a node joins it",
+            )
+        } else if self.is_unserved {
+            Some("no reachable node runs its subscriber")
+        } else {
+            self.problem.as_deref()
+        }
     }
 }

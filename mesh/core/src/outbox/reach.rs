@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use wattle_contracts::id::NodeId;
-use wattle_contracts::message::Group;
+use wattle_contracts::message::{Group, GroupSite};
+
+use super::OutboxTime;
 
 /// The nodes that are currently reachable.
 pub trait Reach {
@@ -11,6 +13,8 @@ pub trait Reach {
     fn connected(&self, node: NodeId) -> bool;
     /// The reachable nodes that run the handler of `group`, best first: see [`by_preference`].
     fn serving(&self, group: &Group) -> Vec<NodeId>;
+    /// The time at which `site` lost its last member, if it has none.
+    fn vacated(&self, site: &GroupSite) -> Option<OutboxTime>;
 }
 
 /// Another node that might receive messages.

@@ -4,7 +4,7 @@ use wattle_contracts::call::CallHeader;
 use wattle_contracts::id::{ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group};
 
-use super::{SendOutcome, Subscriptions};
+use super::{MessageRouter, SendOutcome};
 
 /// Why a delivery can't begin now. Its publisher tries again later.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -42,6 +42,20 @@ pub enum Refused {
         /// The subject of the messages.
         subject: Subject,
     },
+    /// The messages are for the instance of another site.
+    #[error("the instance of `{component}` on this node is not that of the messages' site")]
+    OtherSite {
+        /// The component that is to handle them.
+        component: ComponentId,
+    },
+    /// The site has not taken the version that subscribes, or has rolled it back.
+    #[error("the version of `{component}` at this site does not subscribe to `{subject}`")]
+    OtherVersion {
+        /// The component that is to handle them.
+        component: ComponentId,
+        /// The subject of the messages.
+        subject: Subject,
+    },
     /// The subscription was removed before the messages were sent.
     #[error("the subscription no longer exists")]
     Unsubscribed,
@@ -49,7 +63,11 @@ pub enum Refused {
 
 impl From<Refused> for DeliveryReply {
     fn from(refused: Refused) -> Self {
-        Self { handled: 0, stopped: Some(DeliveryStop::Busy(refused.to_string())) }
+        let stop = match refused {
+            Refused::OtherSite { .. } => DeliveryStop::NotHere,
+            refused => DeliveryStop::Busy(refused.to_string()),
+        };
+        Self { handled: 0, stopped: Some(stop) }
     }
 }
 
@@ -65,7 +83,7 @@ pub fn check_delivery(
     delivery: &Delivery,
     target: &ComponentId,
     first: Option<NodeId>,
-    subscriptions: &Subscriptions,
+    router: MessageRouter<'_>,
 ) -> Result<(), Refused> {
     let Delivery { publisher, group, subject, .. } = delivery;
     // State about a publisher is kept permanently, so only known nodes may create it.
@@ -76,11 +94,12 @@ pub fn check_delivery(
         return Err(Refused::UnknownKeyRotation { publisher: *publisher, first: claimed });
     }
     // The publisher may know of a declaration that is still on its way here.
-    if subscriptions.component(group) != Some(target) {
+    if router.handler(group, router.me) != Some(target) {
         let (component, group) = (target.clone(), group.clone());
         return Err(Refused::UnknownHandler { component, group });
     }
-    if !subscriptions.takes(group, subject) {
+    router.check_site(group.site.as_ref(), target, subject, *publisher)?;
+    if group.site.is_none() && !router.subscriptions.takes(group, subject) {
         let (group, subject) = (group.clone(), subject.clone());
         return Err(Refused::UnknownSubscription { group, subject });
     }
@@ -110,7 +129,9 @@ mod tests {
     use wattle_contracts::record::{App, SubscriptionSpec};
 
     use super::*;
-    use crate::outbox::{CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, call_header};
+    use crate::outbox::{
+        CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, SiteDirectory, Subscriptions, call_header,
+    };
 
     const PUBLISHER: NodeId = NodeId::from_bytes([1; 32]);
     const OTHER: NodeId = NodeId::from_bytes([2; 32]);
@@ -141,8 +162,10 @@ mod tests {
         let other: ComponentId = "shop/web".parse().unwrap();
         let (known, wanted) = (Some(PUBLISHER), delivery("orders.new"));
         let rotated = Delivery { first: Some(OTHER), ..wanted.clone() };
-        assert_eq!(check_delivery(&wanted, &target, known, &subscriptions), Ok(()));
-        assert_eq!(check_delivery(&rotated, &target, Some(OTHER), &subscriptions), Ok(()));
+        let sites = &SiteDirectory::default();
+        let at = |subscriptions| MessageRouter { me: OTHER, subscriptions, sites };
+        assert_eq!(check_delivery(&wanted, &target, known, at(&subscriptions)), Ok(()));
+        assert_eq!(check_delivery(&rotated, &target, Some(OTHER), at(&subscriptions)), Ok(()));
         for (delivery, target, first, subscriptions, why) in [
             (&wanted, &target, None, &subscriptions, "is not known here yet"),
             (&rotated, &target, known, &subscriptions, "is not known here yet"),
@@ -151,7 +174,7 @@ mod tests {
             (&wanted, &other, known, &subscriptions, "`shop/web` is not known here"),
             (&delivery("a"), &target, known, &subscriptions, "to subscribe to `a`"),
         ] {
-            let refused = check_delivery(delivery, target, first, subscriptions).unwrap_err();
+            let refused = check_delivery(delivery, target, first, at(subscriptions)).unwrap_err();
             assert!(refused.to_string().contains(why), "{refused}");
         }
     }

@@ -3,14 +3,22 @@
 //! A message counts against every app that it waits for. An app's limit is a multiple of the space
 //! that is still free (Choudhury and Hahne's dynamic queue length threshold), so an app that never
 //! takes its messages leaves room for the others, however many apps there are.
+//!
+//! A provider that sets the size of its queue has that space to itself, and does not count here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use wattle_contracts::id::AppName;
+use serde::{Deserialize, Serialize};
+use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::message::Group;
+use wattle_contracts::record::QueueLimits;
 
-use super::{Config, Outbox};
+use super::{Config, Outbox, OutboxTime, Subscriptions};
+
+/// The overhead of a message in the queue of one site, in bytes. It bounds the memory of messages
+/// that wait for many sites.
+const BYTES_PER_SITE: u64 = 64;
 
 /// An app's limit as a multiple of the free space. Alone, it can fill three quarters.
 const SHARE_OF_FREE_SPACE: u64 = 3;
@@ -18,6 +26,27 @@ const SHARE_OF_FREE_SPACE: u64 = 3;
 /// Whether an app that holds `held` units of a shared resource may take more while `free` are left.
 pub fn is_within_share(held: u64, free: u64) -> bool {
     held < free.saturating_mul(SHARE_OF_FREE_SPACE)
+}
+
+/// The provider that accepted a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PublishedThrough {
+    /// The provider.
+    pub provider: ComponentId,
+    /// Its limits at that time. They apply if it is no longer declared.
+    pub limits: QueueLimits,
+}
+
+/// A message that is held; its body is on disk.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) taken: OutboxTime,
+    /// Its size with the overhead, in bytes.
+    pub(super) size: u32,
+    /// The index of its provider's [`Account`].
+    pub(super) account: u32,
+    /// Number of queues that have not settled it.
+    pub(super) queues: u32,
 }
 
 /// A number of messages and their size.
@@ -28,81 +57,180 @@ struct Usage {
 }
 
 impl Usage {
-    fn add(&mut self, bytes: u64) {
-        self.messages += 1;
-        self.bytes = self.bytes.saturating_add(bytes);
+    fn plus(self, other: Self) -> Self {
+        let bytes = self.bytes.saturating_add(other.bytes);
+        Self { messages: self.messages + other.messages, bytes }
     }
 
-    fn remove(&mut self, bytes: u64) {
-        self.messages = self.messages.saturating_sub(1);
-        self.bytes = self.bytes.saturating_sub(bytes);
+    /// Subtracts a queue's overhead, and the message itself if that queue `is_last`.
+    fn release(&mut self, held: &Held, group: &Group, is_last: bool) {
+        let size = if is_last { held.size.into() } else { 0 };
+        self.messages = self.messages.saturating_sub(is_last.into());
+        self.bytes = self.bytes.saturating_sub(size + overhead([group]));
     }
 }
 
-/// The space in use, in total and by app.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Space {
+fn overhead<'a>(groups: impl IntoIterator<Item = &'a Group>) -> u64 {
+    groups.into_iter().filter(|group| group.site.is_some()).count() as u64 * BYTES_PER_SITE
+}
+
+/// The messages of one provider, in total and by the app that they wait for.
+#[derive(Debug, Default)]
+struct Account {
+    provider: Option<ComponentId>,
+    limits: QueueLimits,
     total: Usage,
     apps: BTreeMap<AppName, Usage>,
 }
 
+/// The space in use.
+#[derive(Debug, Default)]
+pub(super) struct Space {
+    /// An account without messages is reused.
+    accounts: Vec<Account>,
+    /// The number of queues by app, for the messages that were published for several apps.
+    shared: BTreeMap<u64, BTreeMap<AppName, usize>>,
+}
+
 impl Space {
+    /// Finds or opens the account of a provider, and sets its limits.
+    pub(super) fn account(&mut self, through: Option<&PublishedThrough>) -> u32 {
+        let provider = through.map(|through| &through.provider);
+        let own = self.accounts.iter().position(|account| account.provider.as_ref() == provider);
+        let unused = || self.accounts.iter().position(|account| account.total.messages == 0);
+        let index = own.or_else(unused).unwrap_or(self.accounts.len());
+        if index == self.accounts.len() {
+            self.accounts.push(Account::default());
+        }
+        if let Some(account) = self.accounts.get_mut(index) {
+            account.provider = provider.cloned();
+            account.limits = through.map(|through| through.limits).unwrap_or_default();
+        }
+        u32::try_from(index).unwrap_or(u32::MAX)
+    }
+
+    pub(super) fn limits(&self, account: u32) -> QueueLimits {
+        self.accounts.get(account as usize).map(|account| account.limits).unwrap_or_default()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        let is_unused =
+            |account: &Account| account.total == Usage::default() && account.apps.is_empty();
+        self.shared.is_empty() && self.accounts.iter().all(is_unused)
+    }
+
     /// Counts a message, once for each app among `groups`.
-    pub(super) fn add(&mut self, bytes: u64, groups: &BTreeSet<Group>) {
-        self.total.add(bytes);
-        for app in groups.iter().map(|group| &group.app).collect::<BTreeSet<_>>() {
-            self.apps.entry(app.clone()).or_default().add(bytes);
+    pub(super) fn add(&mut self, sequence: u64, held: &Held, groups: &BTreeSet<Group>) {
+        let Some(account) = self.accounts.get_mut(held.account as usize) else { return };
+        let usage = |overhead| Usage { messages: 1, bytes: u64::from(held.size) + overhead };
+        account.total = account.total.plus(usage(overhead(groups)));
+        let groups: Vec<&Group> = groups.iter().collect();
+        let mut queues = BTreeMap::new();
+        for of_app in groups.chunk_by(|one, next| one.app == next.app) {
+            let Some(Group { app, .. }) = of_app.first() else { continue };
+            let counted = account.apps.entry(app.clone()).or_default();
+            *counted = counted.plus(usage(overhead(of_app.iter().copied())));
+            if of_app.len() < groups.len() {
+                queues.insert(app.clone(), of_app.len());
+            }
+        }
+        if !queues.is_empty() {
+            self.shared.insert(sequence, queues);
         }
     }
 
-    /// Releases a message for `group`. It still waits for the `remaining` groups.
-    pub(super) fn remove(&mut self, bytes: u64, group: &Group, remaining: &BTreeSet<Group>) {
-        if remaining.is_empty() {
-            self.total.remove(bytes);
-        }
-        if remaining.iter().all(|other| other.app != group.app)
-            && let Some(usage) = self.apps.get_mut(&group.app)
-        {
-            usage.remove(bytes);
+    /// Releases a message for `group`, which `held` no longer counts.
+    pub(super) fn remove(&mut self, sequence: u64, held: &Held, group: &Group) {
+        let Some(account) = self.accounts.get_mut(held.account as usize) else { return };
+        let is_last = held.queues == 0;
+        account.total.release(held, group, is_last);
+        let of_app = self.shared.get_mut(&sequence).and_then(|queues| queues.get_mut(&group.app));
+        let is_last_of_app = of_app.map_or(is_last, |queues| {
+            *queues = queues.saturating_sub(1);
+            *queues == 0
+        });
+        if let Some(usage) = account.apps.get_mut(&group.app) {
+            usage.release(held, group, is_last_of_app);
             if usage.messages == 0 {
-                self.apps.remove(&group.app);
+                account.apps.remove(&group.app);
             }
         }
+        if is_last {
+            self.shared.remove(&sequence);
+        }
+    }
+
+    /// The sum of `usage` over the accounts in the space that all apps share.
+    fn common(&self, usage: impl Fn(&Account) -> Option<Usage>) -> Usage {
+        let common = self.accounts.iter().filter(|account| !account.limits.has_own_space());
+        common.filter_map(usage).fold(Usage::default(), Usage::plus)
     }
 }
 
 impl Outbox {
-    /// Checks that the outbox, and each app among `groups`, has room for a message of `size` bytes.
-    pub(super) fn check_room(&self, size: u64, groups: &BTreeSet<Group>) -> Result<(), Full> {
-        let Config { max_messages, max_bytes, .. } = self.config;
-        let Space { total, apps } = &self.space;
-        let free_messages = max_messages.saturating_sub(total.messages) as u64;
-        let free_bytes = max_bytes.saturating_sub(total.bytes);
-        if free_messages == 0 || size > free_bytes {
-            return Err(self.full(None, *total));
+    /// Applies the declared limits to the waiting messages. A provider that is no longer declared
+    /// keeps its last ones.
+    pub fn set_limits(&mut self, subscriptions: &Subscriptions) {
+        for account in &mut self.space.accounts {
+            let declared = account.provider.as_ref().and_then(|id| subscriptions.limits(id));
+            account.limits = declared.unwrap_or(account.limits);
         }
-        let mut usages = groups.iter().filter_map(|group| apps.get_key_value(&group.app));
-        let over_share = usages.find(|(_, usage)| {
-            !is_within_share(usage.messages as u64, free_messages)
-                || !is_within_share(usage.bytes, free_bytes)
-        });
-        over_share.map_or(Ok(()), |(app, usage)| Err(self.full(Some(app), *usage)))
     }
 
-    fn full(&self, app: Option<&AppName>, Usage { messages, bytes }: Usage) -> Full {
-        let queues = self.queues.iter();
-        let most = queues
-            .filter(|(group, _)| app.is_none_or(|app| group.app == *app))
-            .map(|(group, queue)| (group, queue.len() + queue.parked_count()))
-            .max_by_key(|(_, count)| *count);
-        Full {
+    /// Checks that there is room for a message of `size` bytes: in its provider's own space, or else
+    /// in the outbox and in the share of each app among `groups`.
+    pub(super) fn check_room(
+        &self,
+        account: u32,
+        size: u64,
+        groups: &BTreeSet<Group>,
+    ) -> Result<(), Full> {
+        let Config { max_messages, max_bytes, .. } = self.config;
+        let own =
+            self.space.accounts.get(account as usize).filter(|own| own.limits.has_own_space());
+        let limits = own.map(|own| own.limits).unwrap_or_default();
+        let max_messages = limits.max_messages.map_or(max_messages, |most| most as usize);
+        let max_bytes = limits.max_bytes.unwrap_or(max_bytes);
+        let full = |app: Option<&AppName>, Usage { messages, bytes }| Full {
             app: app.cloned(),
+            provider: own.and_then(|own| own.provider.clone()).map(Box::new),
             messages,
             bytes,
-            max_messages: self.config.max_messages,
-            max_bytes: self.config.max_bytes,
-            most: most.map(|(group, count)| (group.clone(), count)),
+            max_messages,
+            max_bytes,
+            most: self.longest_queue(app, own.map(|_| account)),
+        };
+        let total = own.map_or_else(|| self.space.common(|one| Some(one.total)), |own| own.total);
+        let free_messages = max_messages.saturating_sub(total.messages) as u64;
+        let free_bytes = max_bytes.saturating_sub(total.bytes);
+        if free_messages == 0 || size.saturating_add(overhead(groups)) > free_bytes {
+            return Err(full(None, total));
         }
+        if own.is_some() {
+            return Ok(());
+        }
+        for app in groups.iter().map(|group| &group.app).collect::<BTreeSet<_>>() {
+            let usage = self.space.common(|account| account.apps.get(app).copied());
+            if !is_within_share(usage.messages as u64, free_messages)
+                || !is_within_share(usage.bytes, free_bytes)
+            {
+                return Err(full(Some(app), usage));
+            }
+        }
+        Ok(())
+    }
+
+    /// The queue with the most messages of the account `own`, or in the common space.
+    fn longest_queue(&self, app: Option<&AppName>, own: Option<u32>) -> Option<(Group, usize)> {
+        let counts = |account| match own {
+            Some(own) => account == own,
+            None => !self.space.limits(account).has_own_space(),
+        };
+        let queues =
+            self.queues.iter().filter(|(group, _)| app.is_none_or(|app| group.app == *app));
+        let sizes = queues.map(|(group, queue)| (group, queue.held(counts)));
+        let longest = sizes.filter(|(_, count)| *count > 0).max_by_key(|(_, count)| *count);
+        longest.map(|(group, count)| (group.clone(), count))
     }
 }
 
@@ -111,6 +239,8 @@ impl Outbox {
 pub struct Full {
     /// The app that has used up its share; `None` if the whole outbox is full.
     pub app: Option<AppName>,
+    /// The provider whose own space is used up.
+    pub provider: Option<Box<ComponentId>>,
     /// The number of messages that wait: for that app, or in total.
     pub messages: usize,
     /// Their size in bytes.
@@ -125,14 +255,20 @@ pub struct Full {
 
 impl fmt::Display for Full {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { app, messages, bytes, max_messages, max_bytes, most } = self;
-        match app {
-            None => write!(
+        let Self { app, provider, messages, bytes, max_messages, max_bytes, most } = self;
+        match (provider, app) {
+            (Some(provider), _) => write!(
+                f,
+                "the queue of `{provider}` on this node is full: {messages} messages ({bytes} \
+                 bytes) wait, of at most {max_messages} (`max_messages`) and {max_bytes} bytes \
+                 (`max_size`)"
+            )?,
+            (None, None) => write!(
                 f,
                 "the outbox of this node is full: {messages} messages ({bytes} bytes) wait, of at \
                  most {max_messages} ({max_bytes} bytes)"
             )?,
-            Some(app) => write!(
+            (None, Some(app)) => write!(
                 f,
                 "the outbox of this node is full for app `{app}`: {messages} messages ({bytes} \
                  bytes) wait for it, and the rest of {max_messages} ({max_bytes} bytes) is for other \
@@ -157,34 +293,51 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::outbox::{OutboxTime, Settled};
+    use crate::outbox::Settled;
+
+    const GROUPS: [&str; 5] = ["a/one", "a/two:cell=x", "a/two:cell=y", "b/one", "c/one:cell=x"];
+
+    /// The usage of the messages that still wait for one of the groups that `counts` selects.
+    fn usage(held: &[(u64, BTreeSet<Group>)], counts: impl Fn(&Group) -> bool) -> Usage {
+        let one = |(size, groups): &(u64, BTreeSet<Group>)| {
+            let groups: Vec<&Group> = groups.iter().filter(|group| counts(group)).collect();
+            (!groups.is_empty()).then(|| Usage { messages: 1, bytes: size + overhead(groups) })
+        };
+        held.iter().filter_map(one).fold(Usage::default(), Usage::plus)
+    }
 
     proptest! {
         #[test]
         fn the_counted_space_is_that_of_the_messages_that_are_held(
-            steps in proptest::collection::vec((0..5_u8, 1..16_usize, 0..2000_usize), 0..80),
+            steps in proptest::collection::vec((0..5_u8, 1..32_usize, 0..2000_usize), 0..80),
         ) {
-            const GROUPS: [&str; 4] = ["a/one", "a/two", "b/one", "c/one"];
             let config = Config { max_messages: 20, max_bytes: 20_000, ..Config::default() };
-            let mut outbox = Outbox::new(config, 1, [], []);
+            let (mut outbox, subject) = (Outbox::new(config, 1, [], []), "a".parse().unwrap());
+            let mut held: Vec<(u64, BTreeSet<Group>)> = Vec::new();
             for (step, choice, size) in steps {
                 if step == 0 {
-                    let group = GROUPS[choice % 4].parse().unwrap();
+                    let group = GROUPS[choice % 5].parse().unwrap();
                     for sequence in outbox.drop_waiting(&group) {
                         outbox.settled(&group, sequence, Settled::Handled);
                     }
+                    held.iter_mut().for_each(|(_, groups)| _ = groups.remove(&group));
                 } else {
-                    let chosen = (0..4).filter(|bit| (choice >> bit) & 1 == 1).map(|bit| GROUPS[bit]);
+                    let chosen = (0..5).filter(|bit| (choice >> bit) & 1 == 1).map(|bit| GROUPS[bit]);
                     let groups = chosen.map(|group| group.parse().unwrap()).collect();
-                    if let Ok(sequence) = outbox.publish(OutboxTime(0), &"a".parse().unwrap(), size, &groups) {
+                    let provider = format!("a/p{step}").parse().unwrap();
+                    let through = PublishedThrough { provider, limits: QueueLimits::default() };
+                    if let Ok(sequence) = outbox.publish(OutboxTime(0), &subject, size, &groups, Some(&through)) {
                         outbox.written(sequence, true);
+                        held.push((crate::outbox::cost(&subject, size), groups));
                     }
                 }
-                let mut expected = Space::default();
-                outbox.messages.values().for_each(|held| expected.add(held.size, &held.groups));
-                prop_assert_eq!(&outbox.space, &expected);
-                let bytes: u64 = outbox.messages.values().map(|held| held.size).sum();
-                prop_assert!(outbox.messages.len() <= 20 && bytes <= 20_000);
+                let total = outbox.space.common(|account| Some(account.total));
+                prop_assert_eq!(total, usage(&held, |_| true));
+                prop_assert!(total.messages == outbox.messages.len() && total.messages <= 20 && total.bytes <= 20_000);
+                for app in ["a", "b", "c"].map(|app| app.parse::<AppName>().unwrap()) {
+                    let counted = outbox.space.common(|account| account.apps.get(&app).copied());
+                    prop_assert_eq!(counted, usage(&held, |group| group.app == app));
+                }
             }
         }
     }

@@ -47,12 +47,12 @@ impl Outbox {
     /// The status of each group. Groups that never had a waiting message are left out.
     pub fn status(&self, time: OutboxTime) -> Vec<GroupStatus> {
         let one = |(group, queue): (&Group, &super::Queue)| {
-            let held = |sequence: u64| self.messages.get(&sequence);
+            let held = |sequence: u64| self.messages.get(sequence);
             let oldest = queue.sequences().next().and_then(held);
             GroupStatus {
                 group: group.clone(),
                 waiting: queue.len(),
-                bytes: queue.sequences().filter_map(held).map(|held| held.size).sum(),
+                bytes: queue.bytes(),
                 oldest: oldest.map(|held| time.since(held.taken)),
                 parked: queue.parked_count(),
                 expired: queue.expired(),
@@ -64,20 +64,17 @@ impl Outbox {
     }
 
     /// The parked messages, by group.
-    pub fn parked(&self, time: OutboxTime) -> Vec<ParkedMessage> {
-        let of = |(group, queue): (&Group, &super::Queue)| {
-            let one = |(sequence, why): (u64, &str)| {
-                let held = self.messages.get(&sequence)?;
+    pub fn parked(&self, time: OutboxTime) -> impl Iterator<Item = ParkedMessage> {
+        self.queues.iter().flat_map(move |(group, queue)| {
+            queue.parked().filter_map(move |(sequence, subject, why)| {
                 Some(ParkedMessage {
                     group: group.clone(),
                     sequence,
-                    subject: held.subject.clone(),
-                    age: time.since(held.taken),
+                    subject: subject.clone(),
+                    age: time.since(self.messages.get(sequence)?.taken),
                     why: why.into(),
                 })
-            };
-            queue.parked().filter_map(one).collect::<Vec<_>>()
-        };
-        self.queues.iter().flat_map(of).collect()
+            })
+        })
     }
 }

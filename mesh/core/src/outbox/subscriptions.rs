@@ -1,17 +1,23 @@
 //! The subscriptions of the declared apps.
 
+mod versions;
+
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{ComponentId, Subject, SubjectPattern};
+use wattle_contracts::id::{AppName, ComponentId, LabelSelector, Subject, SubjectPattern};
 use wattle_contracts::message::Group;
-use wattle_contracts::record::{App, BridgeDirection, BridgeSpec, Record, UpdateVerdicts};
+use wattle_contracts::record::{
+    App, BridgeDirection, BridgeSpec, ProviderKind, QueueLimits, Record, UpdateVerdicts,
+};
 
+use self::versions::VersionedSubscriptions;
+use super::PublishedThrough;
 use crate::rollout::Outcome;
 
 /// The subscriptions of all declared apps. They come from the records, so a message is kept even
 /// for a subscriber whose nodes are unreachable.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct Subscriptions {
     components: BTreeMap<Group, ComponentId>,
     /// The subscriptions by the first token of their pattern; under `None` if that is a wildcard.
@@ -20,9 +26,24 @@ pub struct Subscriptions {
     outlets: BTreeSet<Group>,
     /// The patterns that bridges bring into the mesh, by the broker's provider.
     inward: BTreeMap<ComponentId, Vec<SubjectPattern>>,
+    /// The components, providers and outlets that have an instance at each site.
+    per_site: BTreeMap<ComponentId, SiteRule>,
+    /// The messaging providers, with the mesh's subjects that may be published through them.
+    providers: BTreeMap<ComponentId, (Vec<SubjectPattern>, QueueLimits)>,
+    versions: BTreeMap<AppName, VersionedSubscriptions>,
 }
 
-#[derive(Debug)]
+/// The sites at which a component or provider has an instance.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SiteRule {
+    /// The label that defines them.
+    pub(super) label: String,
+    /// The nodes that are eligible.
+    pub(super) on: LabelSelector,
+    is_component: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
 struct Subscription {
     pattern: SubjectPattern,
     group: Group,
@@ -82,7 +103,7 @@ impl Subscriptions {
         for app in apps {
             let id = |name| ComponentId::new(app.name.clone(), name);
             for spec in &app.subscriptions {
-                let group = Group { app: app.name.clone(), name: spec.group.clone() };
+                let group = Group::new(app.name.clone(), spec.group.clone());
                 all.components.insert(group.clone(), id(spec.component.clone()));
                 let of = || match &spec.provider {
                     Some(provider) => Side::Broker(id(provider.clone())),
@@ -93,13 +114,35 @@ impl Subscriptions {
                 }
             }
             all.insert_brokers(app);
+            all.insert_sites(app);
+            for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_messaging()) {
+                let subjects = match &spec.kind {
+                    ProviderKind::Messaging { subjects } => subjects.clone(),
+                    _ => Vec::new(),
+                };
+                all.providers.insert(id(name.clone()), (subjects, spec.queue));
+            }
         }
         all
     }
 
+    fn insert_sites(&mut self, app: &App) {
+        let components = app.components.iter();
+        let components = components.map(|(name, spec)| (name.clone(), &spec.per, &spec.on, true));
+        let outlets = app.outlets().filter_map(|(name, outlet)| {
+            let spec = app.providers.get(outlet.provider)?;
+            Some((name, &spec.per, &spec.on, false))
+        });
+        for (name, per, on, is_component) in components.chain(outlets) {
+            let Some(label) = per.clone() else { continue };
+            let rule = SiteRule { label, on: on.clone(), is_component };
+            self.per_site.insert(ComponentId::new(app.name.clone(), name), rule);
+        }
+    }
+
     fn insert_brokers(&mut self, app: &App) {
         for (name, outlet) in app.outlets() {
-            let group = Group { app: app.name.clone(), name: name.clone() };
+            let group = Group::new(app.name.clone(), name.clone());
             self.components.insert(group.clone(), ComponentId::new(app.name.clone(), name));
             if !outlet.is_bridge {
                 self.outlets.insert(group);
@@ -134,7 +177,7 @@ impl Subscriptions {
     pub fn recipients(&self, origin: &MessageOrigin, subject: &Subject) -> Vec<Group> {
         let enters = match origin {
             MessageOrigin::Component(provider) => {
-                let outlet = Group { app: provider.app.clone(), name: provider.name.clone() };
+                let outlet = Group::new(provider.app.clone(), provider.name.clone());
                 return self.outlets.get(&outlet).cloned().into_iter().collect();
             }
             MessageOrigin::Broker { provider, is_own: false } => {
@@ -177,7 +220,48 @@ impl Subscriptions {
 
     /// The component that handles the messages of `group`; for a broker, the outlet to it.
     pub fn component(&self, group: &Group) -> Option<&ComponentId> {
-        self.components.get(group)
+        self.components.get(&group.declared())
+    }
+
+    /// Whether any component or broker has an instance at each site.
+    pub fn has_sites(&self) -> bool {
+        !self.per_site.is_empty()
+    }
+
+    /// The label that defines the sites of a component or outlet, unless it is shared.
+    pub fn per(&self, id: &ComponentId) -> Option<&str> {
+        self.per_site.get(id).map(|rule| rule.label.as_str())
+    }
+
+    pub(super) fn site_rule(&self, group: &Group) -> Option<&SiteRule> {
+        self.per_site.get(self.component(group)?)
+    }
+
+    /// The declared limits of a messaging provider.
+    pub(super) fn limits(&self, provider: &ComponentId) -> Option<QueueLimits> {
+        self.providers.get(provider).map(|(_, limits)| *limits)
+    }
+
+    /// The provider whose limits apply to a message, with those that are declared now. A message
+    /// without one, such as an operator's, takes a provider of its recipients' apps that covers its
+    /// subject: the one that keeps it longest.
+    pub fn limits_for<'g>(
+        &self,
+        through: Option<PublishedThrough>,
+        subject: &Subject,
+        groups: impl IntoIterator<Item = &'g Group>,
+        config: &super::Config,
+    ) -> Option<PublishedThrough> {
+        if let Some(PublishedThrough { provider, limits }) = through {
+            let limits = self.limits(&provider).unwrap_or(limits);
+            return Some(PublishedThrough { provider, limits });
+        }
+        let apps: BTreeSet<&AppName> = groups.into_iter().map(|group| &group.app).collect();
+        let covering = self.providers.iter().filter(|(id, (subjects, _))| {
+            apps.contains(&id.app) && subjects.iter().any(|pattern| pattern.matches(subject))
+        });
+        let longest = covering.max_by_key(|(_, (_, limits))| limits.max_age(config.max_age));
+        longest.map(|(id, (_, limits))| PublishedThrough { provider: id.clone(), limits: *limits })
     }
 
     /// The patterns to which `provider` must subscribe at its broker.

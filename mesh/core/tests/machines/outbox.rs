@@ -2,14 +2,17 @@
 
 mod cases;
 mod handling;
+mod outages;
+mod retention;
 mod schedules;
+mod sites;
 mod space;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::{DeliveryReply, Group};
+use wattle_contracts::message::{DeliveryReply, Group, GroupSite};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::*;
 use wattle_mesh_core::time::Time;
@@ -34,6 +37,7 @@ fn config() -> Config {
 struct Roads {
     connected: BTreeSet<NodeId>,
     serving: Vec<NodeId>,
+    vacated: Option<OutboxTime>,
 }
 
 impl Reach for Roads {
@@ -44,5 +48,9 @@ impl Reach for Roads {
     fn serving(&self, _: &Group) -> Vec<NodeId> {
         let reached = |node: &&NodeId| self.connected.contains(node);
         self.serving.iter().filter(reached).copied().collect()
+    }
+
+    fn vacated(&self, _: &GroupSite) -> Option<OutboxTime> {
+        self.vacated
     }
 }

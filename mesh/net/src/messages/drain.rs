@@ -59,5 +59,6 @@ impl Messenger {
         // Can't fail, because `self` owns the sender.
         let _ = state.wait_for(|state| state.active == 0).await;
         self.note_clock().await;
+        self.save_sites(None).await;
     }
 }

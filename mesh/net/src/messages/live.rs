@@ -2,21 +2,22 @@
 //! waiting for the result.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{AppName, ComponentId, NodeId, Subject};
-use wattle_contracts::message::{Group, LiveMessage};
+use wattle_contracts::message::{Group, GroupSite, LiveMessage};
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::{MessageOrigin, Reach as _, is_within_share};
+use wattle_mesh_core::outbox::{PublishedFrom, is_within_share};
 
 use super::counts::one_more;
 use super::{DeliveredMessage, MAX_LIVE_MESSAGES, MeshPublishError, Messenger, check_size};
 
-/// The function name of calls that carry live messages.
-pub(super) const FUNCTION: &str = "handle-live";
+/// The function name of calls that carry live messages. `:LABEL=VALUE` follows it in those for
+/// a per-site subscriber.
+const FUNCTION: &str = "handle-live";
 /// Timeout for delivering and handling a live message.
 const LIVE_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -25,40 +26,68 @@ const LIVE_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 #[error("the subscriber is busy, or runs on no reachable node")]
 pub struct NotTaken;
 
-/// The number of live messages in flight, by the app that they are for.
-#[derive(Default)]
-pub(super) struct LiveSlots(Mutex<BTreeMap<AppName, usize>>);
+/// The app that a live message is for, and the site if its subscriber has several.
+type SlotOwner = (AppName, Option<GroupSite>);
+
+/// The number of live messages in flight, in total and by their owner.
+pub(super) struct LiveSlots {
+    capacity: usize,
+    counts: Mutex<(usize, BTreeMap<SlotOwner, usize>)>,
+}
 
 /// One live message in flight, counted until this is dropped.
 struct LiveSlot {
     slots: Arc<LiveSlots>,
-    app: AppName,
+    owner: SlotOwner,
 }
 
 impl LiveSlots {
-    /// Counts a message for `app`, unless it has used up its share.
-    fn take(self: &Arc<Self>, app: &AppName) -> Option<LiveSlot> {
-        let mut counts = self.counts();
-        let free = MAX_LIVE_MESSAGES.saturating_sub(counts.values().sum());
-        let held = counts.get(app).copied().unwrap_or(0);
+    pub(super) fn new(capacity: usize) -> Arc<Self> {
+        Arc::new(Self { capacity, counts: Mutex::default() })
+    }
+
+    /// Counts a message for `group`, unless its app has used up its share at that site.
+    fn take(self: &Arc<Self>, group: &Group) -> Option<LiveSlot> {
+        let (total, counts) = &mut *self.counts();
+        let owner = (group.app.clone(), group.site.clone());
+        let held = counts.get(&owner).copied().unwrap_or(0);
+        let free = self.capacity.saturating_sub(*total).min(MAX_LIVE_MESSAGES.saturating_sub(held));
         is_within_share(held as u64, free as u64).then(|| {
-            counts.insert(app.clone(), held + 1);
-            LiveSlot { slots: Arc::clone(self), app: app.clone() }
+            *total += 1;
+            counts.insert(owner.clone(), held + 1);
+            LiveSlot { slots: Arc::clone(self), owner }
         })
     }
 
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<AppName, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn counts(&self) -> MutexGuard<'_, (usize, BTreeMap<SlotOwner, usize>)> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for LiveSlot {
     fn drop(&mut self) {
-        let mut counts = self.slots.counts();
-        match counts.get_mut(&self.app) {
+        let (total, counts) = &mut *self.slots.counts();
+        *total -= 1;
+        match counts.get_mut(&self.owner) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => _ = counts.remove(&self.app),
+            _ => _ = counts.remove(&self.owner),
         }
+    }
+}
+
+/// A live message that all its recipients share. It is encoded when the first of them needs that.
+struct SharedMessage {
+    message: LiveMessage,
+    encoded: OnceLock<Result<Bytes, CallError>>,
+    trace: TraceContext,
+}
+
+/// The addressed site in the name of a function that carries live messages; `None` for any other
+/// function.
+pub(super) fn site_in(function: &str) -> Option<Option<GroupSite>> {
+    match function.strip_prefix(FUNCTION)? {
+        "" => Some(None),
+        rest => rest.strip_prefix(':')?.parse().ok().map(Some),
     }
 }
 
@@ -66,42 +95,42 @@ impl Messenger {
     /// Sends a message to one node of each group that subscribes to its subject. Returns once it is
     /// in flight. The outcome is not reported.
     pub fn publish_live(&self, subject: &Subject, body: Vec<u8>) -> Result<(), MeshPublishError> {
-        self.pass_live(&MessageOrigin::Mesh, subject, body, TraceContext::default()).map(drop)
+        let from = PublishedFrom::operator(None);
+        self.pass_live(&from, subject, body, TraceContext::default()).map(drop)
     }
 
-    /// Sends a live message from `origin`, whose handling belongs to `trace`. Returns the number of
-    /// groups that it was sent to.
+    /// Sends a live message, whose handling belongs to `trace`. Returns the number of groups that
+    /// it was sent to.
     pub fn pass_live(
         &self,
-        origin: &MessageOrigin,
+        from: &PublishedFrom,
         subject: &Subject,
         body: Vec<u8>,
         trace: TraceContext,
     ) -> Result<usize, MeshPublishError> {
         check_size(&body)?;
         let reach = self.reach();
-        let groups = reach.subscriptions.recipients(origin, subject);
-        let slots: Vec<_> = groups.iter().map(|group| self.inner.live.take(&group.app)).collect();
+        let groups = reach.recipients(from, subject)?;
+        let slots: Vec<_> = groups.iter().map(|group| self.take_slot(group)).collect();
         // A group that is too slow misses the message; the others still get it.
         if !slots.is_empty() && slots.iter().all(Option::is_none) {
             one_more(&self.inner.counters.refused_full);
             return Err(MeshPublishError::Busy);
         }
         one_more(&self.inner.counters.live_published);
+        let message = LiveMessage { subject: subject.clone(), body };
+        let message = Arc::new(SharedMessage { message, encoded: OnceLock::new(), trace });
         let mut passed = 0;
         for (group, slot) in groups.into_iter().zip(slots) {
-            let target = reach.subscriptions.component(&group);
-            let node = reach.serving(&group).first().map(|node| self.inner.mesh.present(*node));
-            let (Some(target), Some(node), Some(slot)) = (target.cloned(), node, slot) else {
+            let (Some((node, target)), Some(slot)) = (reach.best(&group), slot) else {
                 one_more(&self.inner.counters.live_lost);
                 continue;
             };
             passed += 1;
-            let message = LiveMessage { subject: subject.clone(), body: body.clone() };
-            let messenger = self.clone();
+            let (messenger, message) = (self.clone(), Arc::clone(&message));
             tokio::spawn(async move {
                 let _slot = slot;
-                if let Err(error) = messenger.pass_on(node, &target, message, trace).await {
+                if let Err(error) = messenger.pass_on(node, &group, &target, &message).await {
                     one_more(&messenger.inner.counters.live_lost);
                     tracing::debug!(component = %target, %error, "a live message was lost");
                 }
@@ -120,14 +149,15 @@ impl Messenger {
         trace: TraceContext,
     ) -> Result<(), NotTaken> {
         let reach = self.reach();
-        let Some(target) = reach.subscriptions.component(group).cloned() else {
+        if reach.router().handler(group, self.me()).is_none() {
             self.count_live_lost();
             return Ok(());
-        };
-        let node = self.inner.mesh.present(*reach.serving(group).first().ok_or(NotTaken)?);
+        }
+        let (node, target) = reach.best(group).ok_or(NotTaken)?;
         drop(reach);
-        let _slot = self.inner.live.take(&group.app).ok_or(NotTaken)?;
-        let Err(error) = self.pass_on(node, &target, message, trace).await else { return Ok(()) };
+        let _slot = self.take_slot(group).ok_or(NotTaken)?;
+        let message = SharedMessage { message, encoded: OnceLock::new(), trace };
+        let Err(error) = self.pass_on(node, group, &target, &message).await else { return Ok(()) };
         // Another node may have become unreachable after its handler ran.
         let is_gone_here = error.kind == ErrorKind::Unreachable && node == self.me();
         if error.kind == ErrorKind::Overloaded || is_gone_here {
@@ -148,30 +178,53 @@ impl Messenger {
         one_more(&self.inner.counters.live_lost);
     }
 
+    fn take_slot(&self, group: &Group) -> Option<LiveSlot> {
+        let slots = if group.site.is_some() { &self.inner.live_at_sites } else { &self.inner.live };
+        slots.take(group)
+    }
+
     async fn pass_on(
         &self,
         node: NodeId,
+        group: &Group,
         target: &ComponentId,
-        message: LiveMessage,
-        trace: TraceContext,
+        SharedMessage { message, encoded, trace }: &SharedMessage,
     ) -> Result<(), CallError> {
         if node == self.me() {
-            return self.handle_live(target, message, trace).await;
+            self.check_site(group.site.as_ref(), target, message, node)?;
+            return self.handle_live(target, message.clone(), *trace).await;
         }
-        let payload = wire::encode(&message).map_err(internal)?;
-        let header = self.header(target, FUNCTION, LIVE_MESSAGE_TIMEOUT, trace);
-        self.inner.mesh.call(node, header, payload.into(), None).await.map(drop)
+        let encode = || wire::encode(message).map(Bytes::from).map_err(internal);
+        let payload = encoded.get_or_init(encode).clone()?;
+        let function =
+            group.site.as_ref().map_or(FUNCTION.into(), |site| format!("{FUNCTION}:{site}"));
+        let header = self.header(target, &function, LIVE_MESSAGE_TIMEOUT, *trace);
+        self.inner.mesh.call(node, header, payload, None).await.map(drop)
+    }
+
+    fn check_site(
+        &self,
+        site: Option<&GroupSite>,
+        target: &ComponentId,
+        message: &LiveMessage,
+        publisher: NodeId,
+    ) -> Result<(), CallError> {
+        let checked = self.reach().router().check_site(site, target, &message.subject, publisher);
+        checked.map_err(|refused| CallError::new(ErrorKind::NotAllowed, refused.to_string()))
     }
 
     pub(super) async fn serve_live(
         &self,
+        publisher: NodeId,
+        site: Option<&GroupSite>,
         header: &CallHeader,
         payload: &[u8],
     ) -> Result<Bytes, CallError> {
         let message: LiveMessage = wire::decode(payload).map_err(internal)?;
         let target = &header.route.target;
+        self.check_site(site, target, &message, publisher)?;
         // Any member can send this, so check that the component has subscribed to the subject.
-        if !self.subscriptions().handles(target, &message.subject) {
+        if site.is_none() && !self.subscriptions().handles(target, &message.subject) {
             let why = format!(
                 "`{target}` is not known on node {} to subscribe to `{}`",
                 self.me().short(),
@@ -207,7 +260,7 @@ mod tests {
 
     #[test]
     fn a_slow_app_leaves_slots_to_the_others() {
-        let slots = Arc::<LiveSlots>::default();
+        let slots = LiveSlots::new(MAX_LIVE_MESSAGES);
         let fill = |app: &str| {
             let app = app.parse().unwrap();
             std::iter::from_fn(|| slots.take(&app)).collect::<Vec<_>>()
@@ -215,6 +268,6 @@ mod tests {
         let held = [fill("slow"), fill("other")];
         assert_eq!(held.each_ref().map(Vec::len), [768, 192]);
         drop(held);
-        assert!(slots.counts().is_empty());
+        assert!(slots.counts().1.is_empty());
     }
 }

@@ -1,12 +1,15 @@
-//! Node reachability, for the outbox.
+//! The subscribers and their reachability, for the outbox.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use wattle_contracts::id::NodeId;
-use wattle_contracts::message::Group;
-use wattle_mesh_core::outbox::{DeliveryCandidate, Reach, Subscriptions, by_preference};
+use wattle_contracts::id::{ComponentId, NodeId, Subject, SubjectPattern};
+use wattle_contracts::message::{Group, GroupSite};
+use wattle_mesh_core::outbox::{
+    MessageRouter, OutboxTime, PublishedFrom, Reach, SiteDirectory, Subscriptions,
+};
 
-use super::{MessageHandler, Messenger};
+use super::{MeshPublishError, MessageHandler, Messenger};
 use crate::Mesh;
 use crate::view::View;
 
@@ -17,18 +20,58 @@ pub(super) struct ReachNow {
     mesh: Mesh,
     view: Arc<View>,
     pub(super) subscriptions: Arc<Subscriptions>,
+    sites: Arc<SiteDirectory>,
     handler: Arc<dyn MessageHandler>,
 }
 
 impl Messenger {
     pub(super) fn reach(&self) -> ReachNow {
-        ReachNow {
-            me: self.me(),
-            mesh: self.inner.mesh.clone(),
-            view: self.inner.mesh.view(),
-            subscriptions: self.subscriptions(),
-            handler: Arc::clone(&self.inner.handler),
+        let subscriptions = self.subscriptions();
+        let (view, sites) = self.view_and_sites(&subscriptions);
+        let (mesh, handler) = (self.inner.mesh.clone(), Arc::clone(&self.inner.handler));
+        ReachNow { me: self.me(), mesh, view, subscriptions, sites, handler }
+    }
+
+    /// The queues that would get a message now.
+    pub fn recipients(&self, from: &PublishedFrom, subject: &Subject) -> BTreeSet<Group> {
+        let reach = self.reach();
+        reach.router().recipients(from, subject, &*reach.view)
+    }
+
+    /// The patterns to which `provider` must subscribe at its broker: the declared ones, and those
+    /// of the version that this node's site runs.
+    pub fn asked_of(&self, provider: &ComponentId) -> BTreeSet<SubjectPattern> {
+        let reach = self.reach();
+        let mut patterns = reach.subscriptions.asked_of(provider);
+        if reach.subscriptions.per(provider).is_some() {
+            patterns.extend(reach.router().running(reach.me, &provider.app).asked_of(provider));
         }
+        patterns
+    }
+}
+
+impl ReachNow {
+    pub(super) fn router(&self) -> MessageRouter<'_> {
+        MessageRouter { me: self.me, subscriptions: &self.subscriptions, sites: &self.sites }
+    }
+
+    /// The queues that get a message, unless it would miss sites that it is meant for.
+    pub(super) fn recipients(
+        &self,
+        from: &PublishedFrom,
+        subject: &Subject,
+    ) -> Result<BTreeSet<Group>, MeshPublishError> {
+        Ok(self.router().checked_recipients(from, subject, &*self.view, self.view.is_partial)?)
+    }
+
+    /// The best node for a message of `group`, and the component that handles it there.
+    pub(super) fn best(&self, group: &Group) -> Option<(NodeId, ComponentId)> {
+        let node = *self.nodes(group).first()?;
+        Some((node, self.router().handler(group, node)?.clone()))
+    }
+
+    fn nodes(&self, group: &Group) -> Vec<NodeId> {
+        self.router().serving(group, &*self.view, |component| self.handler.runs(component))
     }
 }
 
@@ -39,15 +82,10 @@ impl Reach for ReachNow {
     }
 
     fn serving(&self, group: &Group) -> Vec<NodeId> {
-        let Some(component) = self.subscriptions.component(group) else { return Vec::new() };
-        let own = self.handler.runs(component).then_some(self.me);
-        let others = self.view.nodes.values().filter(|node| !node.is_self);
-        let others = others.map(|node| DeliveryCandidate {
-            node: node.id,
-            is_reachable: node.is_reachable(),
-            runs_handler: node.runs.components.contains_key(component),
-            round_trip: node.rtt,
-        });
-        by_preference(own, others).into_iter().map(|node| self.mesh.first(node)).collect()
+        self.nodes(group).into_iter().map(|node| self.mesh.first(node)).collect()
+    }
+
+    fn vacated(&self, site: &GroupSite) -> Option<OutboxTime> {
+        self.sites.vacated(site)
     }
 }

@@ -66,7 +66,7 @@ impl Messenger {
         // The view excludes revoked nodes.
         let first = mesh.view().node(publisher).map(|_| mesh.first(publisher));
         let target = &header.route.target;
-        let checked = check_delivery(&delivery, target, first, &self.subscriptions());
+        let checked = check_delivery(&delivery, target, first, self.reach().router());
         match checked {
             Ok(()) => self.receive(target.clone(), delivery, header.trace).await,
             Err(refused) => refused.into(),

@@ -9,7 +9,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, Receipt};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Action, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL, Refused,
+    Action, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL,
     SendOutcome, Sending, Settled,
 };
 
@@ -17,8 +17,9 @@ use super::Messenger;
 use super::counts::one_more;
 
 impl Messenger {
-    /// Performs the actions that are due, and returns the time until the next one.
-    pub(super) fn step(&self) -> Duration {
+    /// Performs the actions that are due, and returns the time until the next one. Unless the
+    /// node `has_new_reach`, only the queues that have changed are checked.
+    pub(super) fn step(&self, has_new_reach: bool) -> Duration {
         if self.inner.deliveries.is_stopping() {
             return EXPIRY_CHECK_INTERVAL;
         }
@@ -27,7 +28,12 @@ impl Messenger {
         let mut actions = Vec::new();
         let (pause, waits) = {
             let outbox = &mut self.outbox().0;
-            outbox.step(now, time, &reach, &mut actions);
+            outbox.set_limits(&reach.subscriptions);
+            if has_new_reach {
+                outbox.step(now, time, &reach, &mut actions);
+            } else {
+                outbox.step_changed(now, time, &reach, &mut actions);
+            }
             (outbox.wake_at(now).since(now), !outbox.is_empty())
         };
         self.act(actions);
@@ -110,9 +116,11 @@ impl Messenger {
     }
 
     async fn send(&self, sending: &Sending) -> SendOutcome {
-        let Some(component) = self.subscriptions().component(&sending.group).cloned() else {
-            // The subscription was removed meanwhile. The messages were not sent, and stay queued.
-            return Refused::Unsubscribed.into();
+        let to = self.inner.mesh.present(sending.node);
+        let component = match self.reach().router().destination(sending, to) {
+            Ok(component) => component.clone(),
+            // The messages were not sent, and stay queued.
+            Err(refused) => return refused.into(),
         };
         let (trace, sequences) = self.inner.traces.together(&sending.sequences);
         let messages = match self.bodies(sequences).await {
@@ -123,7 +131,6 @@ impl Messenger {
             }
         };
         let delivery = sending.delivery(self.me(), self.inner.mesh.first(self.me()), messages);
-        let to = self.inner.mesh.present(sending.node);
         if to == self.me() {
             return SendOutcome::Answered(self.receive(component, delivery, trace).await);
         }

@@ -6,7 +6,9 @@ use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, TraceContext};
 use wattle_contracts::id::{ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Group, MessageId};
-use wattle_mesh_core::outbox::{ClockNote, OutboxTime, Settled, StoredGroup, StoredMessage};
+use wattle_mesh_core::outbox::{
+    ClockNote, OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage,
+};
 
 use crate::StoreError;
 
@@ -19,6 +21,8 @@ pub struct KeptMessage {
     pub body: Vec<u8>,
     /// The time at which it was accepted from its publisher.
     pub taken: OutboxTime,
+    /// The provider whose limits apply to it.
+    pub through: Option<PublishedThrough>,
     /// The recipient groups.
     pub groups: BTreeSet<Group>,
 }
@@ -28,8 +32,8 @@ pub struct KeptMessage {
 pub struct StoredMessages {
     /// Greater than every sequence number assigned so far.
     pub next: u64,
-    /// The unsettled messages.
-    pub messages: Vec<StoredMessage>,
+    /// The encoded directory of sites, if one was saved.
+    pub sites: Option<Vec<u8>>,
     /// The last checkpoint of the age clock.
     pub clock: Option<ClockNote>,
     /// The stored state of each group.
@@ -44,8 +48,15 @@ pub struct StoredMessages {
 /// Persistent storage for messages. A completed write survives a crash, and writes become durable
 /// in the order in which they were requested.
 pub trait MessageStore: Send + Sync + 'static {
-    /// Loads everything except the bodies.
+    /// Loads everything except the unsettled messages.
     fn load(&self) -> Result<StoredMessages, StoreError>;
+
+    /// Loads the next unsettled messages from the sequence `from` on, in order and without their
+    /// bodies. Returns none after the last.
+    fn messages(&self, from: u64) -> Result<Vec<StoredMessage>, StoreError>;
+
+    /// Saves the encoded directory of sites.
+    fn save_sites(&self, sites: Vec<u8>) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Stores a message under a new sequence number.
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>>;

@@ -1,8 +1,25 @@
 //! Published messages, and those that wait for their subscribers.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::Group;
+use wattle_contracts::id::{AppName, CellName, Labels, NodeId, Subject};
+use wattle_contracts::message::{Group, GroupSite};
+use wattle_mesh_core::statement::Backlog;
+
+use crate::NodeInfo;
+
+/// The question for a node's [`OutboxReply`].
+pub const OUTBOX_QUESTION: &str = "outbox";
+
+/// The question for a node's [`ParkedReply`], with a [`ParkedQuery`].
+pub const PARKED_QUESTION: &str = "outbox-parked";
+
+/// The question that applies an [`OutboxChangeRequest`], and returns a [`ParkedChange`].
+pub const OUTBOX_CHANGE_QUESTION: &str = "outbox-change";
+
+/// Maximum number of parked messages in the response to a question.
+pub const MAX_LISTED_PARKED: usize = 200;
 
 /// A message to be published.
 #[derive(Debug, Serialize, Deserialize)]
@@ -13,6 +30,9 @@ pub struct PublishMessageRequest {
     pub body: String,
     /// Whether the message is written to disk and kept until it is delivered.
     pub durable: bool,
+    /// The only site whose per-site subscribers get it. Default: all sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<GroupSite>,
 }
 
 /// The response to `POST /v1/messages`.
@@ -23,9 +43,9 @@ pub struct PublishMessageReply {
 }
 
 /// The contents of a node's outbox.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct OutboxReply {
-    /// One entry per group of subscribers.
+    /// One entry per group of subscribers, and per site if the group has an instance at each.
     pub groups: Vec<OutboxGroup>,
 }
 
@@ -34,6 +54,9 @@ pub struct OutboxReply {
 pub struct OutboxGroup {
     /// The group.
     pub group: Group,
+    /// The site whose instance they wait for, if the subscriber has one for each.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<GroupSite>,
     /// The number of undelivered messages.
     pub waiting: u64,
     /// Their total size.
@@ -51,10 +74,13 @@ pub struct OutboxGroup {
 }
 
 /// The messages that wait for an operator.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ParkedReply {
     /// The parked messages of all groups that the caller may see.
     pub messages: Vec<ParkedInfo>,
+    /// The number of further ones, which the response to a question leaves out.
+    #[serde(default)]
+    pub omitted: u64,
 }
 
 /// One parked message.
@@ -62,6 +88,9 @@ pub struct ParkedReply {
 pub struct ParkedInfo {
     /// The group whose handler failed.
     pub group: Group,
+    /// The site whose instance failed, if the subscriber has one for each.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<GroupSite>,
     /// Its sequence number in the outbox.
     pub sequence: u64,
     /// The subject on which it was published.
@@ -79,4 +108,91 @@ pub struct ParkedChange {
     pub group: Group,
     /// The number of messages affected.
     pub messages: u64,
+}
+
+impl OutboxGroup {
+    /// The group with its site.
+    pub fn queue(&self) -> Group {
+        Group { site: self.site.clone(), ..self.group.clone() }
+    }
+}
+
+impl ParkedInfo {
+    /// The group with its site.
+    pub fn queue(&self) -> Group {
+        Group { site: self.site.clone(), ..self.group.clone() }
+    }
+}
+
+/// The arguments of [`PARKED_QUESTION`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ParkedQuery {
+    /// The only site whose queues are listed.
+    pub site: Option<GroupSite>,
+}
+
+/// The arguments of [`OUTBOX_CHANGE_QUESTION`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OutboxChangeRequest {
+    /// The group. Without a site, it includes the queues of all sites.
+    pub group: Group,
+    /// The operation.
+    pub change: OutboxChange,
+}
+
+/// An operation on the messages of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OutboxChange {
+    /// Requeues the parked messages.
+    Retry,
+    /// Deletes the parked messages.
+    DropParked,
+    /// Deletes the parked and the waiting messages.
+    DropAll,
+}
+
+impl OutboxChange {
+    /// The name, as in JSON and in the audit log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Retry => "retry",
+            Self::DropParked => "drop-parked",
+            Self::DropAll => "drop-all",
+        }
+    }
+}
+
+/// A member of the mesh, reachable or not, in the response to `GET /v1/outbox/holders`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OutboxHolder {
+    /// The node.
+    pub node: NodeId,
+    /// Its name, if that is known.
+    pub name: Option<String>,
+    /// Its cell, if that is known.
+    pub cell: Option<CellName>,
+    /// Its last known labels.
+    pub labels: Labels,
+    /// Whether its cell is a leaf.
+    pub in_leaf: bool,
+    /// Its last reported backlog, by the receiving app; `None` if it has reported none.
+    pub backlog: Option<BTreeMap<AppName, Backlog>>,
+    /// The time of the last contact in milliseconds since the Unix epoch, if it is unreachable.
+    pub last_contact_millis: Option<u64>,
+}
+
+/// A node of an earlier version lists its peers without their backlogs.
+impl From<&NodeInfo> for OutboxHolder {
+    fn from(node: &NodeInfo) -> Self {
+        Self {
+            node: node.id,
+            name: node.name.clone(),
+            cell: Some(node.cell.clone()),
+            labels: node.labels.clone(),
+            in_leaf: false,
+            backlog: None,
+            last_contact_millis: None,
+        }
+    }
 }

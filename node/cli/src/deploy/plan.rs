@@ -140,7 +140,14 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
             .map(|signed| ManifestMigrations { path: name.as_str().into(), signed: Some(signed) });
         (
             name.clone(),
-            ManifestProvider { kind, position: (0, 0), on, per: spec.per.clone(), migrations },
+            ManifestProvider {
+                kind,
+                position: (0, 0),
+                on,
+                per: spec.per.clone(),
+                migrations,
+                queue: spec.queue,
+            },
         )
     });
     Manifest {

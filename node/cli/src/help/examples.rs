@@ -114,7 +114,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "wattle publish readings --lines --durable < readings.txt",
         ],
     ),
-    ("outbox", &["wattle outbox"]),
+    ("outbox", &["wattle outbox", "wattle outbox --cell north"]),
     ("outbox parked", &["wattle outbox parked"]),
     ("outbox retry", &["wattle outbox retry shop/mailer"]),
     (

@@ -173,6 +173,7 @@ mod tests {
             on: Default::default(),
             per: None,
             migrations: None,
+            queue: Default::default(),
         };
         app.providers.insert("db".parse().unwrap(), db);
         app

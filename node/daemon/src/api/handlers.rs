@@ -32,6 +32,7 @@ use crate::calls::CallRouter;
 use crate::deploy::{ApplyError, Deployer};
 use crate::exporters::{self, MetricSources};
 use crate::node::Node;
+use crate::outbox::OutboxAdmin;
 use crate::providers::ProviderHost;
 use crate::questions::QuestionService;
 use crate::refresh::StateRefresher;
@@ -82,6 +83,7 @@ extractable! {
     providers: Arc<ProviderHost>,
     stores: Arc<StoreAdmin>,
     router: Arc<CallRouter>,
+    outbox: OutboxAdmin,
     questions: Arc<QuestionService>,
     deployer: Arc<Deployer>,
     sources: Arc<MetricSources>,

@@ -98,6 +98,7 @@ mod tests {
             on: Default::default(),
             per: None,
             migrations: None,
+            queue: Default::default(),
         };
         app.providers.insert(store.name.clone(), spec);
         let key = RecordKey::App(app.name.clone());

@@ -38,11 +38,15 @@ impl CallRouter {
             let reply = self.forward(RemoteNode::Any, link, header, request).await?;
             wire::decode(&reply.payload).map_err(|error| wire_error(&link.to, &error))
         };
-        asked.await.map_err(|error: CallError| match error.kind {
-            ErrorKind::NotAllowed | ErrorKind::NotLinked => PublishError::NotAllowed(error.message),
-            ErrorKind::Overloaded => PublishError::Full(error.message),
-            _ => PublishError::Other(error.message),
-        })?
+        asked.await.inspect_err(|error| context.note_failure(error)).map_err(
+            |error: CallError| match error.kind {
+                ErrorKind::NotAllowed | ErrorKind::NotLinked => {
+                    PublishError::NotAllowed(error.message)
+                }
+                ErrorKind::Overloaded => PublishError::Full(error.message),
+                _ => PublishError::Other(error.message),
+            },
+        )?
     }
 
     /// Handles a publish request from another node.

@@ -9,7 +9,7 @@ use wattle_contracts::call::{Encoding, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::MessageId;
 use wattle_contracts::provider::{BlobRequest, SqlError};
-use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind};
+use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind, ProviderSpec};
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::ImportTarget;
@@ -220,7 +220,19 @@ impl CallRouter {
         let request = outgoing::limited(request, &link.options.grant);
         let asked = AccessRequest::Function;
         let egress_call = EgressCall { source, contract: &contract, function: "handle", asked };
-        self.http_out(context, &egress_call, &desired, link, request, timeouts).await
+        // If any host is allowed, it may come from the input, and is no dependency of the app.
+        let is_listed = matches!(
+            desired.target(&link.to),
+            Ok(Target::Provider(ProviderSpec { kind: ProviderKind::HttpClient { hosts }, .. }))
+                if hosts.iter().all(|host| host != "*")
+        );
+        let host =
+            request.uri().authority().filter(|_| is_listed && context.outage.is_some()).cloned();
+        let answer = self.http_out(context, &egress_call, &desired, link, request, timeouts).await;
+        if let Some(host) = host {
+            context.note_http(host.host(), answer.as_ref().map(Response::status));
+        }
+        answer
     }
 
     /// Sends a request out of the mesh through the provider at the end of `link`: from here, where
@@ -260,7 +272,10 @@ impl CallRouter {
         let route = Arc::clone(&header.route);
         let sent = self.http_over_mesh(&link.options, header, request, timeouts).await;
         let response = sent.map_err(|error| {
-            http_message::failure_of_host(&error, &route).unwrap_or_else(|| error.into())
+            http_message::failure_of_host(&error, &route).unwrap_or_else(|| {
+                context.note_failure(&error);
+                error.into()
+            })
         })?;
         // Nodes of version 0.1 don't know this timeout.
         Ok(http_client::in_pace(response?, timeouts.between_bytes))

@@ -253,6 +253,12 @@ impl Remote for Elsewhere {
                 }
             };
             let reply = router.or_retry(options, call, to, outcome).await?;
+            // The callee has met an outage. Earlier versions ignore this body.
+            if let Some(outage) = reply.body.filter(|_| context.outage.is_some())
+                && let Ok(outage) = Box::pin(outage.collect(CallError::MAX_MESSAGE)).await
+            {
+                context.note_outage(String::from_utf8_lossy(&outage));
+            }
             Ok(reply.payload.into())
         })
     }

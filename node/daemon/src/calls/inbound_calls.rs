@@ -11,7 +11,7 @@ use wattle_node_api::COMMAND;
 use wattle_node_providers::http::http_client::{self, NoResponse};
 use wattle_node_providers::http::http_message::{self, OUTGOING};
 use wattle_node_providers::http::outgoing;
-use wattle_runtime::{Actor, CallContext};
+use wattle_runtime::{Actor, CallContext, OutageWatch};
 
 use super::CallRouter;
 use super::commands::command_here;
@@ -48,7 +48,20 @@ impl CallRouter {
         let CallRoute { encoding, contract, function, .. } = &*header.route;
         match encoding {
             Encoding::Values => {
-                actor.call(context_of(header), contract, function, &payload).await.map(Reply::new)
+                let mut context = context_of(header);
+                let watch = OutageWatch::begin(&mut context);
+                let result = actor.call(context, contract, function, &payload).await;
+                // The caller may be a message handler, which then uses up no try.
+                match (result, watch.end()) {
+                    (Ok(results), outage) => Ok(Reply {
+                        body: outage.map(BodyStream::from_bytes),
+                        ..Reply::new(results)
+                    }),
+                    (Err(error), Some(outage)) if error.kind == ErrorKind::Trapped => {
+                        Err(OutageWatch::explain(&outage, error))
+                    }
+                    (Err(error), _) => Err(error),
+                }
             }
             // Boxed to keep the futures of component calls small.
             _ => Box::pin(self.serve_otherwise(actor, header, payload, body)).await,
@@ -153,5 +166,6 @@ pub(super) fn context_of(header: &CallHeader) -> CallContext {
         trace: header.trace,
         hops: header.hops,
         depth: 0,
+        outage: None,
     }
 }

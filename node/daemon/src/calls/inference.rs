@@ -79,7 +79,14 @@ impl Remote for LinkedModels {
                 );
                 return Ok(InferenceReply::write(&Err(InferenceError::TooLarge(why))));
             }
-            match self.ask(&context, (source, contract, function), arguments).await {
+            let answer = self.ask(&context, (source, contract, function), arguments).await;
+            match answer.as_ref().map(|bytes| InferenceReply::error_in(bytes)) {
+                Ok(Some(InferenceError::Busy(why))) => context.note_outage(why),
+                Ok(Some(error)) => context.note_failure(error),
+                Ok(None) => {}
+                Err(error) => context.note_failure(error),
+            }
+            match answer {
                 // It was built against another definition, and could not read an error of this one.
                 Err(error) if error.kind == ErrorKind::Internal => Err(error),
                 Err(error) => Ok(InferenceReply::write(&Err(failed(error)))),

@@ -7,10 +7,10 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Subject};
-use wattle_contracts::message::MessageId;
+use wattle_contracts::message::{GroupSite, MessageId};
 use wattle_contracts::provider::PublishRequest;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
-use wattle_mesh_core::outbox::MessageOrigin;
+use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom};
 use wattle_mesh_net::{DeliveredMessage, MeshPublishError, MessageHandler};
 use wattle_runtime::{CallContext, IncomingMessage, PublishError};
 
@@ -69,21 +69,23 @@ impl CallRouter {
             }
             MessageSink::Broker => MessageOrigin::Component(target.clone()),
         };
-        self.publish(&origin, &subject, publication).await
+        let from = PublishedFrom::of(&desired, origin, source, target);
+        self.publish(&from.map_err(|error| refused(error.into()))?, &subject, publication).await
     }
 
-    /// Publishes for an operator.
+    /// Publishes for an operator: to the per-site subscribers of one `site`, or of all.
     pub(crate) async fn publish_for_operator(
         &self,
+        site: Option<GroupSite>,
         publication: Publication,
     ) -> Result<Option<MessageId>, PublishError> {
         let subject = subject(&publication)?;
-        self.publish(&MessageOrigin::Mesh, &subject, publication).await
+        self.publish(&PublishedFrom::operator(site), &subject, publication).await
     }
 
     async fn publish(
         &self,
-        origin: &MessageOrigin,
+        from: &PublishedFrom,
         subject: &Subject,
         publication: Publication,
     ) -> Result<Option<MessageId>, PublishError> {
@@ -91,15 +93,15 @@ impl CallRouter {
         let messenger = self.state.messenger().ok_or_else(starting)?;
         let Publication { body, durable, trace, .. } = publication;
         if !durable {
-            let groups = messenger.pass_live(origin, subject, body, trace).map_err(refused)?;
-            return match origin {
+            let groups = messenger.pass_live(from, subject, body, trace).map_err(refused)?;
+            return match &from.origin {
                 MessageOrigin::Component(broker) if groups == 0 => {
                     Err(PublishError::Other(self.no_way_to(broker)))
                 }
                 _ => Ok(None),
             };
         }
-        let kept = messenger.keep(origin, subject, body, trace).map_err(refused)?;
+        let kept = messenger.keep(from, subject, body, trace).map_err(refused)?;
         kept.await.map(Some).map_err(refused)
     }
 
@@ -119,6 +121,7 @@ fn refused(error: MeshPublishError) -> PublishError {
     match error {
         MeshPublishError::TooLarge { .. } => PublishError::TooLarge(why),
         MeshPublishError::Full(_) | MeshPublishError::Busy => PublishError::Full(why),
+        MeshPublishError::Site(_) => PublishError::NotAllowed(why),
         _ => PublishError::Other(why),
     }
 }

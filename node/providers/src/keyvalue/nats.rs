@@ -213,7 +213,7 @@ impl Store for KeyValue {
                 matches!(failure, Failure::NoBucket) || (is_read && failure.spoils_connection())
             };
             let reply = self.with_retry(|| self.run(&request), may_repeat).await;
-            reply.unwrap_or_else(|error| KeyValueReply::Failed(error.to_string()))
+            reply.unwrap_or_else(|error| KeyValueReply::Failed(error.for_component()))
         })
     }
 

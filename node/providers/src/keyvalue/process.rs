@@ -72,7 +72,7 @@ impl Store for Client {
             }
             let reply = self.operate(request).await;
             reply.map_or_else(
-                |error| KeyValueReply::Failed(error.to_string()),
+                |error| KeyValueReply::Failed(error.for_component()),
                 KeyValueReply::within_bounds,
             )
         })

@@ -177,7 +177,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         };
         Ok(match self.connect(store, backend).await {
             Ok(store) => store.handle(request).await,
-            Err(error) => failed(&error),
+            Err(error) => failed(&error.for_component()),
         })
     }
 

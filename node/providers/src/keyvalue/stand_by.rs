@@ -61,7 +61,7 @@ pub(crate) struct Away {
 impl Away {
     /// Converts the failure to the reply of a store without a standby.
     pub(crate) fn reply(self) -> KeyValueReply {
-        KeyValueReply::Failed(self.why)
+        KeyValueReply::Failed(BackendError::Unreachable(self.why.into()).for_component())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The messages on disk: those that this node keeps for others, and the ids of those that its components have handled.
 
+mod extras;
 mod handled;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{ClockNote, Epoch, OutboxTime, Settled, StoredGroup, StoredMessage};
 use wattle_mesh_net::{KeptMessage, MessageStore, StoreError, StoredMessages, WallClock};
 
+use self::extras::{EXTRAS, Extras};
 use super::{DamagedPage, Database, catch_damage};
 
 /// A message without its body, by its sequence.
@@ -27,6 +29,9 @@ pub(super) const HEADS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("
 pub(super) const BODIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("message_bodies");
 /// The state of each group, by name.
 const GROUPS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("message_groups");
+/// The directory of sites, under the key [`DIRECTORY`].
+const SITES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("message_sites");
+const DIRECTORY: &str = "directory";
 /// Above every sequence that was given out.
 pub(super) const NEXT: TableDefinition<'_, (), u64> = TableDefinition::new("message_next");
 /// The last saved reading of the clock by which messages age.
@@ -40,6 +45,10 @@ pub(super) const HANDLED: TableDefinition<'_, (&str, &[u8; 32], u64), ()> =
 
 /// Maximum number of deliveries whose bodies are read concurrently, each on a blocking thread.
 const MAX_READERS: usize = 4;
+/// Number of messages that are loaded at once.
+const PAGE: usize = 256;
+/// Estimated size of the row of one site, in bytes.
+const BYTES_PER_SITE: usize = 64;
 /// Number of sequences that one write reserves.
 const SEQUENCES_PER_RESERVATION: u64 = 1_000_000;
 
@@ -58,7 +67,7 @@ struct Head {
     subject: Subject,
     taken: OutboxTime,
     size: u64,
-    /// The groups that have not settled it, with the last failure where it is parked.
+    /// The shared groups that have not settled it, with the last failure where it is parked.
     groups: Vec<(Group, Option<String>)>,
 }
 
@@ -92,17 +101,8 @@ impl MessageTables {
             // Without it messages are kept for longer.
             all.clock = note.and_then(Result::ok);
         }
-        if let Some(table) = table(read.open_table(HEADS))? {
-            for entry in table.iter()? {
-                let (sequence, head) = entry?;
-                match wire::decode::<Head>(head.value()) {
-                    Ok(head) => all.messages.push(stored(sequence.value(), head)),
-                    Err(error) => tracing::error!(
-                        sequence = sequence.value(), %error,
-                        "skipping an unreadable message on disk"
-                    ),
-                }
-            }
+        if let Some(table) = table(read.open_table(SITES))? {
+            all.sites = table.get(DIRECTORY)?.map(|row| row.value().to_vec());
         }
         if let Some(table) = table(read.open_table(GROUPS))? {
             for entry in table.iter()? {
@@ -116,6 +116,29 @@ impl MessageTables {
         }
         handled::read(&read, &mut all)?;
         Ok(all)
+    }
+
+    fn read_page(&self, from: u64) -> Result<Vec<StoredMessage>> {
+        let (read, mut page) = (self.database.read()?, Vec::new());
+        let Some(heads) = table(read.open_table(HEADS))? else { return Ok(page) };
+        let extras = table(read.open_table(EXTRAS))?;
+        for entry in heads.range(from..)? {
+            let (sequence, head) = entry?;
+            match wire::decode::<Head>(head.value()) {
+                Ok(head) => page.push(stored(sequence.value(), head)),
+                Err(error) => tracing::error!(
+                    sequence = sequence.value(), %error,
+                    "skipping an unreadable message on disk"
+                ),
+            }
+            if page.len() == PAGE {
+                break;
+            }
+        }
+        if let Some(extras) = extras {
+            page.iter_mut().try_for_each(|message| extras::read(&extras, message))?;
+        }
+        Ok(page)
     }
 
     async fn write<F>(&self, change: F) -> Result<(), StoreError>
@@ -164,6 +187,7 @@ fn stored(sequence: u64, head: Head) -> StoredMessage {
         subject: head.subject,
         size: usize::try_from(head.size).unwrap_or(usize::MAX),
         taken: head.taken,
+        through: None,
         groups: head.groups,
     }
 }
@@ -204,7 +228,7 @@ fn head(heads: &Heads<'_>, sequence: u64) -> Result<Option<Head>> {
 
 fn settle_one(
     transaction: &WriteTransaction,
-    heads: &mut Heads<'_>,
+    (heads, extras): (&mut Heads<'_>, &mut Extras<'_>),
     (group, sequence, how): &(Group, u64, Settled),
 ) -> Result<()> {
     if *how == Settled::Expired {
@@ -212,16 +236,24 @@ fn settle_one(
     }
     let Some(mut found) = head(heads, *sequence)? else { return Ok(()) };
     match how {
+        _ if group.site.is_some() => {
+            if let (true, Settled::Parked(why)) =
+                (extras::remove_queue(extras, *sequence, group)?, how)
+            {
+                extras::set_queue(extras, *sequence, group, Some(why))?;
+            }
+        }
         Settled::Parked(why) => {
             let own = found.groups.iter_mut().filter(|(other, _)| other == group);
             own.for_each(|(_, parked)| *parked = Some(why.clone()));
         }
         Settled::Handled | Settled::Expired => found.groups.retain(|(other, _)| other != group),
     }
-    if found.groups.is_empty() {
+    if found.groups.is_empty() && !extras::is_queued(extras, *sequence)? {
         heads.remove(*sequence)?;
+        extras::remove_provider(extras, *sequence)?;
         transaction.open_table(BODIES)?.remove(*sequence)?;
-    } else {
+    } else if group.site.is_none() {
         heads.insert(*sequence, wire::encode(&found)?.as_slice())?;
     }
     Ok(())
@@ -232,14 +264,27 @@ impl MessageStore for MessageTables {
         self.read_all().map_err(failed)
     }
 
+    fn messages(&self, from: u64) -> Result<Vec<StoredMessage>, StoreError> {
+        self.read_page(from).map_err(failed)
+    }
+
+    fn save_sites(&self, sites: Vec<u8>) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.write(move |transaction| {
+            transaction.open_table(SITES)?.insert(DIRECTORY, sites.as_slice())?;
+            Ok(())
+        }))
+    }
+
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let KeptMessage { subject, body, taken, groups } = message;
+            let KeptMessage { subject, body, taken, through, groups } = message;
+            let (sites, groups): (Vec<_>, Vec<_>) =
+                groups.into_iter().partition(|group| group.site.is_some());
             let groups = groups.into_iter().map(|group| (group, None)).collect();
             let head = Head { subject, taken, size: body.len() as u64, groups };
             let head = wire::encode(&head).map_err(|error| StoreError(error.to_string()))?;
             let set_aside = Arc::clone(&self.set_aside);
-            let room = (head.len() + body.len()) as u64;
+            let room = (head.len() + body.len() + sites.len() * BYTES_PER_SITE) as u64;
             let keep = move |transaction: &WriteTransaction| {
                 if sequence >= set_aside.load(Ordering::Relaxed) {
                     let next = sequence.saturating_add(SEQUENCES_PER_RESERVATION);
@@ -248,7 +293,11 @@ impl MessageStore for MessageTables {
                 }
                 transaction.open_table(HEADS)?.insert(sequence, head.as_slice())?;
                 transaction.open_table(BODIES)?.insert(sequence, body.as_slice())?;
-                Ok(())
+                let extras = &mut transaction.open_table(EXTRAS)?;
+                through
+                    .iter()
+                    .try_for_each(|through| extras::set_provider(extras, sequence, through))?;
+                sites.iter().try_for_each(|group| extras::set_queue(extras, sequence, group, None))
             };
             self.database.write_with_room(room, keep).await.map_err(failed)
         })
@@ -289,7 +338,10 @@ impl MessageStore for MessageTables {
             // as handled.
             let written = self.database.write_soon(move |transaction| {
                 let mut heads = transaction.open_table(HEADS)?;
-                settled.iter().try_for_each(|one| settle_one(transaction, &mut heads, one))
+                let mut extras = transaction.open_table(EXTRAS)?;
+                settled
+                    .iter()
+                    .try_for_each(|one| settle_one(transaction, (&mut heads, &mut extras), one))
             });
             written.await.map_err(failed)
         })
@@ -319,6 +371,7 @@ impl MessageStore for MessageTables {
             let group = group.clone();
             self.write(move |transaction| {
                 let mut heads = transaction.open_table(HEADS)?;
+                let mut extras = transaction.open_table(EXTRAS)?;
                 for (old, new) in moved {
                     let Some(found) = head(&heads, old)? else { continue };
                     let mut bodies = transaction.open_table(BODIES)?;
@@ -328,11 +381,22 @@ impl MessageStore for MessageTables {
                     bodies.insert(new, copy.as_slice())?;
                     // Settling the old message reopens this table.
                     drop(bodies);
-                    let groups = vec![(group.clone(), None)];
+                    if let Some(through) = extras::provider(&extras, old)? {
+                        extras::set_provider(&mut extras, new, &through)?;
+                    }
+                    let mut groups = Vec::new();
+                    match group.site {
+                        Some(_) => extras::set_queue(&mut extras, new, &group, None)?,
+                        None => groups.push((group.clone(), None)),
+                    }
                     let renewed = Head { taken, groups, ..found };
                     heads.insert(new, wire::encode(&renewed)?.as_slice())?;
                     // Settle it as handled: only the other groups still need the old message.
-                    settle_one(transaction, &mut heads, &(group.clone(), old, Settled::Handled))?;
+                    settle_one(
+                        transaction,
+                        (&mut heads, &mut extras),
+                        &(group.clone(), old, Settled::Handled),
+                    )?;
                 }
                 Ok(())
             })

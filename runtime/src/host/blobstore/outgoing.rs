@@ -56,7 +56,8 @@ impl OutgoingValue {
         let pipe = Arc::clone(&self.pipe.0);
         let data = pipe.read();
         self.upload = Some(spawn(async move {
-            let sent = actor.host_services.blobs(context, &actor.id, request, Some(data)).await;
+            let sent =
+                actor.host_services.blobs(context.clone(), &actor.id, request, Some(data)).await;
             let outcome = match sent {
                 Ok(answer) => match answer.reply {
                     BlobReply::Failed(why) => Err(why),
@@ -65,6 +66,7 @@ impl OutgoingValue {
                 Err(why) => Err(why),
             };
             if let Err(why) = &outcome {
+                context.note_failure(why);
                 pipe.close(why);
             }
             outcome

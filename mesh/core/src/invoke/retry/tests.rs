@@ -68,13 +68,7 @@ impl Caller {
 
 fn store_on(home: u8) -> DesiredState {
     let node = Some(node(home));
-    provided(ProviderSpec {
-        kind: ProviderKind::KeyValue,
-        node,
-        on: Default::default(),
-        per: None,
-        migrations: None,
-    })
+    provided(ProviderSpec { node, ..ProviderSpec::new(ProviderKind::KeyValue) })
 }
 
 #[test]

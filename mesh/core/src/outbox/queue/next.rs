@@ -23,32 +23,58 @@ impl Queue {
             return;
         }
         let before = self.node;
-        let Some(node) = self.choose(now, group, config, reach) else { return };
+        let chosen = self.choose(now, group, config, reach);
+        self.is_unserved = chosen.is_none() && self.busy == 0;
+        let Some(node) = chosen else { return };
         if before != Some(node) {
             actions.push(Action::Assign { group: group.clone(), node });
         }
         let floor = self.floor(next);
-        let mut passed_over = Vec::new();
-        while self.busy < config.lanes {
-            let Some((first, subject)) = self.ready.pop_first() else { break };
-            let sequences = self.batch(&subject, floor, config);
-            let Some(lane) = self.lanes.get_mut(&subject) else { continue };
-            if sequences.is_empty() {
-                passed_over.push((first, subject));
-                continue;
+        let mut start = |queue: &mut Self, subject: &Subject| {
+            let sequences = queue.start(subject, floor, config);
+            let is_started = !sequences.is_empty();
+            if is_started {
+                let (group, subject) = (group.clone(), subject.clone());
+                actions.push(Action::Deliver(Sending { group, node, subject, sequences, floor }));
             }
-            lane.state = LaneState::Busy;
-            self.busy += 1;
-            for sequence in &sequences {
-                self.doubt.insert(*sequence);
-                if let Some(entry) = self.entries.get_mut(sequence) {
-                    entry.state = State::UnderWay;
-                }
-            }
-            let group = group.clone();
-            actions.push(Action::Deliver(Sending { group, node, subject, sequences, floor }));
+            is_started
+        };
+        for subject in self.stalled.clone() {
+            start(self, &subject);
         }
-        self.ready.extend(passed_over);
+        let mut from = 0;
+        while let Some((&first, subject)) = self.ready.range(from..).next() {
+            // Stalled lanes keep their places, so that an outage is not probed with every subject.
+            if self.busy >= config.lanes || (self.stalled.len() >= config.lanes && first != floor) {
+                break;
+            }
+            let subject = subject.clone();
+            // With a full window, only messages that were sent before can go.
+            if !start(self, &subject) && self.doubt.last().is_none_or(|last| *last <= first) {
+                break;
+            }
+            from = first.saturating_add(1);
+        }
+    }
+
+    /// Marks the next batch of a lane as in flight, if the lane may send, and returns it.
+    fn start(&mut self, subject: &Subject, floor: u64, config: &Config) -> Vec<u64> {
+        let sequences = self.batch(subject, floor, config);
+        let Some(lane) = self.lanes.get_mut(subject) else { return Vec::new() };
+        let LaneState::Ready(first) = lane.state else { return Vec::new() };
+        if sequences.is_empty() || self.busy >= config.lanes {
+            return Vec::new();
+        }
+        lane.state = LaneState::Busy;
+        self.ready.remove(&first);
+        self.busy += 1;
+        for sequence in &sequences {
+            self.doubt.insert(*sequence);
+            if let Some(entry) = self.entries.get_mut(*sequence) {
+                entry.state = State::UnderWay;
+            }
+        }
+        sequences
     }
 
     /// The next batch of a lane, as far as the window allows. The oldest message is always allowed,
@@ -58,9 +84,10 @@ impl Queue {
         let mut room = config.window.saturating_sub(self.ahead.len() + self.doubt.len());
         let mut bytes = 0usize;
         let order = self.lanes.get(subject).into_iter().flat_map(|lane| &lane.order);
-        for sequence in order.take(config.batch) {
-            let Some(entry) = self.entries.get(sequence) else { break };
-            bytes = bytes.saturating_add(entry.size);
+        let most = if self.stalled.contains(subject) { 1 } else { config.batch };
+        for sequence in order.take(most) {
+            let Some(entry) = self.entries.get(*sequence) else { break };
+            bytes = bytes.saturating_add(entry.size as usize);
             let too_large = !sequences.is_empty() && bytes > config.batch_bytes;
             if entry.state != State::Waiting || too_large {
                 break;
@@ -109,7 +136,13 @@ impl Queue {
         if let Some(node) = self.node.filter(|node| serving.contains(node)) {
             // Its refusals from before it ran the component again no longer count.
             self.refused = None;
-            return Some(node);
+            // Another replica may reach the dependency that this one lacks.
+            let is_stuck = self.stalled_since.is_some_and(|at| now.since(at) >= config.move_after);
+            if is_stuck && self.busy == 0 && self.doubt.is_empty() {
+                let next = serving.iter().copied().min_by_key(|other| (*other <= node, *other));
+                (self.node, self.away, self.stalled_since) = (next, None, None);
+            }
+            return self.node;
         }
         // Deliveries in flight must finish before anything goes to another node.
         let best = serving.first().copied().filter(|_| self.busy == 0)?;
@@ -133,13 +166,13 @@ impl Queue {
     }
 
     /// The next time after `now` at which something can be sent, if nothing else changes.
-    pub(in crate::outbox) fn wake_at(&self, now: Time, config: &Config) -> Time {
+    pub(in crate::outbox) fn wake_at(&self, now: Time, config: &Config) -> Option<Time> {
         let later = self.later.first().map(|(at, _)| *at);
         let sends = !self.ready.is_empty();
         let moves = |since: Option<Time>| Some(since.filter(|_| sends)?.plus(config.move_after));
         let (away, refused) = (moves(self.away), moves(self.refused));
         let held = Some(self.held_until).filter(|_| sends);
         let all = [later, away, refused, held].into_iter().flatten().filter(|at| *at > now);
-        all.min().unwrap_or(Time::NEVER)
+        all.min()
     }
 }

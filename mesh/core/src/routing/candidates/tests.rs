@@ -96,7 +96,7 @@ fn a_provider_is_served_by_its_home_or_by_all_that_carry_its_labels() {
     let id = component();
     let on = in_zone("a");
     let kind = ProviderKind::HttpClient { hosts: Vec::new() };
-    let stateless = ProviderSpec { kind, node: None, on: on.into(), per: None, migrations: None };
+    let stateless = ProviderSpec { on: on.into(), ..ProviderSpec::new(kind) };
     let home = Some(node(2));
     let store = ProviderSpec {
         kind: ProviderKind::KeyValue,
@@ -104,6 +104,7 @@ fn a_provider_is_served_by_its_home_or_by_all_that_carry_its_labels() {
         on: Default::default(),
         per: None,
         migrations: None,
+        queue: Default::default(),
     };
     for (spec, serving) in [(stateless, vec![node(0), node(1)]), (store, vec![node(2)])] {
         let target = CallTarget { id: &id, provider: Some(&spec), site: OwnSite::default() };

@@ -12,25 +12,29 @@ fn rng() -> SmallRng {
     SmallRng::seed_from_u64(1)
 }
 
-fn published(outbox: &mut Outbox, subject: &str) -> u64 {
+pub(super) fn published(outbox: &mut Outbox, subject: &str) -> u64 {
     let groups = [group()].into();
     let subject = subject.parse().unwrap();
-    let sequence = outbox.publish(OutboxTime(0), &subject, 10, &groups).unwrap();
+    let sequence = outbox.publish(OutboxTime(0), &subject, 10, &groups, None).unwrap();
     outbox.written(sequence, true);
     sequence
 }
 
-fn roads(connected: &[NodeId], serving: &[NodeId]) -> Roads {
-    Roads { connected: connected.iter().copied().collect(), serving: serving.to_vec() }
+pub(super) fn roads(connected: &[NodeId], serving: &[NodeId]) -> Roads {
+    Roads {
+        connected: connected.iter().copied().collect(),
+        serving: serving.to_vec(),
+        vacated: None,
+    }
 }
 
-fn stepped(outbox: &mut Outbox, now: u64, roads: &Roads) -> Vec<Action> {
+pub(super) fn stepped(outbox: &mut Outbox, now: u64, roads: &Roads) -> Vec<Action> {
     let mut actions = Vec::new();
     outbox.step(at(now), OutboxTime(now), roads, &mut actions);
     actions
 }
 
-fn sending(actions: &[Action]) -> &Sending {
+pub(super) fn sending(actions: &[Action]) -> &Sending {
     let sent = actions.iter().find_map(|action| match action {
         Action::Deliver(sending) => Some(sending),
         _ => None,
@@ -38,7 +42,12 @@ fn sending(actions: &[Action]) -> &Sending {
     sent.unwrap_or_else(|| panic!("nothing is sent: {actions:?}"))
 }
 
-fn answered(outbox: &mut Outbox, now: u64, sent: &Sending, reply: DeliveryReply) -> Vec<Action> {
+pub(super) fn answered(
+    outbox: &mut Outbox,
+    now: u64,
+    sent: &Sending,
+    reply: DeliveryReply,
+) -> Vec<Action> {
     let mut actions = Vec::new();
     outbox.outcome(at(now), sent, SendOutcome::Answered(reply), &mut rng(), &mut actions);
     actions
@@ -52,14 +61,14 @@ fn a_full_outbox_returns_an_error_and_stores_nothing() {
     published(&mut outbox, "a");
     let groups = [group()].into();
     let subject = "a".parse().unwrap();
-    let full = outbox.publish(OutboxTime(0), &subject, 10, &groups).unwrap_err();
+    let full = outbox.publish(OutboxTime(0), &subject, 10, &groups, None).unwrap_err();
     assert_eq!(full.most, Some((group(), 2)));
     assert!(full.to_string().contains("shop/ledger"), "{full}");
     // A message that nobody subscribes to takes no room.
-    outbox.publish(OutboxTime(0), &subject, 10, &BTreeSet::new()).unwrap();
+    outbox.publish(OutboxTime(0), &subject, 10, &BTreeSet::new(), None).unwrap();
     let bytes = Config { max_bytes: 1000, ..Config::default() };
     let mut outbox = Outbox::new(bytes, 1, [], []);
-    assert!(outbox.publish(OutboxTime(0), &subject, 2000, &groups).is_err());
+    assert!(outbox.publish(OutboxTime(0), &subject, 2000, &groups, None).is_err());
 }
 
 #[test]
@@ -82,7 +91,7 @@ fn a_message_that_fails_too_often_is_parked_and_the_next_one_goes() {
     outbox.settled(&group(), first, how);
     let status = &outbox.status(OutboxTime(5))[0];
     assert_eq!((status.waiting, status.parked), (1, 1));
-    assert_eq!(outbox.parked(OutboxTime(5))[0].why, "no");
+    assert_eq!(outbox.parked(OutboxTime(5)).next().unwrap().why, "no");
 
     let moved = outbox.unpark(OutboxTime(5), &group());
     assert_eq!(moved, [(first, second + 1)]);
@@ -143,6 +152,7 @@ fn restarted(count: u64, subjects: u64, config: Config) -> Outbox {
         subject: format!("s{}", sequence % subjects).parse().unwrap(),
         size: 10,
         taken: OutboxTime(0),
+        through: None,
         groups: vec![(group(), None)],
     });
     let known = StoredGroup { node: Some(RECEIVERS[0]), expired: 0 };
@@ -227,7 +237,7 @@ fn a_parked_message_is_requeued_once() {
     outbox.unparked(&group(), &moved, false);
     let status = &outbox.status(OutboxTime(5))[0];
     assert_eq!((status.waiting, status.parked), (0, 1));
-    assert_eq!(outbox.parked(OutboxTime(5))[0].why, "no");
+    assert_eq!(outbox.parked(OutboxTime(5)).next().unwrap().why, "no");
 
     let taken = outbox.take_parked(&group());
     assert_eq!((taken.as_slice(), outbox.unpark(OutboxTime(5), &group())), (&[first][..], vec![]));
@@ -305,6 +315,7 @@ fn nothing_expires_through_a_clock_correction_or_while_the_machine_is_off() {
         subject: "a".parse().unwrap(),
         size: 10,
         taken,
+        through: None,
         groups: vec![(group(), None)],
     };
     let expires = |outbox: &mut Outbox, time| {

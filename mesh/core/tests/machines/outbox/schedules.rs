@@ -234,7 +234,8 @@ impl World {
         match event {
             Event::Publish { subject } => {
                 let groups = [group()].into();
-                let published = self.outbox.publish(OutboxTime(self.now), &subject, 10, &groups);
+                let published =
+                    self.outbox.publish(OutboxTime(self.now), &subject, 10, &groups, None);
                 let sequence = published.unwrap();
                 self.published.entry(subject.clone()).or_default().insert(sequence);
                 if self.chance(12) {
@@ -312,6 +313,7 @@ impl World {
                 subject: row.0.clone(),
                 size: 10,
                 taken: row.1,
+                through: None,
                 groups: vec![(group(), row.2.clone())],
             });
             let known = (group(), self.disk.group.clone());
@@ -371,7 +373,7 @@ fn schedule(seed: u64, receivers: usize) -> u64 {
     world.roads.connected = RECEIVERS.into_iter().take(receivers).collect();
     world.run(world.now + 600_000);
     let parked: BTreeSet<u64> =
-        world.outbox.parked(OutboxTime(world.now)).iter().map(|message| message.sequence).collect();
+        world.outbox.parked(OutboxTime(world.now)).map(|message| message.sequence).collect();
     for sequence in &world.promised {
         let ended = world.handled.contains(sequence) || parked.contains(sequence);
         assert!(ended, "{sequence} was lost");

@@ -8,7 +8,7 @@ use super::*;
 
 fn publish(outbox: &mut Outbox, size: usize, groups: &[&str]) -> Result<u64, Full> {
     let groups = groups.iter().map(|group| group.parse().unwrap()).collect();
-    let sequence = outbox.publish(OutboxTime(0), &"a".parse().unwrap(), size, &groups)?;
+    let sequence = outbox.publish(OutboxTime(0), &"a".parse().unwrap(), size, &groups, None)?;
     outbox.written(sequence, true);
     Ok(sequence)
 }
@@ -37,7 +37,7 @@ fn each_app_leaves_a_quarter_of_the_free_space_to_the_others() {
 fn a_message_that_is_dropped_in_flight_is_neither_sent_again_nor_settled_twice() {
     let answer = |handled, stopped| SendOutcome::Answered(DeliveryReply { handled, stopped });
     let failed = answer(0, Some(DeliveryStop::Failed("no".into())));
-    let roads = Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into() };
+    let roads = Roads { connected: RECEIVERS.into(), serving: RECEIVERS.into(), vacated: None };
     let deliveries = |outbox: &mut Outbox, now| {
         let mut actions = Vec::new();
         outbox.step(at(now), OutboxTime(now), &roads, &mut actions);

@@ -47,22 +47,30 @@ impl Shelf {
 impl MessageStore for Shelf {
     fn load(&self) -> Result<StoredMessages, StoreError> {
         let kept = self.kept.lock().unwrap();
+        Ok(StoredMessages {
+            next: kept.messages.keys().last().map_or(0, |last| last + 1),
+            clock: kept.clock.clone(),
+            groups: kept.groups.clone().into_iter().collect(),
+            handled: kept.handled.clone(),
+            ..StoredMessages::default()
+        })
+    }
+
+    fn save_sites(&self, _: Vec<u8>) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move { Err(StoreError("not in these tests".into())) })
+    }
+
+    fn messages(&self, from: u64) -> Result<Vec<StoredMessage>, StoreError> {
         let message =
             |(sequence, (message, groups)): (&u64, &(KeptMessage, BTreeMap<_, _>))| StoredMessage {
                 sequence: *sequence,
                 subject: message.subject.clone(),
                 size: message.body.len(),
                 taken: message.taken,
+                through: message.through.clone(),
                 groups: groups.clone().into_iter().collect(),
             };
-        Ok(StoredMessages {
-            next: kept.messages.keys().last().map_or(0, |last| last + 1),
-            messages: kept.messages.iter().map(message).collect(),
-            clock: kept.clock.clone(),
-            groups: kept.groups.clone().into_iter().collect(),
-            handled: kept.handled.clone(),
-            epoch_floors: Vec::new(),
-        })
+        Ok(self.kept.lock().unwrap().messages.range(from..).take(2).map(message).collect())
     }
 
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>> {

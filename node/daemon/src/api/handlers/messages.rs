@@ -1,5 +1,6 @@
 //! Messages: publishing, and the backlog of each group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::rejection::JsonRejection;
@@ -10,12 +11,14 @@ use axum::routing::{delete, get, post};
 use axum::{Extension, Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use wattle_contracts::call::{ErrorKind, TraceContext};
+use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::message::Group;
-use wattle_mesh_net::{Messenger, StoreError};
+use wattle_contracts::wire;
+use wattle_mesh_net::WallClock;
 use wattle_node_api::{
-    ApiError, OutboxGroup, OutboxReply, ParkedChange, ParkedInfo, ParkedReply, PublishMessageReply,
-    PublishMessageRequest,
+    ApiError, OutboxChange, OutboxChangeRequest, OutboxHolder, OutboxReply, ParkedQuery,
+    ParkedReply, PublishMessageReply, PublishMessageRequest,
 };
 use wattle_runtime::PublishError;
 
@@ -23,17 +26,20 @@ use super::{Shared, failure};
 use crate::api::caller::Caller;
 use crate::calls::CallRouter;
 use crate::calls::messaging::Publication;
+use crate::outbox::OutboxAdmin;
 use crate::state::NodeState;
 
 /// The routes for messages.
 pub(super) fn routes() -> Router<Shared> {
+    let apply = |what| move |outbox, caller, path| change(what, outbox, caller, path);
     Router::new()
         .route("/v1/messages", post(publish))
         .route("/v1/outbox", get(outbox))
+        .route("/v1/outbox/holders", get(holders))
         .route("/v1/outbox/parked", get(parked))
-        .route("/v1/outbox/parked/{app}/{group}", delete(drop_parked))
-        .route("/v1/outbox/parked/{app}/{group}/retry", post(retry))
-        .route("/v1/outbox/waiting/{app}/{group}", delete(drop_all))
+        .route("/v1/outbox/parked/{app}/{group}", delete(apply(OutboxChange::DropParked)))
+        .route("/v1/outbox/parked/{app}/{group}/retry", post(apply(OutboxChange::Retry)))
+        .route("/v1/outbox/waiting/{app}/{group}", delete(apply(OutboxChange::DropAll)))
 }
 
 async fn publish(
@@ -50,9 +56,9 @@ async fn publish(
             return failure(StatusCode::BAD_REQUEST, format!("the body is not base64: {error}"));
         }
     };
-    let PublishMessageRequest { subject, durable, .. } = request;
+    let PublishMessageRequest { subject, durable, site, .. } = request;
     let publication = Publication { subject, body, durable, trace: TraceContext::default() };
-    match router.publish_for_operator(publication).await {
+    match router.publish_for_operator(site, publication).await {
         Ok(id) => Json(PublishMessageReply { id: id.map(|id| id.to_string()) }).into_response(),
         Err(error) => refused(&error),
     }
@@ -69,79 +75,89 @@ fn refused(error: &PublishError) -> Response {
     (status, Json(ApiError { error: error.to_string(), kind })).into_response()
 }
 
-fn starting() -> Response {
-    failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting")
-}
-
 async fn outbox(
-    State(state): State<Arc<NodeState>>,
+    State(outbox): State<OutboxAdmin>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
-    let Some(messenger) = state.messenger() else { return starting() };
-    let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let groups = messenger.status().into_iter().map(|status| OutboxGroup {
-        group: status.group,
-        waiting: status.waiting as u64,
-        bytes: status.bytes,
-        oldest_millis: status.oldest.map(millis),
-        parked: status.parked as u64,
-        expired: status.expired,
-        node: status.node,
-        problem: status.problem,
-    });
-    Json(OutboxReply { groups: groups.map(|group| caller.filter_outbox(group)).collect() })
-        .into_response()
+    match outbox.groups() {
+        Ok(groups) => {
+            let groups = groups.into_iter().map(|group| caller.filter_outbox(group)).collect();
+            Json(OutboxReply { groups }).into_response()
+        }
+        Err(error) => failed(error),
+    }
 }
 
 async fn parked(
-    State(state): State<Arc<NodeState>>,
+    State(outbox): State<OutboxAdmin>,
     Extension(caller): Extension<Caller>,
 ) -> Response {
-    let Some(messenger) = state.messenger() else { return starting() };
-    let messages = messenger.parked().into_iter().map(|message| ParkedInfo {
-        group: message.group,
-        sequence: message.sequence,
-        subject: message.subject,
-        age_millis: u64::try_from(message.age.as_millis()).unwrap_or(u64::MAX),
-        why: message.why,
-    });
-    let messages = messages.map(|message| caller.filter_parked(message));
-    Json(ParkedReply { messages: messages.collect() }).into_response()
+    match outbox.parked(&ParkedQuery::default(), usize::MAX) {
+        Ok(ParkedReply { messages, omitted }) => {
+            let messages = messages.into_iter().map(|one| caller.filter_parked(one)).collect();
+            Json(ParkedReply { messages, omitted }).into_response()
+        }
+        Err(error) => failed(error),
+    }
 }
 
-async fn retry(
-    State(state): State<Arc<NodeState>>,
-    Path(path): Path<(String, String)>,
-) -> Response {
-    change(&state, path, async |messenger, group| messenger.retry_parked(group).await).await
-}
-
-async fn drop_parked(
-    State(state): State<Arc<NodeState>>,
-    Path(path): Path<(String, String)>,
-) -> Response {
-    change(&state, path, async |messenger, group| messenger.drop_parked(group).await).await
-}
-
-async fn drop_all(
-    State(state): State<Arc<NodeState>>,
-    Path(path): Path<(String, String)>,
-) -> Response {
-    change(&state, path, async |messenger, group| messenger.drop_all(group).await).await
+/// All members that may hold messages. Those that are down may be missing from the view.
+async fn holders(State(state): State<Arc<NodeState>>) -> Response {
+    let (Some(mesh), Some(messenger)) = (state.mesh(), state.messenger()) else {
+        return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
+    };
+    let (view, sites) = (mesh.view(), messenger.sites());
+    let mut members: BTreeSet<NodeId> = view.nodes.keys().copied().collect();
+    if !view.is_partial {
+        // Also those whose certificates have expired while they were cut off.
+        members.extend(mesh.certificates(WallClock::default().now()).iter().map(|one| one.node()));
+    }
+    let holder = |node: NodeId| {
+        let seen = view.node(node);
+        let heard = seen.filter(|seen| seen.from_summary || !seen.about.version.is_empty());
+        let labels = heard.map(|seen| &seen.about.labels).or_else(|| sites.labels(node));
+        let labels = labels.cloned().unwrap_or_default();
+        let cell = seen.map(|seen| seen.cell.clone());
+        let cell = cell.or_else(|| labels.get(CellName::LABEL)?.parse().ok());
+        let reports = heard.filter(|seen| seen.reads >= wire::RELEASE_0_3);
+        let is_own_leaf = |cell: &CellName| {
+            view.is_partial && view.node(state.id()).is_some_and(|own| own.cell == *cell)
+        };
+        OutboxHolder {
+            node,
+            name: seen.and_then(|seen| seen.name.clone()),
+            in_leaf: cell
+                .as_ref()
+                .is_some_and(|cell| view.leaves.contains(cell) || is_own_leaf(cell)),
+            cell,
+            labels,
+            backlog: reports.map(|seen| seen.backlog.clone()),
+            last_contact_millis: seen.and_then(|seen| seen.last_contact).map(|at| at.0),
+        }
+    };
+    Json(members.into_iter().map(holder).collect::<Vec<_>>()).into_response()
 }
 
 async fn change(
-    state: &NodeState,
-    (app, group): (String, String),
-    change: impl AsyncFnOnce(&Messenger, &Group) -> Result<usize, StoreError>,
+    change: OutboxChange,
+    State(outbox): State<OutboxAdmin>,
+    Extension(caller): Extension<Caller>,
+    Path((app, group)): Path<(String, String)>,
 ) -> Response {
     let group: Group = match format!("{app}/{group}").parse() {
         Ok(group) => group,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    let Some(messenger) = state.messenger() else { return starting() };
-    match change(messenger, &group).await {
-        Ok(count) => Json(ParkedChange { group, messages: count as u64 }).into_response(),
-        Err(error) => failure(StatusCode::INSUFFICIENT_STORAGE, error),
+    match outbox.change(caller.key(), OutboxChangeRequest { group, change }).await {
+        Ok(done) => Json(done).into_response(),
+        Err(error) => failed(error),
     }
+}
+
+fn failed(error: CallError) -> Response {
+    let status = match error.kind {
+        ErrorKind::Unreachable => StatusCode::SERVICE_UNAVAILABLE,
+        _ => StatusCode::INSUFFICIENT_STORAGE,
+    };
+    failure(status, error.message)
 }

@@ -1,6 +1,7 @@
 //! Takes in a broker's messages. A durable one is acknowledged once it is on this node's disk. While the outbox or the
 //! queue of live messages is full, nothing is taken, and the backend stops reading.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::{ComponentId, Subject};
 use wattle_contracts::message::{Group, LiveMessage, MAX_BODY, MessageId};
-use wattle_mesh_core::outbox::MessageOrigin;
+use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom};
 use wattle_mesh_net::{MeshPublishError, Messenger};
 use wattle_node_providers::messaging::{DropReason, Incoming, MAX_INCOMING, SessionReporter};
 
@@ -26,6 +27,8 @@ pub(super) struct Intake {
     pub(super) messenger: Messenger,
     pub(super) tracer: Tracer,
     pub(super) provider: ComponentId,
+    /// The source of its messages, with the site of a per-site broker.
+    pub(super) from: PublishedFrom,
     /// The mark of the messages that this mesh's bridges have published.
     pub(super) mark: String,
     pub(super) live: LiveQueue,
@@ -34,9 +37,9 @@ pub(super) struct Intake {
 
 /// A message that has recipients.
 struct Routed {
-    origin: MessageOrigin,
+    from: PublishedFrom,
     subject: Subject,
-    groups: Vec<Group>,
+    groups: BTreeSet<Group>,
     trace: TraceContext,
 }
 
@@ -89,11 +92,11 @@ impl Intake {
 
     /// Puts a durable message into the outbox, once that has room. Returns no write if the message is dropped.
     async fn keep(&self, message: Incoming) -> Result<Option<Write>, MeshPublishError> {
-        let Some(Routed { origin, subject, trace, .. }) = self.route(&message) else {
+        let Some(Routed { from, subject, trace, .. }) = self.route(&message) else {
             return Ok(None);
         };
         loop {
-            match self.messenger.keep(&origin, &subject, message.body.to_vec(), trace) {
+            match self.messenger.keep(&from, &subject, message.body.to_vec(), trace) {
                 Err(MeshPublishError::Full(_)) => {}
                 write => return write.map(Some),
             }
@@ -103,7 +106,11 @@ impl Intake {
 
     fn pass_live(&self, message: Incoming) {
         if let Some(Routed { subject, groups, trace, .. }) = self.route(&message) {
-            self.live.push(groups, LiveMessage { subject, body: message.body.into() }, trace);
+            self.live.push(
+                groups.into_iter().collect(),
+                LiveMessage { subject, body: message.body.into() },
+                trace,
+            );
         }
     }
 
@@ -121,7 +128,8 @@ impl Intake {
         }
         let is_own = message.mark.as_ref() == Some(&self.mark);
         let origin = MessageOrigin::Broker { provider: self.provider.clone(), is_own };
-        let groups = self.messenger.subscriptions().recipients(&origin, &subject);
+        let from = PublishedFrom { origin, ..self.from.clone() };
+        let groups = self.messenger.recipients(&from, &subject);
         if groups.is_empty() {
             // The echo of a bridge's own message is no loss.
             return if is_own { None } else { dropped(DropReason::Unsubscribed) };
@@ -132,6 +140,6 @@ impl Intake {
         if let Some(span) = span {
             span.end();
         }
-        Some(Routed { origin, subject, groups, trace })
+        Some(Routed { from, subject, groups, trace })
     }
 }

@@ -74,8 +74,11 @@ impl ProviderHost {
             });
             let is_connected =
                 view.alive().any(|node| node.runs.components.contains_key(&provider));
-            let name = session_name(mesh, &provider);
-            let kept = format!("its subscriptions and waiting messages (`{name}`)");
+            let name = match asked.per(&provider) {
+                Some(_) => "one session for each site".into(),
+                None => format!("`{}`", session_name(mesh, &provider, None)),
+            };
+            let kept = format!("its subscriptions and waiting messages ({name})");
             let fate = if has_moved {
                 format!(
                     "has another address; if that is another broker, {kept} stay on the previous one until they expire"

@@ -12,7 +12,9 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{ComponentId, Digest, LabelSelector, SubjectPattern};
+use wattle_contracts::message::GroupSite;
 use wattle_contracts::record::Backend;
+use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom, PublishedThrough};
 use wattle_mesh_net::{Mesh, Messenger, WallClock};
 use wattle_node_providers::backends::{BackendSource as _, Service};
 use wattle_node_providers::error::BackendError;
@@ -44,6 +46,8 @@ const DIGEST_LENGTH: usize = 12;
 pub(super) struct Purpose {
     pub(super) backend: Backend,
     pub(super) on: LabelSelector,
+    /// This node's site, if each site has its own session.
+    pub(super) site: Option<GroupSite>,
     pub(super) patterns: BTreeSet<SubjectPattern>,
 }
 
@@ -60,9 +64,14 @@ pub(super) struct Keeper {
     pub(super) end: CancellationToken,
 }
 
-/// The name by which a broker knows `provider`.
-pub(super) fn session_name(mesh: &Mesh, provider: &ComponentId) -> String {
-    let digest = Digest::of(mesh.mesh_id().as_bytes()).hex();
+/// The name by which a broker knows `provider`. Sites that share a broker don't share a session.
+pub(super) fn session_name(
+    mesh: &Mesh,
+    provider: &ComponentId,
+    site: Option<&GroupSite>,
+) -> String {
+    let site = site.map(ToString::to_string).unwrap_or_default();
+    let digest = Digest::of(&[&mesh.mesh_id().as_bytes()[..], site.as_bytes()].concat()).hex();
     let digest: String = digest.chars().take(DIGEST_LENGTH).collect();
     format!("wattle_{digest}_{}_{}", provider.app, provider.name)
 }
@@ -81,6 +90,15 @@ impl Keeper {
             messenger: self.messenger.clone(),
             tracer: self.providers.tracer.clone(),
             provider: provider.clone(),
+            from: PublishedFrom {
+                origin: MessageOrigin::Broker { provider: provider.clone(), is_own: false },
+                site: self.purpose.site.clone(),
+                // The messenger fills in the declared limits.
+                through: Some(PublishedThrough {
+                    provider: provider.clone(),
+                    limits: Default::default(),
+                }),
+            },
             mark: self.mesh.mesh_id().to_string(),
             live: LiveQueue::start(
                 Arc::clone(&self.providers),
@@ -122,7 +140,7 @@ impl Keeper {
         if !broker.is_exclusive() {
             return Ok(broker);
         }
-        turns::wait(&self.mesh, &self.provider, &self.purpose.on, || self.withdraw()).await;
+        turns::wait(&self.mesh, &self.provider, &self.purpose, || self.withdraw()).await;
         // A standby may have waited for months, through rotations of its secrets.
         self.open().await
     }
@@ -177,7 +195,7 @@ impl Keeper {
         let (providers, messenger) = (Arc::clone(&self.providers), self.messenger.clone());
         let (provider, broker) = (self.provider.clone(), Arc::clone(broker));
         Session {
-            name: session_name(&self.mesh, &self.provider),
+            name: session_name(&self.mesh, &self.provider, self.purpose.site.as_ref()),
             patterns: self.purpose.patterns.clone(),
             former,
             incoming,

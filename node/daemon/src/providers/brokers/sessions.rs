@@ -8,6 +8,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::id::{ComponentId, SubjectPattern};
+use wattle_contracts::message::GroupSite;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_net::{Mesh, Messenger};
 use wattle_node_providers::messaging::patterns::subscribed_for;
@@ -83,8 +84,10 @@ impl Sessions {
                 let provider = ComponentId::new(app.name.clone(), name.clone());
                 let Some(backend) = removal::backend(app, &provider).cloned() else { continue };
                 // Unlike `app` during an update, these are the same on all nodes, which share the subscriptions.
-                let patterns = self.messenger.subscriptions().asked_of(&provider);
-                wanted.insert(provider, Purpose { backend, on: spec.on.clone(), patterns });
+                let patterns = self.messenger.asked_of(&provider);
+                let site =
+                    spec.per.as_ref().and_then(|label| GroupSite::of(label, desired.labels()));
+                wanted.insert(provider, Purpose { backend, on: spec.on.clone(), site, patterns });
             }
         }
         wanted
@@ -116,7 +119,7 @@ impl Sessions {
                 inherited.insert(provider, former);
             } else if !former.is_empty() {
                 former.extend(History::of(&self.mesh.records(), &provider).patterns);
-                let name = session_name(&self.mesh, &provider);
+                let name = session_name(&self.mesh, &provider, running.purpose.site.as_ref());
                 let task =
                     tokio::spawn(removal::unsubscribe(provider.clone(), broker, name, former));
                 self.removals.insert(provider, AbortOnDropHandle::new(task));

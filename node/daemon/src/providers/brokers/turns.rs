@@ -4,21 +4,23 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, View};
+
+use super::session::Purpose;
 
 /// Time for one node to connect and announce that.
 const TURN: Duration = Duration::from_secs(3);
 /// Maximum number of turns to wait.
 const MAX_TURNS: usize = 10;
 
-/// Returns when it is this node's turn to connect for `provider`, which nodes with the labels `on` may. `stand_by` is
-/// called when another node is connected.
+/// Returns when it is this node's turn to connect for `provider`. `stand_by` is called when another node of its
+/// site is connected.
 pub(super) async fn wait(
     mesh: &Mesh,
     provider: &ComponentId,
-    on: &LabelSelector,
+    purpose: &Purpose,
     stand_by: impl Fn() + Send,
 ) {
     let mut view = mesh.watch_view();
@@ -26,7 +28,7 @@ pub(super) async fn wait(
     loop {
         let before = {
             let view = view.borrow_and_update();
-            turns_before(&view, mesh.node_id(), provider, on)
+            turns_before(&view, mesh.node_id(), provider, purpose)
         };
         match before {
             Some(turns) if turns == 0 || has_waited => return,
@@ -50,9 +52,10 @@ fn turns_before(
     view: &View,
     me: NodeId,
     provider: &ComponentId,
-    on: &LabelSelector,
+    Purpose { on, site, .. }: &Purpose,
 ) -> Option<usize> {
-    let others = || view.alive().filter(|node| node.id != me);
+    let is_near = |labels| site.as_ref().is_none_or(|site| site.contains(labels));
+    let others = || view.alive().filter(|node| node.id != me && is_near(&node.about.labels));
     if others().any(|node| node.runs.components.contains_key(provider)) {
         return None;
     }

@@ -17,6 +17,7 @@ use wattle_runtime::value::inference::InferenceError;
 use wattle_runtime::{HttpBody, HttpOutError, HttpTimeouts};
 
 use crate::backends::http_pool::{self, HttpPool};
+use crate::error::BackendError;
 use crate::error::SettingsError;
 use crate::http::http_client::{HttpClient, NoResponse};
 
@@ -201,7 +202,12 @@ impl Client {
                 return Err(self.failure(InferenceError::Refused, &denial.to_string()));
             }
             Err(NoResponse::Failed(error)) => {
-                let failure = self.failure(InferenceError::Failed, &error.to_string());
+                let unreachable = |why: String| {
+                    InferenceError::Failed(BackendError::Unreachable(why.into()).for_component())
+                };
+                let kind: fn(String) -> InferenceError =
+                    if never_began(&error) { unreachable } else { InferenceError::Failed };
+                let failure = self.failure(kind, &error.to_string());
                 let again = never_began(&error).then_some(None);
                 return Err(Failure { again, ..failure });
             }

@@ -50,7 +50,13 @@ async fn fill(path: &Path) -> Database {
         let (subject, groups) = ("a.b".parse().unwrap(), ["shop".parse().unwrap()].into());
         messages.keep(
             sequence,
-            KeptMessage { subject, body: body(sequence), taken: OutboxTime(1), groups },
+            KeptMessage {
+                subject,
+                body: body(sequence),
+                taken: OutboxTime(1),
+                through: None,
+                groups,
+            },
         )
     });
     futures::future::try_join_all(keep).await.unwrap();
@@ -91,10 +97,13 @@ async fn failing(database: &Database) -> BTreeSet<String> {
     );
     let loaded = messages.load().unwrap();
     assert!(loaded.next >= MESSAGE_COUNT, "no sequence is given out twice");
-    if bodies.contains(&None)
-        || loaded.messages.len() != sequences.len()
-        || loaded.handled.is_empty()
+    let mut heads = messages.messages(0).unwrap();
+    while let Some(last) = heads.last()
+        && let more @ [_, ..] = &messages.messages(last.sequence + 1).unwrap()[..]
     {
+        heads.extend_from_slice(more);
+    }
+    if bodies.contains(&None) || heads.len() != sequences.len() || loaded.handled.is_empty() {
         failing.insert(MESSAGES.into());
     }
     failing

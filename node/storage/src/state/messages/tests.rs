@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures::poll;
-use wattle_mesh_core::outbox::BootTime;
+use redb::ReadableTableMetadata as _;
+use wattle_mesh_core::outbox::{BootTime, PublishedThrough};
 
 use super::*;
 use crate::state::reserve::TestDisk;
@@ -13,6 +14,7 @@ fn kept(groups: &[&str]) -> KeptMessage {
         subject: "orders.placed".parse().unwrap(),
         body: b"one".to_vec(),
         taken: OutboxTime(5),
+        through: None,
         groups: groups.iter().map(|group| group.parse().unwrap()).collect(),
     }
 }
@@ -22,7 +24,7 @@ async fn a_message_stays_until_each_group_has_settled_it() {
     let folder = tempfile::tempdir().unwrap();
     let open = || MessageTables::new(Database::open(&folder.path().join("db")).unwrap());
     let tables = open();
-    assert_eq!(tables.load().unwrap().messages, []);
+    assert_eq!(tables.messages(0).unwrap(), []);
     tables.keep(7, kept(&["shop", "audit"])).await.unwrap();
     tables.keep(8, kept(&["audit"])).await.unwrap();
     let (shop, audit) = ("shop".parse::<Group>().unwrap(), "audit".parse::<Group>().unwrap());
@@ -35,7 +37,8 @@ async fn a_message_stays_until_each_group_has_settled_it() {
     let tables = open();
     let all = tables.load().unwrap();
     assert!(all.next > 8, "what was given out is not given out again");
-    let groups: Vec<_> = all.messages.iter().map(|message| &message.groups).collect();
+    let messages = tables.messages(0).unwrap();
+    let groups: Vec<_> = messages.iter().map(|message| &message.groups).collect();
     assert_eq!(groups[0], &[(audit.clone(), Some("no".into()))]);
     assert_eq!(groups[1], &[(audit.clone(), None)]);
     let node = Some(NodeId::from_bytes([4; 32]));
@@ -47,7 +50,7 @@ async fn a_message_stays_until_each_group_has_settled_it() {
     let expired = |sequence| (audit.clone(), sequence, Settled::Expired);
     tables.settle(vec![expired(8), expired(9)]).await.unwrap();
     let all = tables.load().unwrap();
-    assert_eq!(all.messages, []);
+    assert_eq!(tables.messages(0).unwrap(), []);
     assert_eq!(all.groups[0].1.expired, 2);
 }
 
@@ -65,7 +68,7 @@ async fn a_nearly_full_disk_refuses_new_messages_and_still_settles_stored_ones()
     let shop = "shop".parse::<Group>().unwrap();
     tables.settle(vec![(shop.clone(), 7, Settled::Handled)]).await.unwrap();
     tables.handled(&shop, NodeId::from_bytes([4; 32]), 1, 1).await.unwrap();
-    assert_eq!(tables.load().unwrap().messages, []);
+    assert_eq!(tables.messages(0).unwrap(), []);
     disk.set_free(1 << 40);
     tables.keep(8, kept(&["shop"])).await.unwrap();
 }
@@ -136,4 +139,31 @@ async fn bodies_are_read_on_a_thread_that_may_wait_for_the_disk() {
     for reading in readings {
         assert_eq!(reading.await.unwrap(), [Some(b"one".to_vec())]);
     }
+}
+
+#[tokio::test]
+async fn sites_share_one_body_and_settle_it_one_by_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let database = Database::open(&folder.path().join("db")).unwrap();
+    let tables = MessageTables::new(database.clone());
+    let names = ["shop/office", "shop/till:cell=north", "shop/till:cell=south"];
+    let [office, north, south] = names.map(|name| name.parse::<Group>().unwrap());
+    let provider = "shop/prices".parse().unwrap();
+    let through = Some(PublishedThrough { provider, limits: Default::default() });
+    tables.keep(7, KeptMessage { through: through.clone(), ..kept(&names) }).await.unwrap();
+    let parked = (south.clone(), 7, Settled::Parked("no".into()));
+    tables.settle(vec![(office, 7, Settled::Handled), parked]).await.unwrap();
+    let stored = tables.messages(0).unwrap().remove(0);
+    assert_eq!(stored.groups, [(north.clone(), None), (south.clone(), Some("no".into()))]);
+
+    tables.unpark(&south, vec![(7, 9)], OutboxTime(6)).await.unwrap();
+    tables.settle(vec![(north, 7, Settled::Handled)]).await.unwrap();
+    let stored = tables.messages(0).unwrap().remove(0);
+    assert_eq!(
+        (stored.sequence, stored.through, stored.groups),
+        (9, through, vec![(south.clone(), None)])
+    );
+    tables.settle(vec![(south, 9, Settled::Handled)]).await.unwrap();
+    assert_eq!(tables.bodies(&[7, 9]).await.unwrap(), [None, None]);
+    assert_eq!(database.read().unwrap().open_table(EXTRAS).unwrap().len().unwrap(), 0);
 }

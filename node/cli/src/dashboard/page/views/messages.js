@@ -7,6 +7,9 @@ import { table } from "../table.js";
 
 const SECONDS = 3;
 
+/** The group, with its site if it has an instance at each. @param {{ group: string, site?: string }} of */
+const queue = (of) => (of.site ? `${of.group}:${of.site}` : of.group);
+
 /** @type {import("../types.js").View} */
 export function messages({ summary, place, ask }) {
   const [outbox, parked] = [ask("v1/outbox", SECONDS), ask("v1/outbox/parked", SECONDS)];
@@ -18,7 +21,7 @@ export function messages({ summary, place, ask }) {
   const stuck = /** @type {any[]} */ (parked.value.messages);
   const waiting = table(place, "Waiting messages", ["Group", "Waiting", "Size", "Oldest", "Parked", "Expired", "To", "Problem"], groups,
     (group) => [
-      group.group, count(group.waiting), size(group.bytes), group.oldest_millis === null ? "–" : age(group.oldest_millis),
+      queue(group), count(group.waiting), size(group.bytes), group.oldest_millis === null ? "–" : age(group.oldest_millis),
       h("span", { class: group.parked > 0 && "bad" }, count(group.parked)), count(group.expired),
       group.node ? node(summary, group.node) : "–", group.problem ?? "",
     ]);
@@ -28,13 +31,13 @@ export function messages({ summary, place, ask }) {
   ]);
   return [
     heading,
-    h("p", { class: "quiet" }, "Durable messages that this node accepted, and that their subscribers have not handled yet."),
+    h("p", { class: "quiet" }, "Durable messages that this node accepted, and that their subscribers have not handled yet. `wattle outbox` lists those of all nodes."),
     groups.length > 0 ? waiting : h("p", {}, "No message has been queued on this node."),
     ...(stuck.length > 0
       ? [h("h2", {}, "Parked because their handler failed too often"),
           table(place, "Parked messages", ["Group", "Number", "Subject", "Age", "Error"], stuck, (message) =>
             // After a restore the numbers are larger than JavaScript can hold exactly.
-            [message.group, Number.isSafeInteger(message.sequence) ? message.sequence : "see wattle outbox parked",
+            [queue(message), Number.isSafeInteger(message.sequence) ? message.sequence : "see wattle outbox parked",
               message.subject, age(message.age_millis), message.why]),
           commands(summary, retries)]
       : []),

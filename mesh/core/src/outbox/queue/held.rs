@@ -1,0 +1,104 @@
+//! The messages that a queue holds space for: their expiry, and those that are parked.
+
+use wattle_contracts::id::Subject;
+use wattle_contracts::message::Group;
+
+use super::{Queue, State};
+use crate::outbox::{Action, SequenceMap, Settled};
+
+/// Maximum number of messages that expire in one step. Each needs a write, which delays everything
+/// else.
+const EXPIRE_AT_ONCE: usize = 1024;
+
+/// A message that waits for an operator.
+#[derive(Debug)]
+pub(super) struct Parked {
+    subject: Subject,
+    /// The last failure of its handler.
+    why: String,
+}
+
+impl Queue {
+    /// Counts a message of `account` until [`Queue::release`].
+    pub(in crate::outbox) fn hold(&mut self, account: u32, sequence: u64) {
+        if self.held.iter().all(|(other, _)| *other != account) {
+            self.held.push((account, SequenceMap::default()));
+        }
+        if let Some((_, held)) = self.held.iter_mut().find(|(other, _)| *other == account) {
+            held.insert(sequence, ());
+        }
+    }
+
+    /// Returns false if the message was released before.
+    pub(in crate::outbox) fn release(&mut self, account: u32, sequence: u64) -> bool {
+        let held = self.held.iter_mut().find(|(other, _)| *other == account);
+        let was_held = held.is_some_and(|(_, held)| held.remove(sequence).is_some());
+        self.held.retain(|(_, held)| !held.is_empty());
+        was_held
+    }
+
+    /// Number of waiting and parked messages in the accounts that `counts` selects.
+    pub(in crate::outbox) fn held(&self, counts: impl Fn(u32) -> bool) -> usize {
+        self.held.iter().filter(|(account, _)| counts(*account)).map(|(_, held)| held.len()).sum()
+    }
+
+    /// Expires the messages that are too old for their account, unless they are in flight.
+    pub(in crate::outbox) fn expire(
+        &mut self,
+        group: &Group,
+        is_old: impl Fn(u32, u64) -> bool,
+        actions: &mut Vec<Action>,
+    ) {
+        let is_old = &is_old;
+        let old = self.held.iter().flat_map(|(account, held)| {
+            held.keys().take_while(move |sequence| is_old(*account, *sequence))
+        });
+        let is_idle = |sequence: &u64| match self.entries.get(*sequence) {
+            Some(entry) => entry.state == State::Waiting,
+            None => self.parked.contains_key(sequence),
+        };
+        for sequence in old.filter(is_idle).take(EXPIRE_AT_ONCE).collect::<Vec<_>>() {
+            if self.parked.remove(&sequence).is_some() || self.begin_settling(sequence) {
+                let (group, how) = (group.clone(), Settled::Expired);
+                actions.push(Action::Settle { group, sequence, how });
+            }
+        }
+    }
+
+    pub(in crate::outbox) fn park(&mut self, sequence: u64, subject: Subject, why: String) {
+        self.parked.insert(sequence, Parked { subject, why });
+    }
+
+    /// Takes all parked messages, each of which is later reported to [`Queue::left`]. Until then,
+    /// no other operation can take them.
+    pub(in crate::outbox) fn take_parked(&mut self) -> Vec<u64> {
+        let taken = std::mem::take(&mut self.parked);
+        let sequences = taken.keys().copied().collect();
+        self.leaving.extend(taken);
+        sequences
+    }
+
+    /// The subject of a message from [`Queue::take_parked`].
+    pub(in crate::outbox) fn leaving_subject(&self, sequence: u64) -> Option<Subject> {
+        self.leaving.get(&sequence).map(|parked| parked.subject.clone())
+    }
+
+    /// Handles the result of storing that a message is no longer parked. If that failed, it is
+    /// parked again. Returns whether it is gone.
+    pub(in crate::outbox) fn left(&mut self, sequence: u64, on_disk: bool) -> bool {
+        let Some(parked) = self.leaving.remove(&sequence) else { return false };
+        if !on_disk {
+            self.parked.insert(sequence, parked);
+        }
+        on_disk
+    }
+
+    /// The sequence, subject and last failure of each parked message.
+    pub(in crate::outbox) fn parked(&self) -> impl Iterator<Item = (u64, &Subject, &str)> {
+        self.parked.iter().map(|(sequence, one)| (*sequence, &one.subject, one.why.as_str()))
+    }
+
+    pub(in crate::outbox) fn parked_count(&self) -> usize {
+        self.parked.len()
+    }
+}

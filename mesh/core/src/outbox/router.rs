@@ -1,0 +1,285 @@
+//! Chooses the queues that get a message, and the nodes that may handle them.
+//!
+//! A per-site subscriber has one queue for each site, whose [`Group`] names the site. A message from a site reaches the
+//! instances of that site, and any other message those of all sites.
+
+use std::collections::BTreeSet;
+
+use wattle_contracts::id::{AppName, ComponentId, LabelCondition as _, NodeId, Subject};
+use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::record::Hlc;
+
+use super::subscriptions::SiteRule;
+use super::{
+    DeliveryCandidate, MessageOrigin, PublishedThrough, Refused, Sending, SiteDirectory,
+    Subscriptions, by_preference,
+};
+use crate::desired_state::{DesiredState, Target};
+use crate::routing::{KnownNode, MeshView};
+
+/// The source of a message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PublishedFrom {
+    /// The side on which it was published: the mesh or a broker.
+    pub origin: MessageOrigin,
+    /// The site to whose instances it is confined; `None` for all sites.
+    pub site: Option<GroupSite>,
+    /// The provider that accepted it; `None` for an operator's message.
+    pub through: Option<PublishedThrough>,
+}
+
+/// A message that would miss a site that it is meant for.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SitePublishError {
+    /// A per-site component or provider was used on a node that is at no site.
+    #[error("`{id}` has an instance for each `{label}`, and this node has no such label")]
+    NoLabel {
+        /// The component or provider.
+        id: ComponentId,
+        /// The label that defines its sites.
+        label: String,
+    },
+    /// The addressed site has no known node for the broker or for any subscriber.
+    #[error(
+        "no known node at {site} can run `{group}`: check the site's name, and the labels in `wattle nodes`"
+    )]
+    NoInstance {
+        /// The site.
+        site: GroupSite,
+        /// A group that would get the message.
+        group: Group,
+    },
+    /// A message for all sites was published on a node that knows only its own.
+    #[error(
+        "`{0}` has an instance at each site, and this node knows only its own cell and the hubs: \
+         publish on a node of a hub, or address this site with --cell"
+    )]
+    UnknownSites(Group),
+}
+
+impl PublishedFrom {
+    /// An operator's message, for one site or for all.
+    pub fn operator(site: Option<GroupSite>) -> Self {
+        Self { origin: MessageOrigin::Mesh, site, through: None }
+    }
+
+    /// A message of `publisher` through `provider`. If either is per-site, it is confined to this node's site.
+    pub fn of(
+        desired: &DesiredState,
+        origin: MessageOrigin,
+        publisher: &ComponentId,
+        provider: &ComponentId,
+    ) -> Result<Self, SitePublishError> {
+        let per =
+            [publisher, provider].into_iter().find_map(|id| match desired.target(id).ok()? {
+                Target::Component(spec) => Some((id, spec.per.as_ref()?)),
+                Target::Provider(spec) => Some((id, spec.per.as_ref()?)),
+            });
+        let site = per.map(|(id, label)| {
+            let missing = || SitePublishError::NoLabel { id: id.clone(), label: label.clone() };
+            GroupSite::of(label, desired.labels()).ok_or_else(missing)
+        });
+        let limits = match desired.target(provider) {
+            Ok(Target::Provider(spec)) => spec.queue,
+            _ => Default::default(),
+        };
+        let through = Some(PublishedThrough { provider: provider.clone(), limits });
+        Ok(Self { origin, site: site.transpose()?, through })
+    }
+}
+
+/// One node's knowledge of the subscribers and their sites.
+#[derive(Debug, Clone, Copy)]
+pub struct MessageRouter<'a> {
+    /// This node.
+    pub me: NodeId,
+    /// The declared subscriptions.
+    pub subscriptions: &'a Subscriptions,
+    /// The members of each site.
+    pub sites: &'a SiteDirectory,
+}
+
+impl<'a> MessageRouter<'a> {
+    /// The queues that get a message. A site that runs another version than the declared one gets it for the
+    /// subscribers of both, since it may stay on its version or follow.
+    pub fn recipients(
+        &self,
+        from: &PublishedFrom,
+        subject: &Subject,
+        view: &impl MeshView,
+    ) -> BTreeSet<Group> {
+        let (all, scope) = (self.subscriptions, from.site.as_ref());
+        let declared = all.recipients(&from.origin, subject);
+        let mut groups = BTreeSet::new();
+        for group in &declared {
+            match all.site_rule(group) {
+                Some(rule) => groups.extend(self.instances(rule, scope).map(|site| group.at(site))),
+                None => _ = groups.insert(group.clone()),
+            }
+        }
+        for (at, version) in all.versions() {
+            for group in version.recipients(&from.origin, subject) {
+                let is_same = |other| all.component(other) == version.component(&group);
+                let rule = version.site_rule(&group).filter(|_| !declared.iter().any(is_same));
+                let sites = rule.into_iter().flat_map(|rule| self.instances(rule, scope));
+                let sites = sites.filter(|site| self.runs(site, &group.app, at, view));
+                groups.extend(sites.map(|site| group.at(site)));
+            }
+        }
+        groups
+    }
+
+    /// Like [`MessageRouter::recipients`], but refuses a message that would miss a site that it is meant for. The view
+    /// of a leaf `is_partial`.
+    pub fn checked_recipients(
+        &self,
+        from: &PublishedFrom,
+        subject: &Subject,
+        view: &impl MeshView,
+        is_partial: bool,
+    ) -> Result<BTreeSet<Group>, SitePublishError> {
+        let groups = self.recipients(from, subject, view);
+        // A component's site need not have each subscriber. An operator or a link names one that must.
+        let is_addressed =
+            from.through.is_none() || matches!(from.origin, MessageOrigin::Component(_));
+        let per_site = || {
+            let mut declared = self.subscriptions.recipients(&from.origin, subject).into_iter();
+            declared.find(|group| self.subscriptions.site_rule(group).is_some())
+        };
+        let refusal = match &from.site {
+            None if is_partial => per_site().map(SitePublishError::UnknownSites),
+            Some(site) if is_addressed && groups.iter().all(|group| group.site.is_none()) => {
+                per_site().map(|group| SitePublishError::NoInstance { site: site.clone(), group })
+            }
+            _ => None,
+        };
+        refusal.map_or(Ok(groups), Err)
+    }
+
+    /// The component that handles the messages of `group` on `node`.
+    pub fn handler(&self, group: &Group, node: NodeId) -> Option<&'a ComponentId> {
+        let running =
+            group.site.as_ref().and_then(|_| self.running(node, &group.app).component(group));
+        running.or_else(|| self.subscriptions.component(group))
+    }
+
+    /// The component on `node` to which `sending` goes. A delivery to this node is checked here, since it passes no
+    /// other check.
+    pub fn destination(&self, sending: &Sending, node: NodeId) -> Result<&'a ComponentId, Refused> {
+        let Sending { group, subject, .. } = sending;
+        let handler = self.handler(group, node).ok_or(Refused::Unsubscribed)?;
+        if node == self.me {
+            self.check_site(group.site.as_ref(), handler, subject, node)?;
+        }
+        Ok(handler)
+    }
+
+    /// The reachable nodes that may handle the messages of `group`, best first.
+    pub fn serving(
+        &self,
+        group: &Group,
+        view: &impl MeshView,
+        runs_here: impl Fn(&ComponentId) -> bool,
+    ) -> Vec<NodeId> {
+        let own = || self.handler(group, self.me).is_some_and(&runs_here).then_some(self.me);
+        let site = match (&group.site, self.subscriptions.site_rule(group)) {
+            (Some(site), _) => Some(site.clone()),
+            // The subscriber was shared when they were published.
+            (None, Some(rule)) => self.site_of(self.me, &rule.label),
+            (None, None) => {
+                let Some(handler) = self.subscriptions.component(group) else { return Vec::new() };
+                let others = view.known_nodes().filter(|node| node.id() != self.me);
+                return by_preference(own(), others.map(|node| candidate(&node, handler)));
+            }
+        };
+        let Some(site) = site else { return Vec::new() };
+        let others = self.sites.nodes_at(&site).filter(|(id, _)| *id != self.me);
+        let others = others
+            .filter_map(|(id, _)| Some(candidate(&view.known_node(id)?, self.handler(group, id)?)));
+        by_preference(own().filter(|me| self.is_at(*me, &site)), others)
+    }
+
+    /// Checks that this node's instance of `target` may be given messages of `publisher` that are addressed to `site`.
+    pub fn check_site(
+        &self,
+        site: Option<&GroupSite>,
+        target: &ComponentId,
+        subject: &Subject,
+        publisher: NodeId,
+    ) -> Result<(), Refused> {
+        let other_site = || Err(Refused::OtherSite { component: target.clone() });
+        let Some(site) = site else {
+            let Some(label) = self.subscriptions.per(target) else { return Ok(()) };
+            let is_near = self.site_of(publisher, label).is_some_and(|at| self.is_at(self.me, &at));
+            return if is_near { Ok(()) } else { other_site() };
+        };
+        if !self.is_at(self.me, site) {
+            return other_site();
+        }
+        let running = self.sites.version(self.me, &target.app);
+        // A message that waited through an update was published for an earlier version.
+        let earlier = self.subscriptions.versions_of(&target.app);
+        let earlier = earlier.filter(|(at, _)| running.is_some_and(|running| *at < running));
+        let mut versions = earlier.map(|(_, version)| version);
+        let is_known = running.is_some() || !self.subscriptions.is_versioned(target);
+        let is_subscribed = self.running(self.me, &target.app).handles(target, subject)
+            || versions.any(|version| version.handles(target, subject));
+        if is_known && is_subscribed {
+            return Ok(());
+        }
+        Err(Refused::OtherVersion { component: target.clone(), subject: subject.clone() })
+    }
+
+    /// The subscriptions of the version of `app` that `node` runs.
+    pub fn running(&self, node: NodeId, app: &AppName) -> &'a Subscriptions {
+        let (all, running) = (self.subscriptions, self.sites.version(node, app));
+        all.versions_of(app).find(|(at, _)| Some(*at) == running).map_or(all, |(_, found)| found)
+    }
+
+    /// The sites within `scope` that have a node for an instance.
+    fn instances(
+        &self,
+        rule: &SiteRule,
+        scope: Option<&GroupSite>,
+    ) -> impl Iterator<Item = GroupSite> + use<> {
+        let mut sites: BTreeSet<GroupSite> = match scope {
+            None => self.sites.sites(&rule.label).cloned().collect(),
+            // With different labels, these are the sites that overlap the publisher's.
+            Some(scope) => {
+                let nodes = self.sites.nodes_at(scope);
+                nodes.filter_map(|(_, labels)| GroupSite::of(&rule.label, labels)).collect()
+            }
+        };
+        sites.retain(|site| self.sites.nodes_at(site).any(|(_, labels)| rule.on.matches(labels)));
+        sites.into_iter()
+    }
+
+    /// Whether `site` runs this version of `app`. Unreachable nodes count only if no other one reports a version.
+    fn runs(&self, site: &GroupSite, app: &AppName, version: Hlc, view: &impl MeshView) -> bool {
+        let is_reachable =
+            |id| id == self.me || view.known_node(id).is_some_and(|node| node.is_reachable());
+        let nodes = self.sites.nodes_at(site);
+        let known =
+            nodes.filter_map(|(id, _)| Some((is_reachable(id), self.sites.version(id, app)?)));
+        let known: Vec<(bool, Hlc)> = known.collect();
+        known.contains(&(known.iter().any(|(is_reachable, _)| *is_reachable), version))
+    }
+
+    fn site_of(&self, node: NodeId, label: &str) -> Option<GroupSite> {
+        GroupSite::of(label, self.sites.labels(node)?)
+    }
+
+    fn is_at(&self, node: NodeId, site: &GroupSite) -> bool {
+        self.sites.labels(node).is_some_and(|labels| site.contains(labels))
+    }
+}
+
+fn candidate(node: &impl KnownNode, handler: &ComponentId) -> DeliveryCandidate {
+    let runs_handler = node.serves(handler).is_some();
+    DeliveryCandidate {
+        node: node.id(),
+        is_reachable: node.is_reachable(),
+        runs_handler,
+        round_trip: runs_handler.then(|| node.candidate(handler).rtt).flatten(),
+    }
+}

@@ -1,0 +1,170 @@
+//! Keeps the directory of sites current, and on disk.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::record::RecordBody;
+use wattle_mesh_core::outbox::{SiteDirectory, Subscriptions};
+use wattle_mesh_core::rights::{NotAMember, Rights};
+
+use super::Messenger;
+use crate::config::WallClock;
+use crate::view::View;
+
+/// Minimum interval between two writes of the directory.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The directory, with the inputs of its last update.
+#[derive(Default)]
+pub(super) struct SiteTracker {
+    state: Mutex<TrackedSites>,
+    updated: Notify,
+}
+
+#[derive(Default)]
+struct TrackedSites {
+    directory: Arc<SiteDirectory>,
+    view: Weak<View>,
+    subscriptions: Weak<Subscriptions>,
+    rights: Weak<Rights>,
+    has_read_summaries: bool,
+}
+
+impl SiteTracker {
+    pub(super) fn load(stored: Option<&[u8]>) -> Self {
+        let directory = stored.map(SiteDirectory::from_bytes).transpose().unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to read the saved sites; they are taken from the records");
+            None
+        });
+        let state = TrackedSites {
+            directory: Arc::new(directory.unwrap_or_default()),
+            ..Default::default()
+        };
+        Self { state: Mutex::new(state), updated: Notify::new() }
+    }
+
+    fn locked(&self) -> MutexGuard<'_, TrackedSites> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Remembers `now`, and returns whether it differs from the `known` value.
+fn replace<T>(known: &mut Weak<T>, now: &Arc<T>) -> bool {
+    !std::ptr::eq(std::mem::replace(known, Arc::downgrade(now)).as_ptr(), Arc::as_ptr(now))
+}
+
+/// The current id of a node, unless it was revoked. An expired certificate does not count, since it can be renewed.
+fn present(rights: &Rights, node: NodeId) -> Option<NodeId> {
+    let node = rights.present(node);
+    let admitted = rights.admitted(rights.first(node));
+    let now = WallClock::default().now();
+    let belongs =
+        admitted.map(|admitted| rights.belongs(node, &admitted.first_certificate, now, 0));
+    let is_revoked =
+        rights.is_revoked(node) || matches!(belongs, Some(Err(NotAMember::InvitationRevoked)));
+    (!is_revoked).then_some(node)
+}
+
+/// The labels to which a member's invitation binds it.
+fn invited_labels(rights: &Rights, node: NodeId) -> Option<&Labels> {
+    let invitation = rights.admitted(rights.first(node))?.first_certificate.invitation.as_ref()?;
+    Some(&invitation.body.labels)
+}
+
+impl Messenger {
+    /// The last known labels of all members, if an app has per-site parts.
+    pub fn sites(&self) -> Arc<SiteDirectory> {
+        self.view_and_sites(&self.subscriptions()).1
+    }
+
+    /// The current view, and the directory as of that view.
+    pub(super) fn view_and_sites(
+        &self,
+        subscriptions: &Arc<Subscriptions>,
+    ) -> (Arc<View>, Arc<SiteDirectory>) {
+        let mut tracked = self.inner.sites.locked();
+        // Read under the lock, so that an older view never follows a newer one.
+        let view = self.inner.mesh.view();
+        if tracked.directory.is_needed(subscriptions) {
+            self.update_sites(&mut tracked, &view, subscriptions);
+        }
+        (view, Arc::clone(&tracked.directory))
+    }
+
+    fn update_sites(
+        &self,
+        tracked: &mut TrackedSites,
+        view: &Arc<View>,
+        subscriptions: &Arc<Subscriptions>,
+    ) {
+        let rights = self.inner.mesh.rights();
+        let has_new_rights = replace(&mut tracked.rights, &rights);
+        let is_new =
+            replace(&mut tracked.view, view) | replace(&mut tracked.subscriptions, subscriptions);
+        if !is_new && !has_new_rights {
+            return;
+        }
+        let (time, directory) = (self.time(), Arc::make_mut(&mut tracked.directory));
+        if has_new_rights {
+            directory.update_members(time, |node| present(&rights, node));
+        }
+        // A node that has not spoken since this one started has no labels of its own in the view.
+        let heard =
+            view.nodes.values().filter(|node| node.from_summary || !node.about.version.is_empty());
+        for node in heard {
+            if directory.labels(node.id).is_some() || present(&rights, node.id) == Some(node.id) {
+                directory.hear(time, (node.id, &node.about.labels, &node.runs), subscriptions);
+            }
+        }
+        if !std::mem::replace(&mut tracked.has_read_summaries, true) {
+            self.read_summaries(directory, &rights);
+        }
+        if has_new_rights && !view.is_partial {
+            for node in rights.recorded().filter_map(|node| present(&rights, node)) {
+                invited_labels(&rights, node).inspect(|labels| directory.presume(node, labels));
+            }
+        }
+        self.inner.sites.updated.notify_one();
+    }
+
+    /// Lists the members that the stored summaries name, since the view is incomplete after a start.
+    fn read_summaries(&self, directory: &mut SiteDirectory, rights: &Rights) {
+        let records = self.inner.mesh.records();
+        let members = records.iter().flat_map(|record| match &record.body {
+            RecordBody::Cell(summary) => summary.members.as_slice(),
+            _ => &[],
+        });
+        for member in members.filter(|member| rights.admitted(rights.first(member.node)).is_some())
+        {
+            let mut labels = member.labels.clone();
+            labels.extend(invited_labels(rights, member.node).cloned().unwrap_or_default());
+            present(rights, member.node).inspect(|node| directory.presume(*node, &labels));
+        }
+    }
+
+    /// Saves the directory whenever it has changed.
+    pub(super) async fn keep_sites_saved(&self) {
+        let mut unsaved = None;
+        loop {
+            if unsaved.is_none() {
+                self.inner.sites.updated.notified().await;
+            }
+            unsaved = self.save_sites(unsaved).await;
+            tokio::time::sleep(SAVE_INTERVAL).await;
+        }
+    }
+
+    /// Saves the changed directory, or else `unsaved`. Returns the bytes that the disk refused.
+    pub(super) async fn save_sites(&self, unsaved: Option<Vec<u8>>) -> Option<Vec<u8>> {
+        let changed = Arc::make_mut(&mut self.inner.sites.locked().directory).take_changes();
+        let is_retry = unsaved.is_some();
+        let bytes = changed.or(unsaved)?;
+        let error = self.inner.store.save_sites(bytes.clone()).await.err()?;
+        if !is_retry {
+            tracing::warn!(%error, "failed to save the known sites; retrying");
+        }
+        Some(bytes)
+    }
+}

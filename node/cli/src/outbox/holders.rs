@@ -1,0 +1,198 @@
+//! Selects the nodes whose outboxes a command covers, and queries them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use wattle_contracts::id::{ComponentId, NodeId, OperatorKey};
+use wattle_contracts::message::GroupSite;
+use wattle_node_api::{Client, ClientError, Names, NodesReply, OperatorsReply, OutboxHolder};
+use wattle_node_local::data_dir;
+use wattle_node_local::timestamp::rfc3339;
+
+use crate::NodeArgs;
+use crate::output::shown;
+use crate::questions::Asker;
+use crate::site::SiteArgs;
+
+/// Number of nodes that are queried at once.
+const MAX_CONCURRENT: usize = 64;
+
+/// The part of the mesh that a command covers.
+#[derive(Args)]
+#[command(
+    mut_arg("site_cell", |cell| cell.help("Only the messages that nodes of this cell hold, or that wait for its instance"))
+)]
+pub(super) struct OutboxScope {
+    #[command(flatten)]
+    site: SiteArgs,
+    /// Only the messages that this node holds: its name or id.
+    #[arg(long, value_name = "NODE", conflicts_with = "here")]
+    on: Option<String>,
+    /// Only the messages that the connected node holds.
+    #[arg(long)]
+    here: bool,
+}
+
+/// The nodes that a command covers.
+pub(super) struct OutboxHolders {
+    pub(super) client: Client,
+    pub(super) me: NodeId,
+    pub(super) names: Names,
+    pub(super) selected: BTreeMap<NodeId, OutboxHolder>,
+    /// Whether the scope includes nodes that the connected one does not know.
+    pub(super) is_partial: bool,
+    site: Option<GroupSite>,
+    nodes: NodesReply,
+}
+
+/// A node that could not be queried, with its last report.
+#[derive(Serialize)]
+pub(super) struct UnansweredHolder<'a> {
+    #[serde(flatten)]
+    holder: &'a OutboxHolder,
+    why: String,
+}
+
+impl OutboxScope {
+    /// Whether no flag narrows it.
+    pub(super) fn is_whole_mesh(&self) -> bool {
+        self.site.named().is_none() && self.on.is_none() && !self.here
+    }
+
+    /// Selects the nodes; only the connected one if `is_local`.
+    pub(super) async fn holders(&self, args: &NodeArgs, is_local: bool) -> Result<OutboxHolders> {
+        let client = args.client()?;
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let me = nodes.nodes.iter().find(|node| node.is_self).map(|node| node.id);
+        let me = me.context("the node's response does not identify the node")?;
+        let mut all: Vec<OutboxHolder> = match client.get("/v1/outbox/holders").await {
+            Ok(all) => all,
+            Err(ClientError::TooOld { .. }) => nodes.nodes.iter().map(OutboxHolder::from).collect(),
+            Err(error) => return Err(error.into()),
+        };
+        let site = self.site.named().map(|site| GroupSite::new(&site.label, &site.value));
+        let is_known = |site| all.iter().any(|holder| is_at(holder, site));
+        let is_site_known = site.as_ref().is_some_and(is_known);
+        if let Some(site) = &site {
+            // A leaf holds no messages for other sites.
+            all.retain(|holder| is_at(holder, site) || !holder.in_leaf);
+        }
+        let is_local = is_local || self.here;
+        if is_local {
+            all.retain(|holder| holder.node == me);
+        } else if let Some(wanted) = &self.on {
+            all.retain(|holder| is_called(holder, wanted));
+            match all.len() {
+                0 => bail!(
+                    "no known node in this scope is called `{}`: see `wattle nodes`",
+                    shown(wanted)
+                ),
+                1 => {}
+                _ => bail!("several nodes are called `{}`: use an id", shown(wanted)),
+            }
+        }
+        let is_partial = nodes.partial && !is_local && self.on.is_none() && !is_site_known;
+        if let Some(site) = site.as_ref().filter(|_| !is_site_known) {
+            eprintln!(
+                "no known node has the label {site}; only messages that wait for it are covered"
+            );
+        }
+        let selected = all.into_iter().map(|holder| (holder.node, holder)).collect();
+        Ok(OutboxHolders { client, me, names: nodes.names(), selected, is_partial, site, nodes })
+    }
+}
+
+fn is_at(holder: &OutboxHolder, site: &GroupSite) -> bool {
+    let is_cell =
+        holder.cell.as_ref().is_some_and(|cell| *site == GroupSite::new("cell", cell.as_str()));
+    is_cell || site.contains(&holder.labels)
+}
+
+fn is_called(holder: &OutboxHolder, wanted: &str) -> bool {
+    holder.name.as_deref() == Some(wanted)
+        || holder.node.to_string() == wanted
+        || holder.node.short() == wanted
+}
+
+impl OutboxHolders {
+    /// The only site whose queues count on `node`; `None` if all its queues do.
+    pub(super) fn queues_at(&self, node: NodeId) -> Option<&GroupSite> {
+        let holder = self.selected.get(&node)?;
+        self.site.as_ref().filter(|site| !is_at(holder, site))
+    }
+
+    /// The selected nodes other than the connected one.
+    pub(super) fn others(&self) -> Vec<NodeId> {
+        self.selected.keys().copied().filter(|node| *node != self.me).collect()
+    }
+
+    /// The target of a question about all apps. A node answers it for a deployer of the target's app.
+    pub(super) async fn any_target(&self, args: &NodeArgs) -> Result<ComponentId> {
+        let mut app = "outbox".to_owned();
+        if let Some(path) = args.operator_key().filter(|_| !self.others().is_empty()) {
+            let key = OperatorKey::from_bytes(data_dir::read_key(&path)?.public()).to_string();
+            let OperatorsReply { operators, .. } = self.client.get("/v1/operators").await?;
+            let own = operators.into_iter().filter(|operator| operator.key == key);
+            app = own.flat_map(|operator| operator.apps).next().unwrap_or(app);
+        }
+        Ok(format!("{app}/outbox").parse()?)
+    }
+
+    /// Queries `nodes`, each with its `arguments`. Returns the responses, and the nodes that gave none in time.
+    pub(super) async fn ask<T: DeserializeOwned + Send + 'static, A: Serialize>(
+        &self,
+        args: &NodeArgs,
+        nodes: &[NodeId],
+        (target, question, patience): (&ComponentId, &str, Duration),
+        arguments: impl Fn(NodeId) -> A,
+    ) -> Result<(BTreeMap<NodeId, T>, Vec<UnansweredHolder<'_>>)> {
+        let (mut answers, mut failed) = (BTreeMap::new(), BTreeMap::new());
+        for batch in nodes.chunks(MAX_CONCURRENT) {
+            let asker = Asker::new(args, &self.nodes)?;
+            let one = |node: &NodeId| asker.question(*node, target, question, &arguments(*node));
+            let questions = batch.iter().map(one).collect::<Result<_, _>>()?;
+            let (lines, reasons) = asker.gather(questions, patience).await;
+            answers.extend(lines);
+            failed.extend(reasons);
+        }
+        let missing = nodes.iter().filter(|node| !answers.contains_key(node)).filter_map(|node| {
+            let why = failed.remove(node).unwrap_or_else(|| "its response was interrupted".into());
+            Some(UnansweredHolder { holder: self.selected.get(node)?, why })
+        });
+        let missing = missing.collect();
+        Ok((answers, missing))
+    }
+
+    /// The name and the cell of a node, for a table.
+    pub(super) fn place(&self, node: NodeId) -> [String; 2] {
+        let cell = self.selected.get(&node).and_then(|holder| holder.cell.as_ref());
+        [self.names.short(node), cell.map_or("-".into(), ToString::to_string)]
+    }
+
+    /// The lines that name the nodes whose messages are missing from a result.
+    pub(super) fn gaps(&self, unanswered: &[UnansweredHolder<'_>]) -> String {
+        let line = |UnansweredHolder { holder, why }: &UnansweredHolder<'_>| {
+            let [node, cell] = self.place(holder.node);
+            let (node, why, known) = (shown(&node), shown(why), last_known(holder));
+            format!("{node} (cell {cell}) could not be asked: {why}; {known}\n")
+        };
+        let partial = self.nodes.partial_note().filter(|_| self.is_partial);
+        unanswered.iter().map(line).chain(partial.map(|note| format!("{note}\n"))).collect()
+    }
+}
+
+/// The last report of a node about its outbox, in words.
+fn last_known(holder: &OutboxHolder) -> String {
+    let Some(backlog) = &holder.backlog else { return "its outbox is unknown".into() };
+    let when = holder.last_contact_millis.map(|at| format!(" at {}", rfc3339(at)));
+    let counts = backlog.iter().map(|(app, backlog)| {
+        format!("{} waiting and {} parked for {app}", backlog.waiting, backlog.parked)
+    });
+    let counts = Some(counts.collect::<Vec<_>>().join(", ")).filter(|counts| !counts.is_empty());
+    let counts = counts.unwrap_or_else(|| "no backlog".into());
+    format!("it last reported {counts}{}, and may hold more now", when.unwrap_or_default())
+}

@@ -1,0 +1,145 @@
+//! Operators' access to this node's outbox, through the API or a question from another node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::once;
+use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{AppName, OperatorKey};
+use wattle_contracts::message::Group;
+use wattle_mesh_core::outbox::{GroupStatus, ParkedMessage};
+use wattle_mesh_net::{BodyStream, Messenger};
+use wattle_node_api::{
+    MAX_LISTED_PARKED, OutboxChange, OutboxChangeRequest, OutboxGroup, OutboxReply, ParkedChange,
+    ParkedInfo, ParkedQuery, ParkedReply,
+};
+use wattle_node_storage::audit::Audit;
+
+use crate::peers::{Question, json_line};
+use crate::state::NodeState;
+
+/// The replacement of a handler's error for those who don't deploy its app.
+const HIDDEN: &str = "failed (this key may not see the reason)";
+
+/// Lists, retries and deletes the messages that this node holds.
+#[derive(Clone)]
+pub(crate) struct OutboxAdmin {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) audit: Arc<Audit>,
+}
+
+impl OutboxAdmin {
+    fn messenger(&self) -> Result<&Messenger, CallError> {
+        let starting = || CallError::new(ErrorKind::Unreachable, "this node is still starting");
+        self.state.messenger().ok_or_else(starting)
+    }
+
+    /// The status of each queue.
+    pub(crate) fn groups(&self) -> Result<Vec<OutboxGroup>, CallError> {
+        Ok(self.messenger()?.status().into_iter().map(outbox_group).collect())
+    }
+
+    /// The first `limit` parked messages in the queues that `query` selects.
+    pub(crate) fn parked(
+        &self,
+        query: &ParkedQuery,
+        limit: usize,
+    ) -> Result<ParkedReply, CallError> {
+        let is_wanted = |group: &Group| query.site.is_none() || query.site == group.site;
+        let (messages, omitted) = self.messenger()?.parked(is_wanted, limit);
+        let messages = messages.into_iter().map(parked_info).collect();
+        Ok(ParkedReply { messages, omitted: omitted as u64 })
+    }
+
+    /// Applies `change` to all queues of `group`, and logs that. It completes even if the caller goes away.
+    pub(crate) async fn change(
+        &self,
+        operator: Option<OperatorKey>,
+        OutboxChangeRequest { group, change }: OutboxChangeRequest,
+    ) -> Result<ParkedChange, CallError> {
+        let (messenger, audit) = (self.messenger()?.clone(), Arc::clone(&self.audit));
+        let work = tokio::spawn(async move {
+            let queues = messenger.queues_of(&group);
+            let results = futures::future::join_all(queues.iter().map(|queue| async {
+                match change {
+                    OutboxChange::Retry => messenger.retry_parked(queue).await,
+                    OutboxChange::DropParked => messenger.drop_parked(queue).await,
+                    OutboxChange::DropAll => messenger.drop_all(queue).await,
+                }
+            }));
+            let results = results.await;
+            let messages = results.iter().flatten().sum::<usize>() as u64;
+            let failure = results.into_iter().find_map(Result::err);
+            if messages > 0 || failure.is_some() {
+                let (group, change) = (group.to_string(), change.name().into());
+                audit.note(AuditEvent::OutboxChanged { operator, group, change, messages });
+            }
+            failure.map_or(Ok(ParkedChange { group, messages }), |error| Err(error.to_string()))
+        });
+        let done = work.await.unwrap_or_else(|error| Err(error.to_string()));
+        done.map_err(|why| CallError::new(ErrorKind::Internal, why))
+    }
+
+    pub(crate) fn answer_groups(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let mut groups = self.groups()?;
+        let hidden = groups.iter_mut().filter(|group| !self.covers(question, &group.group.app));
+        hidden.flat_map(|group| &mut group.problem).for_each(|text| *text = HIDDEN.into());
+        Ok(BodyStream::from_bytes(json_line(&OutboxReply { groups })?))
+    }
+
+    pub(crate) fn answer_parked(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let mut reply = self.parked(&question.read()?, MAX_LISTED_PARKED)?;
+        let hidden = reply.messages.iter_mut().filter(|one| !self.covers(question, &one.group.app));
+        hidden.for_each(|message| message.why = HIDDEN.into());
+        Ok(BodyStream::from_bytes(json_line(&reply)?))
+    }
+
+    pub(crate) fn answer_change(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let request: OutboxChangeRequest = question.read()?;
+        // The operator's rights were checked for the target.
+        if request.group.app != question.target.app {
+            let message =
+                format!("`{}` is not a group of `{}`", request.group, question.target.app);
+            return Err(CallError::new(ErrorKind::NotAllowed, message));
+        }
+        let (admin, operator) = (self.clone(), question.operator);
+        // The response begins at once, since the disk may take longer than a question's timeout.
+        Ok(BodyStream::new(once(async move { json_line(&admin.change(operator, request).await?) })))
+    }
+
+    /// Whether the asker may read the errors of `app`.
+    fn covers(&self, question: &Question, app: &AppName) -> bool {
+        let role = |key| self.state.mesh()?.rights().role(&key);
+        question.operator.is_none_or(|key| role(key).is_some_and(|role| role.covers(app)))
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn outbox_group(status: GroupStatus) -> OutboxGroup {
+    OutboxGroup {
+        group: status.group.declared(),
+        site: status.group.site,
+        waiting: status.waiting as u64,
+        bytes: status.bytes,
+        oldest_millis: status.oldest.map(millis),
+        parked: status.parked as u64,
+        expired: status.expired,
+        node: status.node,
+        problem: status.problem,
+    }
+}
+
+fn parked_info(message: ParkedMessage) -> ParkedInfo {
+    ParkedInfo {
+        group: message.group.declared(),
+        site: message.group.site,
+        sequence: message.sequence,
+        subject: message.subject,
+        age_millis: millis(message.age),
+        why: message.why,
+    }
+}
