@@ -175,7 +175,7 @@ impl Machine {
         spend(&mut self.meters, now, Some(origin), &call, links, bytes)
     }
 
-    /// Whether `from` may publish a message of `bytes` about `subject`. Only the mesh's own subjects are simulated.
+    /// The source of a message of `bytes` about `subject`, if `from` may publish it. Only the mesh's own subjects are simulated.
     pub(super) fn authorize_publish(
         &mut self,
         from: &ComponentId,

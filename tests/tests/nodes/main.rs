@@ -53,6 +53,7 @@ mod links;
 mod logs;
 mod manifests;
 mod messages;
+mod messages_at_sites;
 mod migrations;
 mod nat;
 mod neighbours;
