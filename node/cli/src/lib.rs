@@ -159,7 +159,7 @@ enum Verb {
     Run(run::Run),
     /// Publish a message to the subscribers of its subject.
     Publish(publish::Publish),
-    Outbox(outbox::OutboxArgs),
+    Outbox(Box<outbox::OutboxArgs>),
     /// Remove an app from the mesh; its stores keep their data.
     Rm(rm::Rm),
     /// List the versions of an app, or the changes of a record.

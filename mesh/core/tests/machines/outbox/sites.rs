@@ -48,7 +48,7 @@ impl KnownNode for &Member {
     }
 
     fn candidate(&self, _: &ComponentId) -> RouteCandidate {
-        RouteCandidate { node: self.id, rtt: None, detour: false, busy: 0 }
+        RouteCandidate { node: self.id, rtt: None, detour: false, in_other_cell: false, busy: 0 }
     }
 }
 
