@@ -3,7 +3,7 @@
 mod timeline;
 
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::{App, AppVersion, Record, RecordKey};
+use wattle_contracts::record::{App, AppVersion, Hlc, Record, RecordKey};
 
 pub use self::timeline::{Earlier, Timeline};
 
@@ -98,6 +98,20 @@ impl VersionHistory {
         Self { earlier, current, is_kept: kept.is_some() }
     }
 
+    /// The number of the version that was in force at `declared`; `None` if the history no longer has it. A version
+    /// may have been declared several times, and the history has the last of them.
+    pub fn number_of(&self, declared: Hlc) -> Option<u64> {
+        let mut previous = 0;
+        for version in self.earlier.iter().chain(&self.current) {
+            if declared <= version.declared.at {
+                let is_certain = declared == version.declared.at || version.number == previous + 1;
+                return is_certain.then_some(version.number);
+            }
+            previous = version.number;
+        }
+        None
+    }
+
     /// The number of the current version; 0 if the app is not declared.
     pub fn number(&self) -> u64 {
         self.current.as_ref().map_or(0, |current| current.number)
@@ -130,7 +144,7 @@ mod tests {
     use rand::rngs::SmallRng;
     use rand::{Rng as _, SeedableRng as _};
     use wattle_contracts::key::SigningKey;
-    use wattle_contracts::record::{Hlc, HttpRoute, RecordBody, VersionHealth};
+    use wattle_contracts::record::{HttpRoute, RecordBody, VersionHealth};
 
     use super::*;
 
@@ -166,6 +180,9 @@ mod tests {
             let earlier: Vec<u64> = versions.earlier.iter().map(|one| one.number).collect();
             let first = number.saturating_sub(AppVersion::EARLIER).max(1);
             assert_eq!(earlier, (first..number).collect::<Vec<_>>());
+            let at = |millis| versions.number_of(Hlc { millis, counter: 0 });
+            assert_eq!((at(10 * number), at(10 * number - 1)), (Some(number), Some(number)));
+            assert_eq!((at(10), at(10 * number + 1)), ((first == 1).then_some(1), None));
             let kept = kept(number, &declared);
             ring.insert(kept.key.clone(), kept);
             // A version stays current until it is replaced.

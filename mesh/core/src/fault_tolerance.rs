@@ -1,27 +1,23 @@
-//! Finds the node failures that would break an app.
+//! Finds the node failures and the partitions that would break an app.
 //!
 //! Each need of an app is met as long as one node of a set remains: a node with a component's
 //! labels, a node that holds its files, or the home of a store. Fault tree analysis calls the
 //! smallest such sets minimal cut sets. A set of one node is a single point of failure, and the
-//! nodes of a set of two must not fail together.
+//! nodes of a set of two must not fail together. A per-site part has these needs at each site.
+
+mod partition;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::App;
 
 use super::routing::carries;
+use crate::deployment::{DataLocation, Deployment, ObservedNode, PartSpec, SiteRef};
+pub use partition::{PartitionAnalysis, PartitionEffects, SideEffects};
 
-/// An available node.
-#[derive(Debug, Clone, Copy)]
-pub struct Member<'a> {
-    /// The node.
-    pub node: NodeId,
-    /// The labels that it carries.
-    pub labels: &'a Labels,
-    /// Whether it answers HTTP requests from outside the mesh.
-    pub serves_http: bool,
-}
+/// Returns whether a node holds a file of a component.
+pub type HoldsFile<'a> = &'a dyn Fn(&ObservedNode<'_>, &ComponentId, Digest) -> bool;
 
 /// A resource that an app needs from the nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,84 +34,109 @@ pub enum Need {
     Http(AppName),
 }
 
-/// The needs that are unmet now, and those that node failures would leave unmet.
+/// A need, with the site that has it; `None` if all sites share it.
+pub type SiteNeed<'a> = (Need, Option<SiteRef<'a>>);
+
+/// The needs that are unmet now, and those that node failures would leave unmet. Sites without contact are left out,
+/// since their state is unknown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct FaultTolerance {
+pub struct FaultTolerance<'a> {
     /// The needs that no available node meets.
-    pub missing: BTreeSet<Need>,
+    pub missing: BTreeSet<SiteNeed<'a>>,
     /// The needs that are lost if one node fails, by node.
-    pub single: BTreeMap<NodeId, BTreeSet<Need>>,
+    pub single: BTreeMap<NodeId, BTreeSet<SiteNeed<'a>>>,
     /// The needs that are lost only if two nodes fail together.
-    pub pairs: BTreeMap<(NodeId, NodeId), BTreeSet<Need>>,
+    pub pairs: BTreeMap<(NodeId, NodeId), BTreeSet<SiteNeed<'a>>>,
 }
 
-impl FaultTolerance {
-    /// Analyses `apps` on the `members` of a mesh. `holds` returns whether a node holds a file of a
-    /// component.
-    pub fn new<'a>(
-        apps: impl IntoIterator<Item = &'a App>,
-        members: &[Member<'_>],
-        holds: impl Fn(NodeId, &ComponentId, Digest) -> bool,
-    ) -> Self {
+impl<'a> FaultTolerance<'a> {
+    /// Analyses `apps`, which are some of those in `deployment`.
+    pub fn new(deployment: &Deployment<'a>, apps: &[&App], holds: HoldsFile<'_>) -> Self {
         let mut tolerance = Self::default();
-        for (need, nodes) in apps.into_iter().flat_map(|app| needs(app, members, &holds)) {
-            let mut nodes = nodes.into_iter();
-            match (nodes.next(), nodes.next(), nodes.next()) {
-                (None, ..) => _ = tolerance.missing.insert(need),
-                (Some(one), None, _) => _ = tolerance.single.entry(one).or_default().insert(need),
-                (Some(one), Some(other), None) => {
-                    tolerance.pairs.entry((one, other)).or_default().insert(need);
-                }
-                _ => {}
-            }
+        for app in apps {
+            tolerance.add_parts(deployment, app, holds);
+            tolerance.add_gateways(deployment, app);
         }
         tolerance
     }
-}
 
-/// The needs of an app, each with the nodes of which one must remain.
-fn needs(
-    app: &App,
-    members: &[Member<'_>],
-    holds: &impl Fn(NodeId, &ComponentId, Digest) -> bool,
-) -> Vec<(Need, BTreeSet<NodeId>)> {
-    let those = |is_one: &dyn Fn(&Member<'_>) -> bool| -> BTreeSet<NodeId> {
-        members.iter().filter(|member| is_one(member)).map(|member| member.node).collect()
-    };
-    let mut needs = Vec::new();
-    for (name, spec) in app.components.iter().filter(|(_, spec)| spec.replicas > 0) {
-        let id = ComponentId::new(app.name.clone(), name.clone());
-        for (digest, _) in spec.artifacts() {
-            let holders = those(&|member| holds(member.node, &id, digest));
-            needs.push((Need::Files(id.clone()), holders));
+    fn add_parts(&mut self, deployment: &Deployment<'a>, app: &App, holds: HoldsFile<'_>) {
+        for (id, part) in deployment.parts_of(&app.name) {
+            let need = match part.spec {
+                PartSpec::Component(spec) if spec.replicas == 0 => continue,
+                PartSpec::Component(spec) => {
+                    for (digest, _) in spec.artifacts() {
+                        let holders = deployment.nodes().filter(|node| holds(node, id, digest));
+                        self.add((Need::Files(id.clone()), None), holders);
+                    }
+                    Need::Component(id.clone())
+                }
+                PartSpec::Provider(_) => Need::Provider(id.clone()),
+            };
+            if part.instances.is_empty() {
+                self.missing.insert((need.clone(), None));
+            }
+            for (site, instance) in &part.instances {
+                let store = || (Need::Store(id.clone()), *site);
+                match &instance.data {
+                    _ if site.is_some_and(|site| !deployment.has_contact(site)) => {}
+                    Some(DataLocation::On(home)) => self.add(store(), deployment.node(*home)),
+                    Some(DataLocation::Unusable(_)) => self.add(store(), None),
+                    Some(DataLocation::Undecided(_)) | None => {
+                        self.add((need.clone(), *site), instance.eligible.iter().copied());
+                    }
+                }
+            }
         }
-        needs.push((Need::Component(id), those(&|member| carries(member.labels, &spec.on))));
     }
-    for (name, spec) in &app.providers {
-        let id = ComponentId::new(app.name.clone(), name.clone());
-        needs.push(match spec.node {
-            Some(home) => (Need::Store(id), those(&|member| member.node == home)),
-            None => (Need::Provider(id), those(&|member| carries(member.labels, &spec.on))),
-        });
+
+    /// A route to a per-site component needs a gateway at each site, and any other route one in the mesh.
+    fn add_gateways(&mut self, deployment: &Deployment<'a>, app: &App) {
+        for route in &app.http {
+            let id = ComponentId::new(app.name.clone(), route.component.clone());
+            let sites = deployment.part(&id).into_iter().flat_map(|part| part.instances.keys());
+            for site in sites.filter(|site| site.is_none_or(|site| deployment.has_contact(site))) {
+                let mut gateways: Vec<_> = match site {
+                    Some(site) => deployment.nodes_at(*site).to_vec(),
+                    None => deployment.nodes().collect(),
+                };
+                gateways.retain(|node| node.serves_http && carries(node.labels, &route.on));
+                // A mesh or a site that never had a gateway is not missing one.
+                if !gateways.is_empty() {
+                    self.add((Need::Http(app.name.clone()), *site), gateways);
+                }
+            }
+        }
     }
-    // A mesh without any gateway is not missing one.
-    let gateways = those(&|member| member.serves_http);
-    if !app.http.is_empty() && !gateways.is_empty() {
-        needs.push((Need::Http(app.name.clone()), gateways));
+
+    /// Adds a need that any live one of `nodes` meets.
+    fn add(&mut self, need: SiteNeed<'a>, nodes: impl IntoIterator<Item = &'a ObservedNode<'a>>) {
+        let mut nodes = nodes.into_iter().filter(|node| node.is_alive()).map(|node| node.id);
+        let needs = match (nodes.next(), nodes.next(), nodes.next()) {
+            (None, ..) => &mut self.missing,
+            (Some(one), None, _) => self.single.entry(one).or_default(),
+            (Some(one), Some(other), None) => {
+                self.pairs.entry((one.min(other), one.max(other))).or_default()
+            }
+            _ => return,
+        };
+        needs.insert(need);
     }
-    needs
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use proptest::prelude::*;
-    use wattle_contracts::id::PublisherKey;
+    use wattle_contracts::id::{CellName, Labels, PublisherKey};
     use wattle_contracts::record::{
         ComponentSpec, HttpRoute, LimitSpec, ProviderKind, ProviderSpec,
     };
 
     use super::*;
+    use crate::deployment::fixture::{Chain, id, node_id};
+    use crate::membership::NodeStatus;
     use crate::placement::{Candidate, place};
+    use crate::statement::Runs;
 
     fn node(number: usize) -> NodeId {
         NodeId::from_bytes(*Digest::of(&number.to_be_bytes()).as_bytes())
@@ -125,7 +146,7 @@ mod tests {
         [("role".to_owned(), name.to_owned())].into()
     }
 
-    fn component(on: Labels) -> ComponentSpec {
+    pub(crate) fn component(on: Labels) -> ComponentSpec {
         ComponentSpec {
             digest: Digest::of(b"web"),
             publisher: PublisherKey::from_bytes([0; 32]),
@@ -170,7 +191,12 @@ mod tests {
     type NodeTraits = (bool, bool, bool);
 
     /// The needs that are unmet after these nodes have failed, as the mesh itself would find them.
-    fn broken(nodes: &[NodeTraits], app: &App, home: usize, failed: &[usize]) -> BTreeSet<Need> {
+    fn broken(
+        nodes: &[NodeTraits],
+        app: &App,
+        home: usize,
+        failed: &[usize],
+    ) -> BTreeSet<SiteNeed<'static>> {
         let id: ComponentId = "shop/web".parse().unwrap();
         let (store, plain) = (role("store"), Labels::new());
         let left = || nodes.iter().enumerate().filter(|(number, _)| !failed.contains(number));
@@ -186,7 +212,27 @@ mod tests {
             (Need::Store("shop/carts".parse().unwrap()), left().any(|(number, _)| number == home)),
             (Need::Http(id.app), !has_gateway || left().any(|(_, (.., http))| *http)),
         ];
-        all.into_iter().filter(|(_, is_there)| !is_there).map(|(need, _)| need).collect()
+        all.into_iter().filter(|(_, is_there)| !is_there).map(|(need, _)| (need, None)).collect()
+    }
+
+    #[test]
+    fn each_site_has_its_own_needs_unless_it_has_no_contact() {
+        let mut chain = Chain::new(&["north", "south", "west"]);
+        chain.lose("south-1");
+        chain.lose("west");
+        chain.with(|all| {
+            let tolerance = FaultTolerance::new(all, &[&all.apps()[0]], &|_, _, _| true);
+            let at = |name| Some(SiteRef { label: "cell", name });
+            let store = || Need::Store(id("shop"));
+            assert_eq!(tolerance.missing, [(store(), at("south"))].into());
+            assert_eq!(tolerance.single[&node_id("north-1")], [(store(), at("north"))].into());
+            let last = [Need::Component(id("till")), Need::Http(id("till").app)];
+            assert_eq!(
+                tolerance.single[&node_id("south-2")],
+                last.map(|n| (n, at("south"))).into()
+            );
+            assert_eq!((tolerance.single.len(), tolerance.pairs.len()), (3, 2));
+        });
     }
 
     proptest! {
@@ -196,16 +242,26 @@ mod tests {
         ) {
             let app = shop(if is_bound { role("store") } else { Labels::new() }, home);
             let (store, plain) = (role("store"), Labels::new());
-            let members = nodes.iter().enumerate().map(|(number, (carries, _, http))| Member {
-                node: node(number),
+            let (cell, runs, backlog) = (CellName::default(), Runs::default(), BTreeMap::new());
+            let members = nodes.iter().enumerate().map(|(number, (carries, _, http))| ObservedNode {
+                id: node(number),
+                name: None,
+                cell: &cell,
                 labels: if *carries { &store } else { &plain },
+                status: NodeStatus::Alive,
                 serves_http: *http,
+                runs: &runs,
+                backlog: &backlog,
+                last_contact: None,
             });
-            let members: Vec<Member<'_>> = members.collect();
-            let holds = |of, _: &ComponentId, _| {
-                nodes.iter().enumerate().any(|(number, (_, holds, _))| *holds && node(number) == of)
+            let members: Vec<ObservedNode<'_>> = members.collect();
+            let holds = |of: &ObservedNode<'_>, _: &ComponentId, _: Digest| {
+                nodes.iter().enumerate().any(|(number, (_, holds, _))| *holds && node(number) == of.id)
             };
-            let tolerance = FaultTolerance::new([&app], &members, holds);
+            let apps = std::slice::from_ref(&app);
+            let homes = [("shop/carts".parse().unwrap(), [(None, DataLocation::On(node(home)))].into())];
+            let deployment = Deployment::new(apps, [], &members, &homes.into());
+            let tolerance = FaultTolerance::new(&deployment, &[&app], &holds);
             prop_assert_eq!(&tolerance.missing, &broken(&nodes, &app, home, &[]));
             for one in 0..nodes.len() {
                 let mut said = tolerance.missing.clone();

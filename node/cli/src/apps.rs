@@ -2,13 +2,18 @@
 
 use anyhow::Result;
 use clap::Args;
-use wattle_node_api::{AppInfo, AppsReply, ComponentInfo, Names, Status, TimerInfo};
-use wattle_node_local::timestamp::rfc3339;
+use wattle_contracts::id::{LabelSelector, NodeId};
+use wattle_node_api::{AppInfo, AppsReply, ComponentInfo, HealthState, Names, Status, TimerInfo};
+use wattle_node_local::timestamp::{self, rfc3339};
 
 use super::NodeArgs;
 use super::call_stats::{self, Total};
 use super::output::{print, print_json, selector, table};
 use super::questions::{Asker, name_unanswered};
+use super::status::site_notes;
+
+/// Maximum number of nodes that are named in a row; more are counted.
+const MAX_NAMED: usize = 12;
 
 #[derive(Args)]
 pub(super) struct Apps {
@@ -21,6 +26,7 @@ impl Apps {
         let client = self.node.client()?;
         let mut reply: AppsReply = client.get("/v1/apps").await?;
         let asker = Asker::new(&self.node, &client.get("/v1/nodes").await?)?;
+        call_stats::name_out_of_range(&asker, &reply);
         let unanswered = call_stats::gather(&asker, &mut reply).await?;
         name_unanswered("calls", &unanswered, &reply.names);
         if self.node.json {
@@ -39,7 +45,7 @@ impl Apps {
     }
 }
 
-fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
+pub(super) fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
     let components = app.components.iter().map(|component| {
         let total = Total::of(component);
         // No report is not the same as no calls.
@@ -48,9 +54,9 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
         [
             component.id.to_string(),
             "component".into(),
-            selector(&component.on),
+            on(&component.on, component.per.as_ref()),
             runs(component),
-            names.all(&component.serving()),
+            named(&component.serving(), names),
             count(total.calls),
             count(total.failures),
             note(component, &total, names),
@@ -58,14 +64,19 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
     });
     let providers = app.providers.iter().map(|provider| {
         let place = match provider.connected.as_slice() {
-            [] => provider.home.map_or("any".into(), |home| names.short(home)),
-            connected => names.all(connected),
+            [] => match (provider.home, &provider.per) {
+                (Some(home), _) => names.short(home),
+                (None, Some(_)) => "each site".into(),
+                (None, None) if provider.is_store => "-".into(),
+                (None, None) => "any".into(),
+            },
+            connected => named(connected, names),
         };
         let away = provider.failing.first_key_value();
         [
             provider.id.to_string(),
             provider.contract.clone(),
-            selector(&provider.on),
+            on(&provider.on, provider.per.as_ref()),
             "-".into(),
             place,
             "-".into(),
@@ -97,13 +108,44 @@ fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
             update.text.clone(),
         ]
     });
-    components.chain(providers).chain(timers).chain(update).collect()
+    health(app).into_iter().chain(components).chain(providers).chain(timers).chain(update).collect()
+}
+
+/// The row of the app as a whole, if it has per-site parts or the rows of its parts don't tell the whole story.
+fn health(app: &AppInfo) -> Option<[String; 8]> {
+    let health = app.health.as_ref()?;
+    let has_per = app.components.iter().any(|component| component.per.is_some())
+        || app.providers.iter().any(|provider| provider.per.is_some());
+    let is_lacking = matches!(health.state, HealthState::Failing | HealthState::NoContact);
+    if !has_per && !is_lacking && health.parked == 0 {
+        return None;
+    }
+    let worst = health.sites.first().filter(|site| site.needs_attention);
+    let why = worst.and_then(|site| site_notes(site, timestamp::now().0).into_iter().next());
+    let why = why.or_else(|| Some(health.notes.iter().find(|note| !note.is_remark)?.to_string()));
+    let note = health.summary.clone() + &why.map(|why| format!(" ({why})")).unwrap_or_default();
+    let none = || "-".to_owned();
+    Some([app.name.to_string(), "app".into(), String::new(), none(), none(), none(), none(), note])
+}
+
+fn on(labels: &LabelSelector, per: Option<&String>) -> String {
+    match per {
+        Some(label) if labels.is_empty() => format!("per {label}"),
+        Some(label) => format!("{} per {label}", selector(labels)),
+        None => selector(labels),
+    }
+}
+
+fn named(nodes: &[NodeId], names: &Names) -> String {
+    if nodes.len() > MAX_NAMED { format!("{} nodes", nodes.len()) } else { names.all(nodes) }
 }
 
 /// The actual and the desired number of replicas.
 fn runs(component: &ComponentInfo) -> String {
     let running = component.serving().len();
     match &component.range {
+        _ if component.is_out_of_contact() => "?".into(),
+        Some(_) if component.per.is_some() => format!("{running}/{}", component.replicas),
         None => format!("{running}/{}", component.replicas),
         Some(range) => format!("{running} of {}..{}{}", range.min, range.max, range.busy()),
     }
@@ -124,13 +166,14 @@ fn note(component: &ComponentInfo, total: &Total<'_>, names: &Names) -> String {
         return format!("fails on {}: {why}", names.short(*node));
     }
     match (&component.here, &component.shortfall) {
+        _ if component.is_out_of_contact() => "no contact with its nodes".into(),
         (Some(Status::Failed(why)), _) => format!("fails here: {why}"),
         (_, Some(shortfall)) => shortfall.clone(),
         (Some(Status::Starting), _) => "starting here".into(),
         _ => match total.last_failure(names) {
             Some(last) => format!("failed at {last}"),
             None if component.former.is_empty() => String::new(),
-            None => format!("previous version on {}", names.all(&component.former)),
+            None => format!("previous version on {}", named(&component.former, names)),
         },
     }
 }

@@ -15,8 +15,8 @@ use super::questions::Asker;
 /// Timeout for the nodes' responses.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Adds the call counters of the other nodes that run these apps. Returns the nodes that did not respond, with the
-/// reasons.
+/// Adds the call counters of the other nodes in range that run these apps. Returns the nodes that did not respond, with
+/// the reasons.
 pub(super) async fn gather(
     asker: &Asker,
     reply: &mut AppsReply,
@@ -24,7 +24,7 @@ pub(super) async fn gather(
     let mut questions = Vec::new();
     for app in reply.apps.iter().filter(|app| app.may_ask) {
         let Some(about) = app.components.first() else { continue };
-        for node in not_reported(app) {
+        for node in not_reported(app).into_iter().filter(|node| asker.is_in_range(*node)) {
             questions.push(asker.question(node, &about.id, "calls", &())?);
         }
     }
@@ -38,6 +38,15 @@ pub(super) async fn gather(
         }
     }
     Ok(failed)
+}
+
+/// Says on standard error if the counters of these apps leave out other cells.
+pub(super) fn name_out_of_range(asker: &Asker, reply: &AppsReply) {
+    if reply.apps.iter().flat_map(not_reported).any(|node| !asker.is_in_range(node)) {
+        eprintln!(
+            "calls are counted in this cell only; for another: wattle status APP --cell NAME"
+        );
+    }
 }
 
 /// The nodes that run a component of `app` and have not reported their call counters.

@@ -10,6 +10,7 @@ mod guard;
 mod merge_patch;
 mod reach;
 mod server;
+mod sites;
 mod source;
 mod summary;
 mod verdict;
@@ -17,3 +18,10 @@ mod watcher;
 
 pub(crate) use server::PageServer;
 pub(crate) use source::{CallReport, MeshSource, MeshState, SourceError};
+
+/// The summary that the dashboard receives for `state`.
+#[cfg(test)]
+pub(crate) fn summary_of(state: &MeshState) -> serde_json::Value {
+    let calls = call_table::CallTable::default();
+    serde_json::to_value(summary::Summary::new(state, &calls, &[], None)).unwrap()
+}

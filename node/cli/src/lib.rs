@@ -119,7 +119,7 @@ enum Verb {
     Inspect(inspect::Inspect),
     /// List the nodes of the mesh and their connectivity.
     Nodes(nodes::Nodes),
-    /// Show which machine failures the apps survive.
+    /// Show which failures of machines and lines the apps survive.
     Survive(survive::Survive),
     /// Stop a node after its calls in progress finish.
     #[command(visible_alias = "stop", alias = "down")]

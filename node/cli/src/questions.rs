@@ -1,7 +1,7 @@
 //! Queries any node, through the node that the command line is connected to.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -29,12 +29,18 @@ use super::output::shown;
 /// Maximum number of nodes that a note names, and of notes about missing responses.
 const MAX_NAMED: usize = 5;
 
+/// Maximum number of nodes in other cells that a status command queries unasked. Each query opens a connection over a
+/// site's line.
+const MAX_FAR_NODES: usize = 32;
+
 /// Queries the nodes of one mesh. With an operator's key, it signs each query for the node that will answer it.
 pub(super) struct Asker {
     client: Client,
     mesh: MeshId,
     contract: ContractId,
     key: Option<SigningKey>,
+    /// The nodes of other cells, if they are too many to be queried for a status.
+    far: BTreeSet<NodeId>,
 }
 
 /// One event in the response of one of several queried nodes.
@@ -52,12 +58,26 @@ pub(super) type Answers<T> = BoxStream<'static, Result<(NodeId, Answer<T>), Clie
 impl Asker {
     /// Creates an asker for the mesh of `nodes`, as listed by the node that `args` select.
     pub(super) fn new(args: &NodeArgs, nodes: &NodesReply) -> Result<Self> {
+        let cell = nodes.nodes.iter().find(|node| node.is_self).map(|node| &node.cell);
+        let far = nodes.nodes.iter().filter(|node| Some(&node.cell) != cell);
+        let far: BTreeSet<NodeId> = far.map(|node| node.id).collect();
         Ok(Self {
+            far: if far.len() > MAX_FAR_NODES { far } else { BTreeSet::new() },
             client: args.client()?,
             mesh: nodes.mesh.parse().context("the node's response has no valid mesh id")?,
             contract: QUESTIONS.parse()?,
             key: args.operator_key().map(|path| data_dir::read_key(&path)).transpose()?,
         })
+    }
+
+    /// Whether a status command queries `node`. In a large mesh, it keeps to the cell of the connected node.
+    pub(super) fn is_in_range(&self, node: NodeId) -> bool {
+        !self.far.contains(&node)
+    }
+
+    /// Makes status commands query only `site` among `nodes`, wherever that is.
+    pub(super) fn keep_to(&mut self, site: &[NodeId], nodes: &NodesReply) {
+        self.far = nodes.nodes.iter().map(|node| node.id).filter(|id| !site.contains(id)).collect();
     }
 
     /// The client of the connected node.

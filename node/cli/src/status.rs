@@ -1,31 +1,52 @@
 //! `wattle status`.
 
+#[cfg(test)]
+mod large_mesh;
+mod parts;
+mod sites;
+
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::id::AppName;
+use wattle_contracts::id::{AppName, CellName, NodeId};
+use wattle_mesh_core::health::list;
 use wattle_node_api::{
-    AppInfo, AppsReply, ComponentInfo, HistoryReply, MemberStatus, Names, NodeInfo, NodesReply,
+    AppInfo, AppsReply, ComponentInfo, HealthState, HistoryReply, MemberStatus, Names, NodeInfo,
+    NodesReply, SiteHealthInfo,
 };
+use wattle_node_local::timestamp;
 
+use self::parts::{MAX_LISTED, PartsView};
+use self::sites::SiteRows;
+pub(crate) use self::sites::{silence, site_notes};
 use super::call_stats::{self, Total};
 use super::deploy::{self, Url, urls};
 use super::nodes::Nodes;
 use super::output::{print, print_json, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
+use super::site::{SiteArgs, SiteName};
 use super::{NodeArgs, apps, logs, versions};
 
 /// The number of log lines that are shown for a failing app.
 const LOG_LINES: usize = 10;
 
-/// Show the status of an app or, without one, of the nodes.
+/// Show the status of an app at each site or, without an app, of the nodes.
 ///
-/// One screen shows the app's version and who declared it, where each component runs or why it doesn't, its URLs, the
-/// location of its data, and its last log lines if something fails.
+/// One screen shows whether the app serves, a row for each site (its state, version, last contact, messages and
+/// failures), where each component runs or why it doesn't, the URLs, the location of the data, and the last log lines if
+/// something fails. With --cell, it shows one site in detail.
 #[derive(Args)]
+#[command(mut_arg("site_cell", |arg| arg.help("Show this cell in detail")))]
 pub(super) struct Status {
     /// The app. Without it, the nodes are listed, as by `wattle nodes`.
     app: Option<AppName>,
+    /// List every site. By default, the healthy ones are only counted if there are many.
+    #[arg(long, requires = "app")]
+    all: bool,
+    #[command(flatten)]
+    site: SiteArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -47,35 +68,88 @@ struct AppStatus {
 
 impl Status {
     pub(super) async fn run(self) -> Result<()> {
-        let Some(name) = &self.app else {
-            return Nodes { cell: None, node: self.node }.run().await;
+        let wanted = self.site.named();
+        let name = match (&self.app, &wanted) {
+            (Some(name), _) => name,
+            (None, None) => return Nodes { cell: None, node: self.node }.run().await,
+            (None, Some(site)) if site.label == CellName::LABEL => {
+                return Nodes { cell: Some(site.value.parse()?), node: self.node }.run().await;
+            }
+            (None, Some(site)) => bail!("--site needs an app: wattle status APP --site {site}"),
         };
         let client = self.node.client()?;
-        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let mut nodes: NodesReply = client.get("/v1/nodes").await?;
         let mut reply: AppsReply = client.get("/v1/apps").await?;
         reply.apps.retain(|app| app.name == *name);
-        let asker = Asker::new(&self.node, &nodes)?;
+        let mut asker = Asker::new(&self.node, &nodes)?;
+        let site = wanted.zip(reply.apps.first()).map(|(wanted, app)| find_site(app, &wanted));
+        let site = site.transpose()?.cloned();
+        match &site {
+            Some(site) => asker.keep_to(&site.nodes, &nodes),
+            None => call_stats::name_out_of_range(&asker, &reply),
+        }
         let unanswered = call_stats::gather(&asker, &mut reply).await?;
         let names = nodes.names();
         name_unanswered("calls", &unanswered, &names);
         let HistoryReply { current, version, .. } = versions::of(&client, name).await?;
         let Some(app) = reply.apps.pop() else { bail!("{}", not_declared(name, version)) };
-        let is_updated =
-            app.update.as_ref().is_some_and(|update| !update.is_done() && !update.went_back());
-        let is_failing = app.components.iter().any(|component| fails(component, is_updated));
-        let log = if app.may_ask && is_failing {
-            logs::last_lines(asker, &nodes, name, LOG_LINES).await?
-        } else {
-            Vec::new()
-        };
-        let urls = urls(&nodes.nodes, &app.http);
+        let mut urls = urls(&nodes.nodes, &app.http);
+        urls.retain(|url| site.as_ref().is_none_or(|site| site.nodes.contains(&url.node)));
         let (declared_at, declared_by) =
             current.map(|current| (current.at_millis, current.by)).unzip();
-        let status = AppStatus { version, declared_at, declared_by, app, urls, log };
-        if self.node.json {
-            print_json(&status)
-        } else {
-            print(&text(&status, &nodes.nodes, &names))
+        let mut status =
+            AppStatus { version, declared_at, declared_by, app, urls, log: Vec::new() };
+        let rows = match &site {
+            Some(site) => SiteRows::One(site),
+            None if self.all => SiteRows::All,
+            None => SiteRows::Folded,
+        };
+        let mut text = text(&status, &nodes.nodes, &names, rows, timestamp::now().0);
+        if status.app.may_ask && has_failures(&status.app, site.as_ref()) {
+            let is_up = |node: &NodeInfo| node.status == MemberStatus::Alive;
+            nodes.nodes.retain(|node| node.is_self || (is_up(node) && asker.is_in_range(node.id)));
+            status.log = logs::last_lines(asker, &nodes, name, LOG_LINES).await?;
+            text.push_str(&section("last lines of the log", status.log.clone()));
+        }
+        if let Some((health, site)) = status.app.health.as_mut().zip(site) {
+            health.sites = vec![site];
+        }
+        if self.node.json { print_json(&status) } else { print(&text) }
+    }
+}
+
+/// The site of `app` with this label and name.
+pub(crate) fn find_site<'a>(app: &'a AppInfo, wanted: &SiteName) -> Result<&'a SiteHealthInfo> {
+    let Some(health) = &app.health else {
+        bail!("the node is too old to report sites, which needs Wattle 0.3; upgrade it");
+    };
+    let is_it = |site: &&SiteHealthInfo| {
+        site.label.as_ref() == Some(&wanted.label) && site.name.as_ref() == Some(&wanted.value)
+    };
+    if let Some(site) = health.sites.iter().find(is_it) {
+        return Ok(site);
+    }
+    let known = health.sites.iter().filter(|site| site.name.is_some()).map(SiteHealthInfo::title);
+    let known = match list(&known.collect::<Vec<_>>()) {
+        known if known.is_empty() => "it has no site yet".into(),
+        known => format!("its sites are {known}"),
+    };
+    bail!("this node knows no site {wanted} of `{}`; {known}", app.name)
+}
+
+/// Whether the log may explain something: a failure at a site that has contact.
+fn has_failures(app: &AppInfo, site: Option<&SiteHealthInfo>) -> bool {
+    let is_updated =
+        app.update.as_ref().is_some_and(|update| !update.is_done() && !update.went_back());
+    let is_failing = |site: &SiteHealthInfo| site.state == HealthState::Failing;
+    match site {
+        Some(site) => {
+            site.needs_attention && site.state != HealthState::NoContact
+                || app.components.iter().any(|component| Total::of(component).failures > 0)
+        }
+        None => {
+            app.components.iter().any(|component| fails(component, is_updated))
+                || app.health.iter().flat_map(|health| &health.sites).any(is_failing)
         }
     }
 }
@@ -92,13 +166,21 @@ fn not_declared(app: &AppName, version: Option<u64>) -> String {
 /// Whether a component has too few replicas, or its calls fail. During an update, the other nodes run the previous
 /// version.
 fn fails(component: &ComponentInfo, is_updated: bool) -> bool {
+    let is_short = component.serving().len() < component.replicas as usize;
     !component.failing.is_empty()
-        || (component.running.len() < component.replicas as usize && !is_updated)
+        || (is_short && !is_updated && !component.is_out_of_contact())
         || Total::of(component).failures > 0
 }
 
-fn text(status: &AppStatus, nodes: &[NodeInfo], names: &Names) -> String {
-    let AppStatus { version, declared_at, declared_by, app, urls, log } = status;
+/// Everything but the log. `now` is in milliseconds since the Unix epoch.
+fn text(
+    status: &AppStatus,
+    nodes: &[NodeInfo],
+    names: &Names,
+    rows: SiteRows<'_>,
+    now: u64,
+) -> String {
+    let AppStatus { version, declared_at, declared_by, app, urls, .. } = status;
     let version = version.map(|version| format!(" version {version},")).unwrap_or_default();
     let declared = declared_at.zip(declared_by.as_ref());
     let declared = declared.map(|(at, by)| format!(" declared {} by {}", rfc3339(at), shown(by)));
@@ -106,77 +188,40 @@ fn text(status: &AppStatus, nodes: &[NodeInfo], names: &Names) -> String {
     if let Some(update) = app.update.as_ref().filter(|update| !update.is_done()) {
         text.push_str(&format!("  {}\n", shown(&update.text)));
     }
-    for component in &app.components {
-        text.push_str(&component_text(component, nodes, names));
-    }
-    let mut section = |title: &str, lines: Vec<String>| {
-        if !lines.is_empty() {
-            let lines: String = lines.iter().map(|line| format!("  {}\n", shown(line))).collect();
-            text.push_str(&format!("\n{title}\n{lines}"));
-        }
-    };
-    section("answers at", urls.iter().map(|url| deploy::line(url, names)).collect());
-    let providers = app.providers.iter().map(|provider| {
-        let place = provider.home.map_or("served by every eligible node".into(), |home| {
-            let is_there =
-                nodes.iter().any(|node| node.id == home && node.status == MemberStatus::Alive);
-            let away = if is_there { "" } else { ", which is unreachable: calls to it fail" };
-            format!("its data is on {}{away}", names.short(home))
-        });
-        let failing = provider.failing.iter();
-        let failing =
-            failing.map(|(node, why)| format!("; fails on {}: {why}", names.short(*node)));
-        format!("{} ({}): {place}{}", provider.id, provider.contract, failing.collect::<String>())
-    });
-    section("stores and other providers", providers.collect());
+    text.extend(app.health.iter().map(|health| sites::text(&app.name, health, rows, now)));
+    let site = if let SiteRows::One(site) = rows { Some(site) } else { None };
+    let is_shown = |node: &&NodeInfo| site.is_none_or(|site| site.nodes.contains(&node.id));
+    let parts = PartsView { nodes: nodes.iter().filter(is_shown).collect(), names, site };
+    text.extend(app.components.iter().map(|component| parts.component(component)));
+    text.push_str(&section("answers at", url_lines(urls, nodes, names)));
+    let providers = app.providers.iter().filter_map(|provider| parts.provider(provider));
+    text.push_str(&section("stores and other providers", providers.collect()));
     let timers = app.timers.iter();
     let timers = timers.map(|timer| format!("{}: {}", timer.name, apps::timer_note(timer)));
-    section("timers", timers.collect());
-    section("last lines of the log", log.clone());
-    text
+    text + &section("timers", timers.collect())
 }
 
-/// The replica count of a component, and its state on each node involved.
-fn component_text(component: &ComponentInfo, nodes: &[NodeInfo], names: &Names) -> String {
-    let ComponentInfo { id, replicas, running, failing, placed, .. } = component;
-    let many = if *replicas == 1 { "node" } else { "nodes" };
-    let mut text = format!("\n{id} runs on {} of {replicas} {many}\n", component.serving().len());
-    let mut line = |node, says: String| {
-        text.push_str(&format!("  {}  {}\n", shown(&names.short(node)), shown(&says)));
-    };
-    for node in running {
-        let stats = component.calls.get(node);
-        let since = stats.and_then(|stats| stats.since);
-        let since = since.map(|since| format!(" since {}", rfc3339(since))).unwrap_or_default();
-        let calls =
-            stats.map(|stats| format!(", {} calls, {} failed", stats.calls, stats.failures));
-        line(*node, format!("runs{since}{}", calls.unwrap_or_default()));
-    }
-    for (node, why) in failing {
-        line(*node, format!("can't run it: {why}"));
-    }
-    let others = nodes.iter().filter(|node| {
-        !running.contains(&node.id)
-            && !failing.contains_key(&node.id)
-            && node.status == MemberStatus::Alive
-    });
-    for node in others {
-        match (node.runs.contains(id), placed.contains(&node.id)) {
-            (true, _) => line(node.id, "still runs an earlier version".into()),
-            (false, true) => line(node.id, "is about to run it".into()),
-            (false, false) => {}
-        }
-    }
-    let total = Total::of(component);
-    let last = total.last_failure(names).map(|last| format!("  last failure: {last}\n"));
-    let shortfall = component.shortfall.as_ref().map(|why| format!("  {}\n", shown(why)));
-    text + &shortfall.unwrap_or_default() + &last.unwrap_or_default()
+/// The URLs, or of many the first few, beginning with those of the connected node's cell.
+fn url_lines(urls: &[Url], nodes: &[NodeInfo], names: &Names) -> Vec<String> {
+    let cell = nodes.iter().find(|node| node.is_self).map(|node| &node.cell);
+    let near: BTreeSet<NodeId> =
+        nodes.iter().filter(|node| Some(&node.cell) == cell).map(|node| node.id).collect();
+    let mut urls: Vec<&Url> = urls.iter().collect();
+    urls.sort_by_key(|url| !near.contains(&url.node));
+    let more = urls.len().checked_sub(MAX_LISTED).filter(|more| *more > 0);
+    let lines = urls.iter().take(MAX_LISTED).map(|url| deploy::line(url, names));
+    lines.chain(more.map(|more| format!("and {more} more, which --json lists"))).collect()
+}
+
+fn section(title: &str, lines: Vec<String>) -> String {
+    let text: String = lines.iter().map(|line| format!("  {}\n", shown(line))).collect();
+    if lines.is_empty() { text } else { format!("\n{title}\n{text}") }
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use wattle_contracts::id::{Digest, NodeId, PublisherKey};
+    use wattle_contracts::id::{Digest, PublisherKey};
 
     use super::*;
 
@@ -211,7 +256,8 @@ mod tests {
         let log = vec!["out of\u{1b}memory".to_owned()];
         let (declared_at, declared_by) = (Some(0), Some("ann".to_owned()));
         let status = AppStatus { version: Some(3), declared_at, declared_by, app, urls, log };
-        let text = text(&status, &nodes, &Names::default());
+        let text = text(&status, &nodes, &Names::default(), SiteRows::Folded, 0)
+            + &section("log", status.log.clone());
         for part in [
             "shop: version 3, declared 1970-01-01T00:00:00Z by ann\n",
             "shop/web runs on 1 of 2 nodes\n",

@@ -1,22 +1,33 @@
 //! `wattle why`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::{Result, bail};
 use clap::Args;
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_node_api::{
-    AppsReply, CompilingInfo, ComponentInfo, MemberStatus, Names, NodeInfo, NodesReply,
-    ProviderInfo, RangeInfo,
+    AppInfo, AppsReply, CompilingInfo, ComponentInfo, HealthState, MemberStatus, Names, NodeInfo,
+    NodesReply, ProviderInfo, RangeInfo, SiteHealthInfo,
 };
+use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::output::{print, print_json, selector, shown};
+use super::site::SiteArgs;
+use super::status::{find_site, silence};
+
+/// Maximum number of nodes that are listed with the same reason; more are counted.
+const MAX_ALIKE: usize = 12;
 
 #[derive(Args)]
+#[command(mut_arg("site_cell", |arg| arg.help("List only the nodes of this cell")))]
 pub(super) struct Why {
     /// A component or a provider, or an app for all of its parts.
     #[arg(value_name = "APP[/NAME]")]
     of: String,
+    #[command(flatten)]
+    site: SiteArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -47,6 +58,8 @@ enum State {
     Runs,
     Fails,
     Starts,
+    /// There is no contact with its site.
+    NoContact,
     /// It would run the component if other nodes were gone.
     Spare,
     /// It can't run the component.
@@ -60,21 +73,38 @@ impl Why {
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let names = nodes.names();
         let is_meant = |id: &ComponentId| id.app.as_str() == self.of || id.to_string() == self.of;
-        let components =
-            apps.apps.iter().flat_map(|app| app.components.iter().map(move |one| (app, one)));
-        let components = components.filter(|(_, component)| is_meant(&component.id));
-        let providers = apps.apps.iter().flat_map(|app| &app.providers);
-        let providers = providers.filter(|provider| is_meant(&provider.id));
-        let explained: Vec<Explained> = components
-            .map(|(app, component)| {
-                let mut explained = explain(component, &nodes.nodes, &apps.compiling);
+        let (wanted, mut explained, mut health) = (self.site.named(), Vec::new(), None);
+        for app in &apps.apps {
+            let components: Vec<_> =
+                app.components.iter().filter(|one| is_meant(&one.id)).collect();
+            let providers: Vec<_> = app.providers.iter().filter(|one| is_meant(&one.id)).collect();
+            if components.is_empty() && providers.is_empty() {
+                continue;
+            }
+            let site = wanted.as_ref().map(|wanted| find_site(app, wanted)).transpose()?;
+            for component in components {
+                let mut one = explain(component, &nodes.nodes, &apps.compiling);
                 if let Some(update) = app.update.as_ref().filter(|update| !update.is_done()) {
-                    explained.summary.push_str(&format!("; {}", shown(&update.text)));
+                    one.summary.push_str(&format!("; {}", shown(&update.text)));
                 }
+                mark_silent(&mut one, app);
+                explained.push(one);
+            }
+            for provider in providers {
+                let mut one = explain_provider(provider, &nodes.nodes, &names);
+                one.nodes.extend(homes(provider, app, &nodes.nodes));
+                explained.push(one);
+            }
+            if let Some(site) = site {
                 explained
-            })
-            .chain(providers.map(|provider| explain_provider(provider, &nodes.nodes, &names)))
-            .collect();
+                    .iter_mut()
+                    .for_each(|one| one.nodes.retain(|at| site.nodes.contains(&at.node)));
+            }
+            let notable = app.health.as_ref().filter(|health| health.needs_attention);
+            health = notable.map(|health| {
+                format!("{0} {1}; see: wattle status {0}\n", app.name, shown(&health.summary))
+            });
+        }
         if explained.is_empty() {
             let of = shown(&self.of);
             bail!("no app, component or provider `{of}` is declared; see: wattle apps");
@@ -83,8 +113,43 @@ impl Why {
             return print_json(&explained);
         }
         let parts: Vec<String> = explained.iter().map(|one| text(one, &names)).collect();
-        print(&parts.join("\n"))
+        print(&health.into_iter().chain(parts).collect::<Vec<_>>().join("\n"))
     }
+}
+
+fn sites(app: &AppInfo) -> impl Iterator<Item = &SiteHealthInfo> {
+    app.health.iter().flat_map(|health| &health.sites)
+}
+
+/// Replaces the reasons of the nodes at sites without contact, which may well be running.
+fn mark_silent(explained: &mut Explained, app: &AppInfo) {
+    let silent = sites(app).filter(|site| site.state == HealthState::NoContact);
+    let silent: BTreeMap<NodeId, &SiteHealthInfo> =
+        silent.flat_map(|site| site.nodes.iter().map(move |node| (*node, site))).collect();
+    let now = timestamp::now().0;
+    for reason in explained.nodes.iter_mut().filter(|reason| reason.state == State::NoContact) {
+        if let Some(site) = silent.get(&reason.node) {
+            reason.why = format!("is at {}: {}", shown(&site.title()), silence(site, now));
+        }
+    }
+}
+
+/// The homes of a per-site store.
+fn homes(provider: &ProviderInfo, app: &AppInfo, nodes: &[NodeInfo]) -> Vec<Reason> {
+    let alive = nodes.iter().filter(|node| node.status == MemberStatus::Alive);
+    let alive: BTreeSet<NodeId> = alive.map(|node| node.id).collect();
+    let home = |site: &SiteHealthInfo| {
+        let node = *site.stores.get(&provider.id.name)?;
+        let (state, why) = match site.state {
+            HealthState::NoContact => {
+                (State::NoContact, "has its site's data; there is no contact")
+            }
+            _ if alive.contains(&node) => (State::Runs, "has its site's data"),
+            _ => (State::Fails, "has its site's data, and can't be reached: calls to it fail"),
+        };
+        Some(Reason { node, state, why: why.into() })
+    };
+    sites(app).filter(|_| provider.per.is_some()).filter_map(home).collect()
 }
 
 fn explain(
@@ -92,13 +157,16 @@ fn explain(
     nodes: &[NodeInfo],
     compiling: &[CompilingInfo],
 ) -> Explained {
+    let placed: BTreeSet<NodeId> = component.placed.iter().copied().collect();
+    let placed = nodes.iter().filter(|node| placed.contains(&node.id));
+    let taken: BTreeSet<_> = placed.filter_map(|node| spread_place(component, node)).collect();
     let reasons = nodes.iter().map(|node| {
         let compiles = compiling
             .iter()
             .any(|compiling| compiling.component == component.id && compiling.node == node.id);
         let (state, mut why) = reason(component, node, compiles);
         if state == State::Spare
-            && let Some(place) = taken_place(component, node, nodes)
+            && let Some((_, place)) = spread_place(component, node).filter(|at| taken.contains(at))
         {
             why.push_str(&format!("; {} has it already", shown(&place)));
         }
@@ -110,9 +178,10 @@ fn explain(
         id: component.id.clone(),
         summary: summary(component),
         nodes: reasons,
-        help: component.shortfall.as_ref().map(|shortfall| {
+        help: component.shortfall.as_ref().filter(|_| !component.is_out_of_contact()).map(|shortfall| {
             let with = component.on.example().into_iter().map(|(key, value)| format!(" --label {key}={value}"));
-            let with: String = with.collect();
+            let site = component.per.iter().filter(|label| !component.on.example().contains_key(*label));
+            let with: String = with.chain(site.map(|label| format!(" --label {label}=NAME"))).collect();
             format!(
                 "{shortfall}. Start one more with `wattle up{with}`, or change `replicas` or `on` in the manifest"
             )
@@ -123,9 +192,13 @@ fn explain(
 /// The number of replicas, and the reason for it.
 fn summary(component: &ComponentInfo) -> String {
     let (running, replicas) = (component.serving().len(), component.replicas);
-    let Some(range) = &component.range else {
+    if component.is_out_of_contact() {
+        return "ran only at sites with which there is no contact".into();
+    }
+    let Some(range) = component.range.as_ref().filter(|_| component.per.is_none()) else {
         let nodes = if replicas == 1 { "node" } else { "nodes" };
-        return format!("runs on {running} of {replicas} {nodes}");
+        let per = component.per.as_ref().map(|label| format!(", per {}", shown(label)));
+        return format!("runs on {running} of {replicas} {nodes}{}", per.unwrap_or_default());
     };
     let needs = match replicas {
         0 => "nobody calls it".into(),
@@ -136,15 +209,14 @@ fn summary(component: &ComponentInfo) -> String {
     format!("runs on {running} of {min}..{max} nodes{}; {needs}", range.busy())
 }
 
-/// The value of the spread label that keeps a component off `node`, because another node with that value has a
-/// replica.
-fn taken_place(component: &ComponentInfo, node: &NodeInfo, nodes: &[NodeInfo]) -> Option<String> {
+/// The site of `node` and its value of the spread label. A replica there keeps the component off other such nodes.
+fn spread_place<'a>(
+    component: &ComponentInfo,
+    node: &'a NodeInfo,
+) -> Option<(Option<&'a String>, String)> {
     let label = component.spread.as_ref()?;
-    let place = node.labels.get(label)?;
-    let is_taken = |other: &NodeInfo| {
-        component.placed.contains(&other.id) && other.labels.get(label) == Some(place)
-    };
-    nodes.iter().any(is_taken).then(|| format!("{label}={place}"))
+    let site = component.per.as_ref().and_then(|per| node.labels.get(per));
+    Some((site, format!("{label}={}", node.labels.get(label)?)))
 }
 
 fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State, String) {
@@ -159,6 +231,9 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
     if let Some(why) = component.failing.get(&node.id) {
         return (State::Fails, format!("can't run it: {}", shown(why)));
     }
+    if component.no_contact.contains(&node.id) {
+        return (State::NoContact, "ran it at the last contact".into());
+    }
     if node.status != MemberStatus::Alive {
         return (State::Excluded, format!("is not eligible: it {}", absence(&node.status)));
     }
@@ -170,6 +245,9 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
     }
     if !missing.is_empty() {
         return (State::Excluded, format!("does not have {}", shown(&selector(&missing))));
+    }
+    if let Some(label) = component.per.as_ref().filter(|label| !node.labels.contains_key(*label)) {
+        return (State::Excluded, format!("has no label `{}`, and so is at no site", shown(label)));
     }
     match (is_placed, compiles) {
         (true, _) if node.runs.contains(&component.id) => {
@@ -204,12 +282,21 @@ fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) 
         format!(" that have {}", shown(&selector(&provider.on)))
     };
     let summary = match provider.home {
-        None => format!("is served by all nodes{on}"),
+        None => match &provider.per {
+            Some(label) => format!("has an instance per {}, on the nodes{on}", shown(label)),
+            None if provider.is_store => {
+                format!("has no home yet: it waits for one of the nodes{on}")
+            }
+            None => format!("is served by all nodes{on}"),
+        },
         Some(home) => {
             let name = shown(&names.short(home));
             match nodes.iter().find(|node| node.id == home) {
                 Some(node) if node.status == MemberStatus::Alive => {
                     format!("has its data on {name}")
+                }
+                Some(_) if provider.no_contact => {
+                    format!("has its data on {name}, with whose site there is no contact")
                 }
                 Some(node) => format!(
                     "has its data on {name}, which {}: calls to it fail until that node is back",
@@ -229,8 +316,15 @@ fn text(explained: &Explained, names: &Names) -> String {
     let name = |reason: &Reason| shown(&names.short(reason.node));
     let width = explained.nodes.iter().map(|reason| name(reason).chars().count()).max();
     let width = width.unwrap_or_default();
+    let mut alike = BTreeMap::<&str, usize>::new();
+    explained.nodes.iter().for_each(|reason| *alike.entry(&reason.why).or_default() += 1);
     for reason in &explained.nodes {
-        text.push_str(&format!("  {:width$}  {}\n", name(reason), reason.why));
+        let name = match alike.get_mut(reason.why.as_str()) {
+            Some(0) => continue,
+            Some(count) if *count > MAX_ALIKE => format!("each of {} nodes", std::mem::take(count)),
+            _ => name(reason),
+        };
+        text.push_str(&format!("  {name:width$}  {}\n", reason.why));
     }
     if let Some(help) = &explained.help {
         text.push_str(&format!("{help}\n"));
@@ -268,6 +362,8 @@ mod tests {
         ComponentInfo {
             outdated: Vec::new(),
             former: Vec::new(),
+            no_contact: Vec::new(),
+            per: None,
             id: "shop/basket".parse().unwrap(),
             digest: wattle_contracts::id::Digest::of(b""),
             publisher: wattle_contracts::id::PublisherKey::from_bytes([0; 32]),
@@ -351,6 +447,9 @@ mod tests {
             id: "shop/carts".parse().unwrap(),
             contract: "wasi:keyvalue".into(),
             home,
+            per: None,
+            is_store: home.is_some(),
+            no_contact: false,
             on: LabelSelector::new(),
             connected: Vec::new(),
             failing: Default::default(),

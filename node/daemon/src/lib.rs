@@ -2,7 +2,7 @@
 //!
 //! It executes the decisions of `wattle_mesh_core`, and leaves WebAssembly to `wattle_runtime`. It exports only the means to start
 //! a node ([`process`] and its options), and to work on the folder of a stopped one ([`backup`], [`check_folder`]). A running node
-//! is reached through `wattle_node_api`.
+//! is reached through `wattle_node_api`, whose replies about apps and nodes [`MeshSnapshot`] builds.
 
 mod api;
 mod apps;
@@ -26,6 +26,7 @@ mod questions;
 mod refresh;
 mod scheduler;
 mod secrets;
+mod snapshot;
 mod state;
 mod stores;
 mod telemetry;
@@ -37,5 +38,6 @@ pub use apps::{Readers, ValueSources};
 pub use exporters::{OtelVariables, OtlpFlags, OtlpTarget};
 pub use gateway::{CertificateFiles, GatewayOptions};
 pub use memory::resident_memory;
+pub use snapshot::{MeshSnapshot, SurvivalError};
 pub use stores::check_folder;
 pub use telemetry::{NodeLogExport, SampledShare};

@@ -42,6 +42,7 @@ use crate::questions::QuestionService;
 use crate::refresh::{StateRefresher, follow_records};
 use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
 use crate::secrets::{SecretService, Secrets, fetch_site_secrets};
+use crate::snapshot::SnapshotSources;
 use crate::state::NodeState;
 use crate::stores::{StoreAdmin, check_stores, elect_homes, recover_moves};
 use crate::telemetry::{Logs, Telemetry, Tracer};
@@ -267,6 +268,11 @@ impl Node {
         ));
         let sources = Arc::new(MetricSources {
             state: state.clone(),
+            snapshots: SnapshotSources {
+                state: state.clone(),
+                replicas: replicas.clone(),
+                updates: updates.clone(),
+            },
             running: running.clone(),
             known_damage: known_damage.clone(),
             repeats,

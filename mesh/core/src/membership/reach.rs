@@ -82,6 +82,11 @@ impl ReachReport {
         self.seen.get(&short(node)).copied()
     }
 
+    /// The entries, by the [`short`] ids of their nodes.
+    pub fn entries(&self) -> impl Iterator<Item = (u64, Seen)> + '_ {
+        self.seen.iter().map(|(node, seen)| (*node, *seen))
+    }
+
     /// The round trip between the reporter and `node`, if it is connected to it.
     pub fn direct(&self, node: NodeId) -> Option<Duration> {
         match self.of(node)? {

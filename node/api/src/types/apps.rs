@@ -8,7 +8,7 @@ use wattle_contracts::id::{
 };
 use wattle_contracts::record::HttpRoute;
 
-use crate::{CallStatsView, Names, TimerOutcome, UpdateState};
+use crate::{AppHealthInfo, CallStatsView, Names, TimerOutcome, UpdateState};
 
 /// The declared apps.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -57,6 +57,9 @@ pub struct AppInfo {
     /// Whether the caller may also query other nodes about it. Nodes of version 0.1 forward no queries.
     #[serde(default)]
     pub may_ask: bool,
+    /// Its health at each site. Nodes before version 0.3 don't report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<AppHealthInfo>,
 }
 
 /// The progress of an app from one version to the next.
@@ -121,8 +124,11 @@ pub struct ComponentInfo {
     pub digest: Digest,
     /// The key that signed the artifact.
     pub publisher: PublisherKey,
-    /// The desired number of replicas.
+    /// The desired number of replicas; with `per`, the sum over the sites with which there is contact.
     pub replicas: u32,
+    /// The label for each of whose values it has its own replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per: Option<String>,
     /// The labels that a node needs to run it.
     #[serde(flatten, with = "split_selector")]
     pub on: LabelSelector,
@@ -136,6 +142,9 @@ pub struct ComponentInfo {
     /// The nodes that serve it in any other version than the declared one, for whatever reason.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outdated: Vec<NodeId>,
+    /// The nodes that ran it at the last contact with their sites, which may still serve.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub no_contact: Vec<NodeId>,
     /// The reason why it has too few replicas.
     pub shortfall: Option<String>,
     /// The nodes that should run it and can't, and why.
@@ -155,6 +164,11 @@ pub struct ComponentInfo {
 }
 
 impl ComponentInfo {
+    /// Whether its state is unknown, because it only ran at sites without contact.
+    pub fn is_out_of_contact(&self) -> bool {
+        !self.no_contact.is_empty() && self.placed.is_empty() && self.serving().is_empty()
+    }
+
     /// The nodes on which it serves, in either version.
     pub fn serving(&self) -> Vec<NodeId> {
         [self.running.as_slice(), &self.former].concat()
@@ -186,8 +200,17 @@ pub struct ProviderInfo {
     pub id: ComponentId,
     /// The contract that it serves.
     pub contract: String,
-    /// The node that holds its state.
+    /// The node that holds its state. The homes of a store with `per` are in the app's `health`.
     pub home: Option<NodeId>,
+    /// Whether there is no contact with the cell of its home, so that its state is unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_contact: bool,
+    /// Whether it has data on a node, and so has a home or waits for one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_store: bool,
+    /// The label for each of whose values it has its own instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per: Option<String>,
     /// The labels that a node needs to serve it.
     #[serde(flatten, with = "split_selector")]
     pub on: LabelSelector,

@@ -163,8 +163,35 @@ pub struct SurviveReply {
     pub missing: Vec<Loss>,
     /// The losses if one machine fails, followed by those if two fail at once.
     pub failures: Vec<FailureInfo>,
+    /// The effects of losing the line of each cell, or of the site that was asked for. Alike sites share an entry.
+    #[serde(default)]
+    pub cuts: Vec<CutInfo>,
     /// The names of the nodes.
     pub names: Names,
+}
+
+/// The effects of a partition between a site and the rest of the mesh.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CutInfo {
+    /// The sites, each of which has these effects if it alone loses its line.
+    pub sites: Vec<String>,
+    /// The effects at the site.
+    pub inside: CutSideInfo,
+    /// The effects on all other nodes.
+    pub outside: CutSideInfo,
+}
+
+/// The effects of a partition on one of its sides.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CutSideInfo {
+    /// The components that run there, and have all that they need.
+    pub goes_on: Vec<ComponentId>,
+    /// The components that run there, each with a dependency that is on the other side.
+    pub stops: BTreeMap<ComponentId, ComponentId>,
+    /// The shared components that can only run on the other side.
+    pub out_of_reach: Vec<ComponentId>,
+    /// The subjects whose durable messages wait there, by subscriber.
+    pub waiting: BTreeMap<ComponentId, Vec<String>>,
 }
 
 /// The effect of a simultaneous failure of some nodes.
@@ -183,6 +210,9 @@ pub struct Loss {
     pub kind: String,
     /// The component or provider; for `http`, the app.
     pub of: String,
+    /// The site that has the loss, unless all sites share it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<String>,
     /// The explanation for operators.
     pub why: String,
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use wattle_mesh_core::health::ServiceState;
 use wattle_mesh_core::links::Origin;
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::membership::reach::Seen;
@@ -73,6 +74,34 @@ impl From<NodeStatus> for MemberStatus {
             NodeStatus::Suspect => Self::Suspect,
             NodeStatus::Unreachable => Self::Unreachable,
             NodeStatus::Left => Self::Left,
+        }
+    }
+}
+
+open_enum! {
+    /// The state of an app at a site.
+    HealthState {
+        /// Every component runs, and has what it needs.
+        Serving = "serving",
+        /// A component can't run, or something that it needs is unreachable or fails.
+        Failing = "failing",
+        /// No node of the site is reachable, so its state is unknown.
+        NoContact = "no-contact",
+        /// A component or store is about to start.
+        Starting = "starting",
+        /// No machine has the labels of a component or provider.
+        Waiting = "waiting",
+    }
+}
+
+impl From<ServiceState> for HealthState {
+    fn from(value: ServiceState) -> Self {
+        match value {
+            ServiceState::Serving => Self::Serving,
+            ServiceState::Failing => Self::Failing,
+            ServiceState::NoContact => Self::NoContact,
+            ServiceState::Starting => Self::Starting,
+            ServiceState::Waiting => Self::Waiting,
         }
     }
 }

@@ -27,11 +27,13 @@ page_files! {
     "command.js" JAVASCRIPT,
     "dom.js" JAVASCRIPT,
     "format.js" JAVASCRIPT,
+    "health.js" JAVASCRIPT,
     "icon.svg" SVG,
     "index.html" HTML,
     "main.js" JAVASCRIPT,
     "map/draw.js" JAVASCRIPT,
     "map/layout.js" JAVASCRIPT,
+    "map/sites.js" JAVASCRIPT,
     "merge.js" JAVASCRIPT,
     "routes.js" JAVASCRIPT,
     "style.css" CSS,
@@ -45,6 +47,7 @@ page_files! {
     "views/node.js" JAVASCRIPT,
     "views/nodes.js" JAVASCRIPT,
     "views/overview.js" JAVASCRIPT,
+    "views/sites.js" JAVASCRIPT,
 }
 
 /// The file at `path`, which has no leading slash. An empty path means `index.html`.

@@ -13,6 +13,7 @@ use wattle_node_local::timestamp::rfc3339;
 
 use super::call_table::{CallTable, Traffic};
 use super::reach::Reached;
+use super::sites::{CellSummary, HealthSummary, cells, homes, is_sited};
 use super::source::MeshState;
 use super::verdict::{Called, Verdict, called};
 
@@ -27,6 +28,10 @@ pub(super) struct Summary<'a> {
     /// The reason why the summary is outdated, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     stale: Option<&'a str>,
+    /// Whether there are several cells, or an app has sites.
+    #[serde(skip_serializing_if = "is_false")]
+    sited: bool,
+    cells: BTreeMap<&'a str, CellSummary>,
     nodes: BTreeMap<NodeId, NodeSummary<'a>>,
     apps: BTreeMap<&'a str, AppSummary<'a>>,
     calls: &'a BTreeMap<NodeId, BTreeMap<NodeId, Traffic>>,
@@ -43,6 +48,9 @@ struct NodeSummary<'a> {
     bridge: bool,
     #[serde(skip_serializing_if = "String::is_empty")]
     labels: String,
+    /// The stores whose home it is.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    data: Vec<String>,
     #[serde(skip_serializing_if = "str::is_empty")]
     version: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,6 +71,8 @@ struct NodeSummary<'a> {
 
 #[derive(Serialize)]
 struct AppSummary<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    health: Option<HealthSummary<'a>>,
     components: BTreeMap<&'a str, ComponentSummary<'a>>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     providers: BTreeMap<&'a str, ProviderSummary<'a>>,
@@ -82,7 +92,12 @@ struct AppSummary<'a> {
 #[derive(Serialize)]
 struct ComponentSummary<'a> {
     wanted: u32,
-    running: &'a [NodeId],
+    running: Vec<NodeId>,
+    /// Whether it only ran at sites without contact.
+    #[serde(skip_serializing_if = "is_false")]
+    silent: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    per: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<&'a str>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -111,6 +126,8 @@ struct ProviderSummary<'a> {
     contract: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     home: Option<NodeId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    per: Option<&'a str>,
     #[serde(skip_serializing_if = "String::is_empty")]
     on: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -129,7 +146,7 @@ struct TimerSummary<'a> {
     why: Option<&'a str>,
 }
 
-fn is_false(value: &bool) -> bool {
+pub(super) fn is_false(value: &bool) -> bool {
     !value
 }
 
@@ -164,13 +181,20 @@ impl<'a> Summary<'a> {
         let nodes = &state.nodes.nodes;
         let called = called(nodes);
         let reached = Reached::of(nodes);
+        let (cells, mut homes) = (cells(state), homes(state));
+        let summarize = |node: &'a NodeInfo| {
+            let data = homes.remove(&node.id).unwrap_or_default();
+            (node.id, NodeSummary { data, ..summarize(node, &called, &reached) })
+        };
         Self {
             mesh: &state.nodes.mesh,
             here: nodes.iter().find(|node| node.is_self).map(|node| node.id),
-            verdict: Verdict::of(state, &called),
+            verdict: Verdict::of(state, &called, &cells),
             flags,
             stale,
-            nodes: nodes.iter().map(|node| (node.id, summarize(node, &called, &reached))).collect(),
+            sited: is_sited(state, &cells),
+            cells,
+            nodes: nodes.iter().map(summarize).collect(),
             apps: state
                 .apps
                 .apps
@@ -195,6 +219,7 @@ fn summarize<'a>(node: &'a NodeInfo, called: &Called, reached: &Reached<'a>) -> 
         via: node.via,
         bridge: node.bridge,
         labels: text(&node.labels),
+        data: Vec::new(),
         version: &node.version,
         http: node.http.as_deref(),
         address: node.addresses.first().map(String::as_str),
@@ -247,6 +272,7 @@ impl<'a> AppSummary<'a> {
             .iter()
             .map(|component| (component.id.name.as_str(), ComponentSummary::new(component, calls)));
         Self {
+            health: app.health.as_ref().map(HealthSummary::new),
             components: components.collect(),
             update: app.update.as_ref().filter(|one| !one.is_done()).map(|one| one.text.as_str()),
             providers: app
@@ -277,8 +303,10 @@ impl<'a> ComponentSummary<'a> {
         });
         Self {
             wanted: component.replicas,
-            running: &component.running,
-            why: component.shortfall.as_deref(),
+            running: component.serving(),
+            silent: component.is_out_of_contact(),
+            per: component.per.as_deref(),
+            why: component.shortfall.as_deref().filter(|_| !component.is_out_of_contact()),
             failing: &component.failing,
             on: component.on.to_string(),
             digest: component.digest.to_string(),
@@ -295,6 +323,7 @@ impl<'a> ProviderSummary<'a> {
         Self {
             contract: &provider.contract,
             home: provider.home,
+            per: provider.per.as_deref(),
             on: provider.on.to_string(),
             failing: &provider.failing,
         }
@@ -323,7 +352,7 @@ mod tests {
     use super::*;
 
     fn summary(state: &MeshState) -> Value {
-        serde_json::to_value(Summary::new(state, &CallTable::default(), &[], None)).unwrap()
+        crate::dashboard::summary_of(state)
     }
 
     fn has_null(value: &Value) -> bool {

@@ -1,30 +1,35 @@
-//! The health of the mesh in a sentence or two: the dashboard's headline.
+//! The health of the mesh in one short sentence, which is the dashboard's headline, and the notices below it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 use wattle_contracts::id::{AppName, NodeId};
-use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::routing::carries;
-use wattle_node_api::{AppInfo, ComponentInfo, MemberStatus, NodeInfo};
+use wattle_mesh_core::health::list;
+use wattle_node_api::{AppHealthInfo, HealthState, MemberStatus, NodeInfo};
 
 use super::reach::{Cut, Reached};
+use super::sites::{CellSummary, is_sited};
 use super::source::MeshState;
 
 /// Maximum number of notices shown; the rest are counted.
 const MAX_NOTICES: usize = 20;
 
-/// Maximum number of names in a sentence.
-const MAX_NAMES: usize = 3;
-
 /// The display names of nodes. A name that is not unique is followed by the short id.
 pub(super) type Called = BTreeMap<NodeId, String>;
+
+type Cells<'a> = BTreeMap<&'a str, CellSummary>;
 
 /// The headline and the notices below it.
 #[derive(Debug, Serialize)]
 pub(super) struct Verdict {
     level: Level,
     sentence: String,
+    /// The machine failures that the apps survive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    survival: Option<String>,
+    /// The notes about which nothing needs to be done.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    remarks: BTreeSet<String>,
     notices: Vec<Notice>,
     #[serde(skip_serializing_if = "Option::is_none")]
     more: Option<usize>,
@@ -35,9 +40,11 @@ pub(super) struct Verdict {
 enum Level {
     /// No action is needed.
     Good,
-    /// All apps are serving, but something is wrong.
+    /// No app fails, but something is wrong or has not started.
     Attention,
-    /// At least one app is down.
+    /// No app is known to fail, but the state of a site is unknown.
+    Unknown,
+    /// At least one app fails.
     Bad,
 }
 
@@ -72,121 +79,98 @@ pub(super) fn called(nodes: &[NodeInfo]) -> Called {
 }
 
 impl Verdict {
-    pub(super) fn of(state: &MeshState, called: &Called) -> Self {
-        let apps = &state.apps.apps;
-        let stopped: Vec<&AppInfo> = apps.iter().filter(|app| !serves(app)).collect();
-        let mut notices = notices(state, called);
+    pub(super) fn of(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Self {
+        let mut notices = notices(state, called, cells);
         let more = notices.len().checked_sub(MAX_NOTICES).filter(|more| *more > 0);
         notices.truncate(MAX_NOTICES);
-        let level = match (stopped.is_empty(), notices.is_empty()) {
-            (false, _) => Level::Bad,
-            (true, false) => Level::Attention,
-            (true, true) => Level::Good,
+        let apps =
+            state.apps.apps.iter().map(|app| Some((app.name.as_str(), app.health.as_ref()?)));
+        let (level, sentence) = match apps.collect::<Option<Vec<_>>>() {
+            Some(apps) => headline(&apps),
+            None => (Level::Unknown, "This node is too old to report the health of apps.".into()),
         };
-        let mut sentence = apps_sentence(apps, &stopped);
-        if !apps.is_empty() {
-            let survival = state.survival.clone().unwrap_or_else(|| survival(state, called));
-            sentence = format!("{sentence} {survival}");
-        }
-        Self { level, sentence, notices, more }
+        let level =
+            if level == Level::Good && !notices.is_empty() { Level::Attention } else { level };
+        let notes = state.apps.apps.iter().flat_map(|app| &app.health).flat_map(|one| &one.notes);
+        let remarks = notes.filter(|note| note.is_remark).map(ToString::to_string).collect();
+        let survival = state.survival.clone().filter(|_| !state.apps.apps.is_empty());
+        Self { level, sentence, survival, remarks, notices, more }
     }
 }
 
-/// Whether each component that should have replicas runs on at least one node.
-fn serves(app: &AppInfo) -> bool {
-    app.components.iter().all(|component| component.replicas == 0 || !component.running.is_empty())
-}
-
-fn apps_sentence(apps: &[AppInfo], stopped: &[&AppInfo]) -> String {
-    let names: Vec<&str> = stopped.iter().map(|app| app.name.as_str()).collect();
-    match (apps, apps.len() - stopped.len()) {
-        ([], _) => "No app is declared yet.".into(),
-        ([app], 1) => format!("The app {} serves.", app.name),
-        (_, all) if stopped.is_empty() => format!("All {all} apps serve."),
-        ([app], _) => format!("The app {} does not serve.", app.name),
-        (_, 0) => format!("None of {} apps serves.", apps.len()),
-        (_, others) => {
-            let verb = if names.len() == 1 { "does" } else { "do" };
-            let others = if others == 1 {
-                "the other one does".into()
-            } else {
-                format!("the other {others} do")
-            };
-            format!("{} {verb} not serve; {others}.", list(&names))
-        }
-    }
-}
-
-/// Describes the machine failures that the apps survive. A store is on one node, and some components need labels.
-fn survival(state: &MeshState, called: &Called) -> String {
-    let alive: Vec<&NodeInfo> = state
-        .nodes
-        .nodes
-        .iter()
-        .filter(|node| node.is_self || node.status == MemberStatus::Alive)
-        .collect();
-    let [_, _, ..] = alive.as_slice() else {
-        return "All of it is on this one machine.".into();
+/// The sentence about the apps in the worst state.
+fn headline(apps: &[(&str, &AppHealthInfo)]) -> (Level, String) {
+    let level = |health: &AppHealthInfo| match health.state {
+        HealthState::Failing => Level::Bad,
+        HealthState::NoContact => Level::Unknown,
+        _ if health.needs_attention => Level::Attention,
+        _ => Level::Good,
     };
-    let needed = alive.iter().filter(|node| is_needed(node.id, &alive, &state.apps.apps));
-    let names: Vec<&str> =
-        needed.filter_map(|node| called.get(&node.id)).map(String::as_str).collect();
-    match names.as_slice() {
-        [] => "Any one machine may fail.".into(),
-        names if names.len() == alive.len() => "No machine may fail.".into(),
-        names => format!("Any one machine may fail, except {}.", list(names)),
-    }
-}
-
-/// Whether a store or a component has no other possible node than `node`.
-fn is_needed(node: NodeId, alive: &[&NodeInfo], apps: &[AppInfo]) -> bool {
-    let only_there = |component: &ComponentInfo| {
-        let mut others = alive.iter().filter(|other| other.id != node);
-        component.running.contains(&node)
-            && !others.any(|other| carries(&other.labels, &component.on))
+    let at = |wanted| apps.iter().filter(|(_, health)| level(health) == wanted).collect::<Vec<_>>();
+    let levels = [Level::Bad, Level::Unknown, Level::Attention, Level::Good];
+    let Some((level, worst)) =
+        levels.into_iter().map(|l| (l, at(l))).find(|(_, all)| !all.is_empty())
+    else {
+        return (Level::Good, "No app is declared yet.".into());
     };
-    apps.iter().any(|app| {
-        app.providers.iter().any(|provider| provider.home == Some(node))
-            || app.components.iter().any(only_there)
-    })
+    let names = list(&worst.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+    let sentence = match (worst.as_slice(), level) {
+        ([(name, health)], _) => format!("The app {name} {}.", health.summary),
+        (_, Level::Bad) => format!("The apps {names} fail."),
+        (_, Level::Unknown) => {
+            let sites = worst.iter().flat_map(|(_, health)| &health.sites);
+            let silent = sites.filter(|site| site.state == HealthState::NoContact);
+            let silent: BTreeSet<String> = silent.map(|site| site.title()).collect();
+            format!("No contact with {}.", list(&Vec::from_iter(silent)))
+        }
+        (_, Level::Attention) => format!("The apps {names} need attention."),
+        (all, Level::Good) => format!("All {} apps serve.", all.len()),
+    };
+    (level, sentence)
 }
 
-/// The problems that need an operator: those of components first, then those of machines.
-fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
+/// The problems that need an operator, unless the table of sites has them: those of apps first, then those of machines.
+fn notices(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Vec<Notice> {
     let name = |node: &NodeId| called.get(node).cloned().unwrap_or_else(|| node.short());
-    let mut found = Vec::new();
-    for component in state.apps.apps.iter().flat_map(|app| &app.components) {
-        let (running, wanted) = (component.running.len(), component.replicas);
-        if u32::try_from(running).unwrap_or(u32::MAX) >= wanted && component.failing.is_empty() {
-            continue;
+    let (has_table, mut found) = (is_sited(state, cells), Vec::new());
+    // The nodes whose absence a row of that table explains.
+    let mut explained = BTreeSet::<NodeId>::new();
+    for app in &state.apps.apps {
+        let Some(health) = &app.health else { continue };
+        let troubled = health.sites.iter().filter(|site| has_table && site.needs_attention);
+        explained.extend(troubled.flat_map(|site| &site.nodes));
+        let of_sites = health.sites.iter().filter(|_| !has_table).flat_map(|site| &site.notes);
+        for note in of_sites.chain(&health.notes).filter(|note| !note.is_remark) {
+            let notice = Notice { text: note.to_string(), app: Some(app.name.clone()), node: None };
+            found.push((health.state != HealthState::Failing, notice));
         }
-        let compiling = state.apps.compiling.iter().find(|one| one.component == component.id);
-        let (id, runs) = (&component.id, format!("runs on {running} of {wanted} nodes"));
-        let text = match (component.failing.first_key_value(), compiling, &component.shortfall) {
-            (Some((node, why)), _, _) => format!("{id} {runs}: on {} it fails: {why}", name(node)),
-            (None, Some(one), _) => format!("{id} {runs}: {} is compiling it", name(&one.node)),
-            (None, None, Some(shortfall)) => format!("{id}: {shortfall}"),
-            (None, None, None) => format!("{id} {runs}"),
-        };
-        found.push((running > 0, Notice { text, app: Some(component.id.app.clone()), node: None }));
     }
-    // Components without any replica come first.
-    found.sort_by_key(|(runs, _)| *runs);
+    found.sort_by_key(|(serves, _)| *serves);
     let mut notices: Vec<Notice> = found.into_iter().map(|(_, notice)| notice).collect();
-    for provider in state.apps.apps.iter().flat_map(|app| &app.providers) {
-        if let Some((node, why)) = provider.failing.first_key_value() {
-            let verb = if Reason::Damaged.matches(why) { "on" } else { "does not answer" };
-            let text = format!("{} {verb} {}: {why}", provider.id, name(node));
-            notices.push(Notice { text, app: Some(provider.id.app.clone()), node: None });
-        }
+    for one in &state.apps.compiling {
+        let text = format!("{} is compiling {}", name(&one.node), one.component);
+        let notice = Notice { text, app: Some(one.component.app.clone()), node: None };
+        notices.extend((!has_table).then_some(notice));
     }
+    let mut silent_cells = BTreeSet::new();
     let reached = Reached::of(&state.nodes.nodes);
     for node in &state.nodes.nodes {
         let (id, called) = (node.id, name(&node.id));
         if matches!(node.status, MemberStatus::Suspect | MemberStatus::Unreachable)
             && !reached.contains(id)
         {
-            notices.push(Notice::of_node(id, format!("{called} can't be reached")));
+            let cell = node.cell.as_str();
+            let is_silent = cells.get(cell).is_some_and(CellSummary::is_silent);
+            let text = if is_silent {
+                format!("no contact with {cell}")
+            } else {
+                format!("{called} can't be reached")
+            };
+            let is_named = explained.contains(&id)
+                || notices.iter().take(MAX_NOTICES).any(|one| one.text == text);
+            if !is_named && (!is_silent || silent_cells.insert(cell)) {
+                notices.push(Notice::of_node(id, text));
+            }
         } else if node.one_way {
             notices.push(Notice::of_node(id, format!("{called} does not hear this node")));
         }
@@ -214,27 +198,20 @@ fn notices(state: &MeshState, called: &Called) -> Vec<Notice> {
             },
         ));
     }
+    for (cell, [one, other]) in &state.nodes.split_cells {
+        let text = format!(
+            "the cell {cell} is split: {} and {} don't reach each other",
+            name(one),
+            name(other)
+        );
+        notices.push(Notice::of_node(*one, text));
+    }
     let clock = state.nodes.clock_off.iter().map(|off| format!("{off}: correct the clock"));
     let refusals = state.nodes.refused_by.iter().filter(|refusal| !refusal.other_mesh);
     let refusals = refusals
         .map(|refusal| format!("{} refuses this node: {}", name(&refusal.node), refusal.reason));
     notices.extend(clock.chain(refusals).map(|text| Notice { text, app: None, node: None }));
     notices
-}
-
-/// `a`, `a and b`, `a, b and c`, `a, b, c and 4 more`.
-fn list(names: &[&str]) -> String {
-    match names {
-        [] => String::new(),
-        [one] => (*one).into(),
-        [first @ .., last] if names.len() <= MAX_NAMES => {
-            format!("{} and {last}", first.join(", "))
-        }
-        _ => {
-            let (first, more) = names.split_at(MAX_NAMES.min(names.len()));
-            format!("{} and {} more", first.join(", "), more.len())
-        }
-    }
 }
 
 #[cfg(test)]
@@ -286,59 +263,46 @@ pub(super) mod tests {
         }
     }
 
-    fn verdict(state: &MeshState) -> (Level, String) {
-        let verdict = Verdict::of(state, &called(&state.nodes.nodes));
-        (verdict.level, verdict.sentence)
-    }
-
-    #[test]
-    fn the_first_sentence_says_whether_apps_serve_and_which_machine_may_fail() {
-        let any = json!({});
-        let nodes = [node(1, "a", "alive"), node(2, "db-1", "alive"), node(3, "c", "alive")];
-        let web = |running: &[u8]| {
-            let running: Vec<NodeId> = running.iter().map(|number| id(*number)).collect();
-            vec![component("web/web", 2, &running, &any)]
+    /// The headline about apps that have these states, each at the site of its own name.
+    fn said(states: &[&str]) -> (Level, String) {
+        let health = |(name, state): (&str, &&str)| -> AppHealthInfo {
+            let (needs_attention, state) =
+                (*state != "serving", state.replace("warning", "serving"));
+            let site = json!({
+                "label": "cell", "name": name, "state": state, "needs_attention": needs_attention, "versions": [],
+                "waiting": 0, "parked": 0, "notes": [], "stores": {}, "nodes": [],
+            });
+            let health = json!({
+                "state": state, "needs_attention": needs_attention, "summary": format!("is {state}"), "sites": [site],
+                "notes": [], "waiting": 0, "parked": 0, "unlabelled": [],
+            });
+            serde_json::from_value(health).unwrap()
         };
-        let store =
-            vec![json!({"id": "shop/carts", "contract": "wasi:keyvalue", "home": id(2), "on": {}})];
-        let shop = vec![component("shop/basket", 1, &[id(1)], &any)];
-        let apps =
-            |running: &[u8]| [("shop", shop.clone(), store.clone()), ("web", web(running), vec![])];
-        for (running, level, sentence) in [
-            (vec![1, 3], Level::Good, "All 2 apps serve. Any one machine may fail, except db-1."),
-            (vec![1], Level::Attention, "All 2 apps serve. Any one machine may fail, except db-1."),
-            (
-                vec![],
-                Level::Bad,
-                "web does not serve; the other one does. Any one machine may fail, except db-1.",
-            ),
-        ] {
-            assert_eq!(verdict(&state(&nodes, &apps(&running))), (level, sentence.into()));
-        }
-        assert_eq!(verdict(&state(&nodes, &[])), (Level::Good, "No app is declared yet.".into()));
-        let alone = state(&nodes[..1], &[("shop", shop.clone(), vec![])]);
-        assert_eq!(verdict(&alone).1, "The app shop serves. All of it is on this one machine.");
-        // Only one node has the disk that it requires.
-        let bound = vec![component("shop/basket", 1, &[id(3)], &json!({"disk": "c"}))];
-        let bound = state(&nodes, &[("shop", bound, vec![])]);
-        assert_eq!(verdict(&bound).1, "The app shop serves. Any one machine may fail, except c.");
-        let said = MeshState { survival: Some("Any two machines may fail.".into()), ..bound };
-        assert_eq!(verdict(&said).1, "The app shop serves. Any two machines may fail.");
+        let all: Vec<_> = ["a", "b", "c"].into_iter().zip(states).map(health).collect();
+        headline(&["a", "b", "c"].into_iter().zip(&all).collect::<Vec<_>>())
     }
 
     #[test]
-    fn an_unreachable_backend_needs_attention() {
-        let failing = json!({ id(1).to_string(): "away since noon: refused" });
-        let store =
-            json!({"id": "shop/carts", "contract": "wasi:keyvalue", "on": {}, "failing": failing});
+    fn the_headline_is_about_the_apps_in_the_worst_state() {
+        for (states, level, sentence) in [
+            (&[][..], Level::Good, "No app is declared yet."),
+            (&["serving", "serving"], Level::Good, "All 2 apps serve."),
+            (&["serving", "starting"], Level::Attention, "The app b is starting."),
+            (&["warning", "waiting"], Level::Attention, "The apps a and b need attention."),
+            (&["no-contact", "warning", "no-contact"], Level::Unknown, "No contact with a and c."),
+            (&["no-contact", "failing"], Level::Bad, "The app b is failing."),
+            (&["failing", "failing", "serving"], Level::Bad, "The apps a and b fail."),
+        ] {
+            assert_eq!(said(states), (level, sentence.into()));
+        }
+    }
+
+    #[test]
+    fn a_node_that_reports_no_health_is_never_green() {
         let basket = component("shop/basket", 1, &[id(1)], &json!({}));
-        let state = state(&[node(1, "a", "alive")], &[("shop", vec![basket], vec![store])]);
-        let verdict = Verdict::of(&state, &called(&state.nodes.nodes));
-        assert_eq!(verdict.level, Level::Attention);
-        assert_eq!(
-            verdict.notices[0].text,
-            "shop/carts does not answer a: away since noon: refused"
-        );
+        let state = state(&[node(1, "a", "alive")], &[("shop", vec![basket], vec![])]);
+        let verdict = Verdict::of(&state, &called(&state.nodes.nodes), &Cells::new());
+        assert_eq!(verdict.level, Level::Unknown);
     }
 
     #[test]
@@ -350,7 +314,7 @@ pub(super) mod tests {
             node
         };
         let state = state(&[node(1, "a", "alive"), lost(2, "b", 3), lost(3, "c", 2)], &[]);
-        let notices = notices(&state, &called(&state.nodes.nodes));
+        let notices = notices(&state, &called(&state.nodes.nodes), &Cells::new());
         let said: Vec<&str> = notices.iter().map(|notice| notice.text.as_str()).collect();
         assert_eq!(said, ["b can't be reached", "c can't be reached"]);
     }

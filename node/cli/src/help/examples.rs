@@ -42,15 +42,15 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("inspect", &["wattle inspect counter.wasm"]),
     ("import", &["wattle import spin.toml > app.toml"]),
     ("nodes", &["wattle nodes", "wattle nodes --cell north", "wattle nodes --json"]),
-    ("survive", &["wattle survive", "wattle survive shop"]),
+    ("survive", &["wattle survive", "wattle survive shop", "wattle survive --cut cell=north"]),
     ("ui", &["wattle ui", "wattle ui --print --port 4750"]),
     ("leave", &["wattle leave"]),
     ("apply", &["wattle apply app.toml", "wattle apply --if 3 app.toml"]),
     ("plan", &["wattle plan", "wattle plan app.toml", "wattle plan --rehearse app.toml"]),
     ("revert", &["wattle revert shop", "wattle revert shop 3"]),
     ("apps", &["wattle apps", "wattle apps --json"]),
-    ("status", &["wattle status shop", "wattle status"]),
-    ("why", &["wattle why shop/basket"]),
+    ("status", &["wattle status shop", "wattle status chain --cell north", "wattle status"]),
+    ("why", &["wattle why shop/basket", "wattle why chain/till --cell north"]),
     (
         "link put",
         &[

@@ -103,6 +103,7 @@ async fn find_peer_calls(
     let Some(about) = components.next() else { return Ok(BTreeMap::new()) };
     let alive =
         nodes.nodes.iter().filter(|node| node.is_self || node.status == MemberStatus::Alive);
+    let alive = alive.filter(|node| asker.is_in_range(node.id));
     let questions = alive.map(|node| asker.question(node.id, &about.id, "peer-calls", &()));
     let questions = questions.collect::<Result<_, _>>()?;
     let (lines, _) = asker.gather::<PeerCalls>(questions, ANSWER_TIMEOUT).await;

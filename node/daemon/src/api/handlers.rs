@@ -26,7 +26,7 @@ use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::state::{Database, StoreArtifactError};
 
 use super::caller::Caller;
-use crate::apps::{Replicas, Running, Updates};
+use crate::apps::Running;
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
 use crate::calls::CallRouter;
 use crate::deploy::{ApplyError, Deployer};
@@ -37,6 +37,7 @@ use crate::providers::ProviderHost;
 use crate::questions::QuestionService;
 use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
+use crate::snapshot::SnapshotSources;
 use crate::state::NodeState;
 use crate::stores::StoreAdmin;
 use crate::telemetry::Logs;
@@ -88,12 +89,16 @@ extractable! {
     deployer: Arc<Deployer>,
     sources: Arc<MetricSources>,
     running: Arc<Running>,
-    replicas: Arc<Replicas>,
-    updates: Arc<Updates>,
     logs: Arc<Logs>,
     data_dir: DataDir,
     database: Database,
     leave: Arc<Notify>,
+}
+
+impl FromRef<Shared> for SnapshotSources {
+    fn from_ref(shared: &Shared) -> Self {
+        shared.node.sources.snapshots.clone()
+    }
 }
 
 impl FromRef<Shared> for CancellationToken {
@@ -160,14 +165,12 @@ async fn nodes(
 }
 
 async fn apps(
-    State(state): State<Arc<NodeState>>,
+    State(snapshots): State<SnapshotSources>,
     State(loader): State<Arc<ArtifactLoader>>,
     State(running): State<Arc<Running>>,
-    State(replicas): State<Arc<Replicas>>,
-    State(updates): State<Arc<Updates>>,
     Extension(caller): Extension<Caller>,
 ) -> Json<AppsReply> {
-    Json(describe::apps(&state, &loader, &running, &replicas, &updates, &caller))
+    Json(describe::apps(&snapshots, &loader, &running, &caller))
 }
 
 async fn metrics(

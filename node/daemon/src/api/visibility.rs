@@ -29,6 +29,8 @@ impl Caller {
             }
         }
         app.providers.iter_mut().flat_map(|provider| provider.failing.values_mut()).for_each(hide);
+        let sites = app.health.iter_mut().flat_map(|health| &mut health.sites);
+        sites.flat_map(|site| &mut site.notes).flat_map(|note| &mut note.error).for_each(hide);
         let runs = app.timers.iter_mut().filter_map(|timer| timer.last.as_mut());
         runs.for_each(|run| run.failure = None);
     }

@@ -1,5 +1,7 @@
 //! The metrics of a node: one list for `wattle metrics`, Prometheus and collectors.
 
+mod sites;
+
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,16 +13,19 @@ use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot};
 use wattle_node_storage::state::KnownDamage;
 use wattle_runtime::{LatencyHistogram, Measures};
 
+use self::sites::SiteSample;
 use crate::apps::Running;
 use crate::calls::{CallAuthorizer, Repeats};
 use crate::memory::resident_memory;
 use crate::providers::ProviderHost;
+use crate::snapshot::SnapshotSources;
 use crate::state::NodeState;
 use crate::telemetry::Telemetry;
 
 /// The parts of a node that count and measure.
 pub(crate) struct MetricSources {
     pub(crate) state: Arc<NodeState>,
+    pub(crate) snapshots: SnapshotSources,
     pub(crate) running: Arc<Running>,
     pub(crate) known_damage: Arc<KnownDamage>,
     pub(crate) repeats: Arc<Repeats>,
@@ -86,6 +91,7 @@ pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
         groups: messenger.map(|messenger| messenger.status()).unwrap_or_default(),
         exported: exported.map(|(signal, counts)| (*signal, counts.read())).collect(),
         components: components.collect(),
+        sites: sources.snapshots.read(sites::samples),
     }
     .families()
 }
@@ -133,6 +139,7 @@ struct Counted {
     /// The numbers of sent and lost items, by signal.
     exported: Vec<(&'static str, (u64, u64))>,
     components: Vec<Component>,
+    sites: Vec<SiteSample>,
 }
 
 struct Component {
@@ -179,6 +186,7 @@ impl Counted {
         all.extend(waiting(&self.groups));
         all.extend(exported(&self.exported));
         all.extend(measured(&self.components));
+        all.extend(sites::families(&self.sites));
         all
     }
 }
@@ -370,6 +378,7 @@ pub(super) mod tests {
             }],
             exported: vec![("traces", (5, 6))],
             components: vec![Component { id, since: SystemTime::now(), running: 1, measures }],
+            sites: Vec::new(),
         }
         .families()
     }

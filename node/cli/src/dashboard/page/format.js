@@ -7,6 +7,7 @@ import { to } from "./routes.js";
 
 const number = new Intl.NumberFormat("en");
 const clock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-digit", second: "2-digit" });
+const shortClock = new Intl.DateTimeFormat("en-GB", { hour: "2-digit", minute: "2-digit" });
 const day = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium" });
 
 /** @param {number | undefined} count */
@@ -33,6 +34,16 @@ export function moment(millis) {
   const isToday = at.toDateString() === new Date().toDateString();
   const text = isToday ? clock.format(at) : `${day.format(at)}, ${clock.format(at)}`;
   return h("time", { datetime: at.toISOString(), title: at.toISOString() }, text);
+}
+
+/**
+ * A time to the minute, with its date unless it is today.
+ * @param {number} millis
+ */
+export function minute(millis) {
+  const at = new Date(millis);
+  if (Number.isNaN(at.getTime())) return "–";
+  return at.toDateString() === new Date().toDateString() ? shortClock.format(at) : `${day.format(at)}, ${shortClock.format(at)}`;
 }
 
 /** @param {number} millis */

@@ -73,7 +73,8 @@ function draw() {
   const isNew = path !== drawn;
   if (isNew) answers = new Map();
   const width = Math.max(NARROWEST, Math.floor(main.getBoundingClientRect().width));
-  const children = view({ summary, place, width, ask: answer });
+  const children = view({ summary, place, width, ask: answer, isStale: Boolean(said) });
+  main.classList.toggle("stale", Boolean(said));
   update(main, children.filter((child) => child !== null));
   document.title = [place.names.at(-1), found?.title ?? "Nothing here", "Wattle"].filter(Boolean).join(" · ");
   if (isNew) enter(place);

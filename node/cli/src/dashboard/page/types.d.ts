@@ -12,6 +12,9 @@ export interface Summary {
   flags: string[];
   /** The reason why the summary is outdated. */
   stale?: string;
+  /** Whether there are several cells, or an app has sites. */
+  sited?: boolean;
+  cells?: Record<string, CellInfo>;
   nodes: Record<NodeId, NodeInfo>;
   apps: Record<string, AppInfo>;
   /** Calls from one node to another, since the first one started. */
@@ -19,9 +22,13 @@ export interface Summary {
 }
 
 export interface Verdict {
-  level: "good" | "attention" | "bad";
-  /** The health of the mesh, in a sentence or two. */
+  level: "good" | "attention" | "unknown" | "bad";
+  /** The health of the mesh, in one short sentence. */
   sentence: string;
+  /** The machine failures that the apps survive. */
+  survival?: string;
+  /** Notes about which nothing needs to be done. */
+  remarks?: string[];
   notices: Notice[];
   /** The number of further notices. */
   more?: number;
@@ -31,6 +38,39 @@ export interface Notice {
   text: string;
   app?: string;
   node?: NodeId;
+}
+
+export type State = "serving" | "failing" | "no-contact" | "starting" | "waiting";
+
+export interface CellInfo {
+  /** The worst state of the apps in it. */
+  state: State | "idle";
+  attention?: boolean;
+  /** The last contact, in milliseconds since 1970, if there is none now. */
+  since?: number;
+}
+
+export interface Health {
+  state: State;
+  attention?: boolean;
+  /** Whether any site serves. */
+  serves?: boolean;
+  /** A few words that follow the app's name. */
+  summary: string;
+  notes?: string[];
+  /** By name; `-` has the parts that no site has a machine for. */
+  sites: Record<string, SiteInfo>;
+}
+
+export interface SiteInfo {
+  state: State;
+  attention?: boolean;
+  version?: string;
+  /** The last contact, in milliseconds since 1970, if there is none now. */
+  since?: number;
+  waiting?: number;
+  parked?: number;
+  notes?: string[];
 }
 
 export interface NodeInfo {
@@ -43,6 +83,8 @@ export interface NodeInfo {
   /** Whether it replicates between cells. */
   bridge?: boolean;
   labels?: string;
+  /** The stores whose home it is. */
+  data?: string[];
   version?: string;
   http?: string;
   address?: string;
@@ -73,6 +115,8 @@ export interface Calls {
 }
 
 export interface AppInfo {
+  /** Nodes before version 0.3 don't report it. */
+  health?: Health;
   components: Record<string, ComponentInfo>;
   providers?: Record<string, ProviderInfo>;
   timers?: Record<string, TimerInfo>;
@@ -87,11 +131,14 @@ export interface AppInfo {
 export interface ComponentInfo {
   wanted: number;
   running: NodeId[];
+  /** Whether it only ran at sites without contact. */
+  silent?: boolean;
   /** The reason why it has too few replicas. */
   why?: string;
   /** The nodes that should run it and can't, and why. */
   failing?: Record<NodeId, string>;
   on?: string;
+  per?: string;
   digest: string;
   publisher: string;
   /** Missing where no node has reported them. */
@@ -110,6 +157,7 @@ export interface Failure {
 export interface ProviderInfo {
   contract: string;
   home?: NodeId;
+  per?: string;
   on?: string;
   failing?: Record<NodeId, string>;
 }
@@ -156,6 +204,8 @@ export interface Context {
   ask(path: string, seconds?: number): Answer;
   /** The available width, in pixels. */
   width: number;
+  /** Whether the summary is outdated, because the node or `wattle ui` does not respond. */
+  isStale: boolean;
 }
 
 /** A response that may be pending. */

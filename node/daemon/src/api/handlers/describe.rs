@@ -1,20 +1,19 @@
 //! Converts the node's state into API responses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{App, ReplicaRange, TimerSpec};
+use wattle_contracts::record::{App, TimerSpec};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
-use wattle_mesh_core::placement;
+use wattle_mesh_core::membership::reach;
 use wattle_mesh_core::rollout::{Outcome, in_words};
 use wattle_mesh_core::timers::TimerId;
-use wattle_mesh_net::{AdmissionRefusal, Mesh, NodeView, ReachReport, View, WallClock};
+use wattle_mesh_net::{AdmissionRefusal, Mesh, NodeStatus, NodeView, ReachReport, View, WallClock};
 use wattle_node_api::{
-    AppInfo, AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, HOME_IS_GONE,
-    MetricsReply, NodeInfo, NodesReply, ProviderInfo, RangeInfo, RefusalInfo, TimerInfo,
-    TimerOutcome, TimerRunInfo, UpdateInfo, UpdateState,
+    AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, MetricsReply, NodeInfo,
+    NodesReply, RefusalInfo, TimerInfo, TimerOutcome, TimerRunInfo, UpdateInfo, UpdateState,
 };
 use wattle_runtime::Allocator;
 
@@ -23,25 +22,45 @@ use crate::apps::{Replicas, Running, Updates, call_stats};
 use crate::artifacts::ArtifactLoader;
 use crate::exporters::{self, MetricSources};
 use crate::memory::resident_memory;
-use crate::state::{NodeState, homes};
+use crate::snapshot::{MeshSnapshot, SnapshotSources};
+use crate::state::NodeState;
 use crate::timers::{LastRun, last_runs};
 use crate::updates::progress;
 
 pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
     let mesh = state.mesh()?;
-    let view = mesh.view();
     let now = WallClock::default().now();
-    let of = |node: &NodeView| describe(node, &view, describe_certificate(mesh, node.id, now));
+    let certificate = |node| describe_certificate(mesh, node, now);
     Some(NodesReply {
         mesh: mesh.mesh_id().to_string(),
-        nodes: view.nodes.values().map(of).collect(),
-        differs: differences(&view, state.id()),
-        partial: view.is_partial,
         renewers: mesh.rights().renewers(now).collect(),
         clock_off: mesh.wrong_clock().map(|off| off.to_string()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
         split_cells: mesh.split_cells().into_iter().map(|one| (one.cell, one.writers)).collect(),
+        ..MeshSnapshot::describe_nodes(&mesh.view(), state.id(), &certificate)
     })
+}
+
+impl MeshSnapshot<'_> {
+    /// The nodes in the view of `me`, without what only a running node knows.
+    pub fn describe_nodes(
+        view: &View,
+        me: NodeId,
+        certificate: &dyn Fn(NodeId) -> Option<CertificateInfo>,
+    ) -> NodesReply {
+        let ids = view.nodes.keys().map(|id| (reach::short(*id), *id)).collect();
+        let of = |node: &NodeView| describe(node, &ids, certificate(node.id));
+        NodesReply {
+            mesh: String::new(),
+            nodes: view.nodes.values().map(of).collect(),
+            differs: differences(view, me),
+            partial: view.is_partial,
+            renewers: Vec::new(),
+            clock_off: None,
+            refused_by: Vec::new(),
+            split_cells: BTreeMap::new(),
+        }
+    }
 }
 
 fn describe_refusal(refusal: AdmissionRefusal) -> RefusalInfo {
@@ -65,15 +84,13 @@ fn describe_certificate(mesh: &Mesh, node: NodeId, now: UnixMillis) -> Option<Ce
 fn differences(view: &View, me: NodeId) -> Vec<Difference> {
     let Some(own) = view.node(me) else { return Vec::new() };
     let (Some(mine), cell) = (own.sees.as_ref(), &own.cell) else { return Vec::new() };
-    let others = view.alive().filter(|node| !node.is_self);
+    // Most nodes do not observe other cells directly.
+    let near: Vec<&NodeView> = view.nodes.values().filter(|node| node.cell == *cell).collect();
+    let others = near.iter().filter(|node| !node.is_self && node.status == NodeStatus::Alive);
     let reports = others.filter_map(|other| Some((other.id, other.sees.as_ref()?)));
     reports
         .flat_map(|(by, report)| {
-            view.nodes.keys().filter(move |of| **of != by).filter_map(move |of| {
-                // Most nodes do not observe other cells directly.
-                if [by, *of].iter().any(|id| view.node(*id).is_none_or(|n| n.cell != *cell)) {
-                    return None;
-                }
+            near.iter().map(|node| &node.id).filter(move |of| **of != by).filter_map(move |of| {
                 let (here, there) = (mine.of(*of)?, report.of(*of)?);
                 let differs = !here.is_like(there);
                 differs.then_some(Difference {
@@ -87,10 +104,16 @@ fn differences(view: &View, me: NodeId) -> Vec<Difference> {
         .collect()
 }
 
-fn describe(node: &NodeView, view: &View, certificate: Option<CertificateInfo>) -> NodeInfo {
+/// Describes a node. `ids` has all nodes, by the short ids that reports use.
+fn describe(
+    node: &NodeView,
+    ids: &BTreeMap<u64, NodeId>,
+    certificate: Option<CertificateInfo>,
+) -> NodeInfo {
     let seen = |report: &ReachReport| {
-        let others = view.nodes.keys().filter(|other| **other != node.id);
-        others.filter_map(|other| Some((*other, report.of(*other)?.into()))).collect()
+        let all =
+            report.entries().filter_map(|(short, seen)| Some((*ids.get(&short)?, seen.into())));
+        all.filter(|(other, _)| *other != node.id).collect()
     };
     let damaged =
         node.runs.failing.iter().filter(|(_, failure)| Reason::Damaged.matches(&failure.why));
@@ -124,32 +147,40 @@ fn describe(node: &NodeView, view: &View, certificate: Option<CertificateInfo>) 
 }
 
 pub(super) fn apps(
-    state: &NodeState,
+    snapshots: &SnapshotSources,
     loader: &ArtifactLoader,
     running: &Running,
-    replicas: &Replicas,
-    updates: &Updates,
     caller: &Caller,
 ) -> AppsReply {
-    let desired = state.desired();
-    let view = state.mesh().map(|mesh| mesh.view()).unwrap_or_default();
+    snapshots.read(|snapshot| describe_apps(snapshots, snapshot, loader, running, caller))
+}
+
+/// Adds what only this node knows to the apps of `snapshot`.
+fn describe_apps(
+    SnapshotSources { state, replicas, updates }: &SnapshotSources,
+    snapshot: &MeshSnapshot<'_>,
+    loader: &ArtifactLoader,
+    running: &Running,
+    caller: &Caller,
+) -> AppsReply {
+    let MeshSnapshot { view, desired, .. } = *snapshot;
     let runs = state.mesh().map(|mesh| last_runs(&mesh.records())).unwrap_or_default();
-    let with_timers = |app: &App| {
+    let (mut apps, statuses) = (snapshot.describe_apps(), running.statuses());
+    for (info, app) in apps.iter_mut().zip(snapshot.apps) {
+        info.timers = app.timers.iter().map(|spec| describe_timer(app, spec, &runs)).collect();
         let update = desired.update(&app.name);
-        // During a rollout, this is the target version.
-        let new = update.filter(|update| update.outcome.is_mixed()).map(|update| &update.declared);
-        let app = new.unwrap_or(app);
-        AppInfo {
-            timers: app.timers.iter().map(|spec| describe_timer(app, spec, &runs)).collect(),
-            update: update
-                .and_then(|one| describe_update(state, replicas, updates, one, &view, caller)),
-            ..describe_app(state, running, replicas, updates, &desired, app, &view)
+        info.update =
+            update.and_then(|one| describe_update(state, replicas, updates, one, view, caller));
+        for component in &mut info.components {
+            let id = &component.id;
+            component.here = statuses.get(id).cloned();
+            component.calls.extend(call_stats(state, running, id).map(|stats| (state.id(), stats)));
+            if component.per.is_none() {
+                component.former = former(updates, view, desired, id);
+            }
         }
-    };
-    let mut apps: Vec<AppInfo> = desired.apps().map(with_timers).collect();
-    for app in &mut apps {
-        app.may_ask = caller.covers(&app.name);
-        caller.filter_app(app);
+        info.may_ask = caller.covers(&app.name);
+        caller.filter_app(info);
     }
     let here = loader.compiling().list().into_iter().map(|(component, time)| CompilingInfo {
         component,
@@ -157,20 +188,19 @@ pub(super) fn apps(
         millis: u64::try_from(time.as_millis()).ok(),
     });
     let components = apps.iter().flat_map(|app| &app.components);
-    let elsewhere = components.flat_map(|component| compiling_elsewhere(component, &view));
+    let elsewhere = components.flat_map(|component| compiling_elsewhere(component, view));
     let compiling = here.chain(elsewhere).collect();
-    let named = |node: &NodeView| Some((node.id, node.name.clone()?));
     let clock_off = state.mesh().and_then(Mesh::wrong_clock).map(|wrong| wrong.to_string());
-    AppsReply { apps, compiling, clock_off, names: view.nodes.values().filter_map(named).collect() }
+    AppsReply { apps, compiling, clock_off, names: snapshot.names() }
 }
 
 /// The other nodes that are compiling a component. Nodes don't report this, so it is inferred: the node should run the
 /// component and has fetched it, but does not run it, reports no failure, and is not waiting for its turn in an
 /// update.
 fn compiling_elsewhere(component: &ComponentInfo, view: &View) -> Vec<CompilingInfo> {
+    let serving: BTreeSet<NodeId> = component.serving().into_iter().collect();
     let compiles = |node: &&NodeId| {
-        !component.running.contains(node)
-            && !component.former.contains(node)
+        !serving.contains(node)
             && !component.failing.contains_key(node)
             && view.node(**node).is_some_and(|node| {
                 !node.is_self && node.runs.artifacts.contains(&component.digest)
@@ -182,67 +212,6 @@ fn compiling_elsewhere(component: &ComponentInfo, view: &View) -> Vec<CompilingI
         millis: None,
     };
     component.placed.iter().filter(compiles).map(info).collect()
-}
-
-fn describe_app(
-    state: &NodeState,
-    running: &Running,
-    replicas: &Replicas,
-    updates: &Updates,
-    desired: &DesiredState,
-    app: &App,
-    view: &View,
-) -> AppInfo {
-    let statuses = running.statuses();
-    let homes = homes(view);
-    let components = app.components.iter().map(|(name, spec)| {
-        let id = ComponentId::new(app.name.clone(), name.clone());
-        let spec = replicas.scaled(&id, spec);
-        let placed = placement::place(&id, &spec, &homes);
-        let (current, outdated) = by_version(view, desired, &id);
-        ComponentInfo {
-            digest: spec.digest,
-            publisher: spec.publisher,
-            replicas: placed.wanted(),
-            on: spec.on.clone(),
-            placed: placed.nodes,
-            running: current,
-            outdated,
-            former: former(updates, view, desired, &id),
-            shortfall: placed.reason.map(|reason| reason.to_string()),
-            failing: failing(view, desired, &id),
-            here: statuses.get(&id).cloned(),
-            range: spec.range.as_ref().map(|range| describe_range(range, &id, view)),
-            spread: spec.spread.clone(),
-            calls: call_stats(state, running, &id)
-                .map(|stats| (state.id(), stats))
-                .into_iter()
-                .collect(),
-            id,
-        }
-    });
-    let providers = app.providers.iter().map(|(name, spec)| {
-        let id = ComponentId::new(app.name.clone(), name.clone());
-        let gone = spec.node.filter(|home| state.is_gone(*home));
-        let gone = gone.map(|home| (home, HOME_IS_GONE.to_owned()));
-        ProviderInfo {
-            contract: spec.kind.contract().into(),
-            home: spec.node,
-            on: spec.on.clone(),
-            connected: if spec.kind.is_broker() { serving(view, desired, &id) } else { Vec::new() },
-            failing: failing(view, desired, &id).into_iter().chain(gone).collect(),
-            id,
-        }
-    });
-    AppInfo {
-        name: app.name.clone(),
-        components: components.collect(),
-        providers: providers.collect(),
-        http: app.http.clone(),
-        timers: Vec::new(),
-        update: None,
-        may_ask: false,
-    }
 }
 
 fn describe_update(
@@ -282,16 +251,6 @@ fn with_names(text: String, view: &View) -> String {
     named.fold(text, |text, (short, name)| text.replace(&short, &format!("{name} {short}")))
 }
 
-fn describe_range(range: &ReplicaRange, id: &ComponentId, view: &View) -> RangeInfo {
-    // Nodes of other cells don't report their load.
-    let runs = |node: &&NodeView| !node.from_summary && node.runs.components.contains_key(id);
-    let busy = view.alive().filter(runs).map(|node| u32::from(node.load.of(id).busy_percent));
-    let busy: Vec<u32> = busy.collect();
-    let count = u32::try_from(busy.len()).unwrap_or(u32::MAX);
-    let busy_percent = busy.iter().sum::<u32>().checked_div(count);
-    RangeInfo { min: range.min, max: range.max, busy_percent }
-}
-
 fn describe_timer(app: &App, spec: &TimerSpec, runs: &BTreeMap<TimerId, LastRun>) -> TimerInfo {
     let id = TimerId { app: app.name.clone(), name: spec.name.clone() };
     let last = runs.get(&id).map(|LastRun { node, run }| TimerRunInfo {
@@ -315,28 +274,6 @@ fn describe_timer(app: &App, spec: &TimerSpec, runs: &BTreeMap<TimerId, LastRun>
     }
 }
 
-/// The live nodes that report serving `id` in a version that is in force.
-pub(super) fn serving(view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
-    let serves = |node: &&NodeView| {
-        node.runs.components.get(id).is_some_and(|said| desired.accepts(id, said))
-    };
-    view.alive().filter(serves).map(|node| node.id).collect()
-}
-
-/// The nodes that serve the target version of `id`, and those that serve another version.
-fn by_version(view: &View, desired: &DesiredState, id: &ComponentId) -> (Vec<NodeId>, Vec<NodeId>) {
-    let wanted = desired.wanted_declaration(id);
-    let (mut current, mut others) = (Vec::new(), Vec::new());
-    for node in view.alive() {
-        match node.runs.components.get(id) {
-            Some(served) if Some(*served) == wanted => current.push(node.id),
-            Some(_) => others.push(node.id),
-            None => {}
-        }
-    }
-    (current, others)
-}
-
 /// The nodes that serve the previous version. A node's verdict on the new version may arrive before its report of what
 /// it runs.
 fn former(updates: &Updates, view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
@@ -347,17 +284,6 @@ fn former(updates: &Updates, view: &View, desired: &DesiredState, id: &Component
             && !updates.with(|all| all.is_proven(other.id, &id.app, &update.id, &id.name))
     };
     view.alive().filter(waits).map(|other| other.id).collect()
-}
-
-/// The live nodes that report failing to run the current declaration of `id`, with the reasons. Failures of earlier
-/// declarations are ignored.
-fn failing(view: &View, desired: &DesiredState, id: &ComponentId) -> BTreeMap<NodeId, String> {
-    let current = desired.wanted_declaration(id);
-    let failed = |node: &NodeView| {
-        let failure = node.runs.failing.get(id)?;
-        (Some(failure.declaration) == current).then(|| (node.id, failure.why.clone()))
-    };
-    view.alive().filter_map(failed).collect()
 }
 
 pub(super) fn metrics(
@@ -375,60 +301,5 @@ pub(super) fn metrics(
             Allocator::OnDemand { why } => format!("on demand: {why}"),
         },
         counters: exporters::counters(&exporters::families(sources)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use wattle_contracts::id::CellName;
-    use wattle_contracts::key::SigningKey;
-    use wattle_contracts::record::{Hlc, Record, RecordBody, RecordKey};
-    use wattle_mesh_net::{About, FoundBy, Load, NodeStatus, Runs, StartFailure};
-
-    use super::*;
-
-    #[test]
-    fn a_failure_of_an_earlier_declaration_is_not_reported_for_the_current_one() {
-        let id: ComponentId = "shop/basket".parse().unwrap();
-        let declared = |millis| {
-            let key = SigningKey::from_seed([1; 32]).unwrap();
-            let app = RecordBody::App(Box::new(App::new(id.app.clone())));
-            let about = RecordKey::App(id.app.clone());
-            DesiredState::new(
-                [&Record::sign(&key, about, Hlc { millis, counter: 0 }, app).unwrap()],
-            )
-        };
-        let (before, now) = (declared(1), declared(2));
-        let declaration = before.declaration(&id).unwrap();
-        let failure = StartFailure { declaration, why: "out of memory".into() };
-        let node = NodeView {
-            backlog: Default::default(),
-            last_contact: None,
-            id: NodeId::from_bytes([1; 32]),
-            name: None,
-            is_self: false,
-            cell: CellName::default(),
-            from_summary: false,
-            bridge: false,
-            status: NodeStatus::Alive,
-            connected: true,
-            via: None,
-            one_way: false,
-            duplicate_key: false,
-            sees: None,
-            addresses: Vec::new(),
-            reads: 6,
-            found_by: FoundBy::Peer,
-            rtt: None,
-            about: About::default(),
-            runs: Runs { failing: [(id.clone(), failure)].into(), ..Runs::default() },
-            load: Load::default(),
-            audit: None,
-        };
-        let view = View { nodes: [(node.id, node)].into(), ..View::default() };
-        let told: Vec<String> = failing(&view, &before, &id).into_values().collect();
-        assert_eq!(told, ["out of memory"]);
-        assert!(failing(&view, &now, &id).is_empty());
-        assert!(failing(&view, &DesiredState::default(), &id).is_empty());
     }
 }

@@ -10,10 +10,10 @@ use axum::response::{IntoResponse, Response};
 use wattle_contracts::record::LinkKey;
 use wattle_node_api::{ChangeReply, LinkInfo, LinkRequest, LinksReply};
 
-use super::describe::serving;
 use super::failure;
 use crate::apps::ChangeError;
 use crate::deploy::Deployer;
+use crate::snapshot::serving;
 use crate::state::NodeState;
 
 /// The path parameters of a link: app, component, name, contract.

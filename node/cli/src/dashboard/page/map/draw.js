@@ -1,9 +1,10 @@
-// The map: nodes in their cells, the calls between them, and the partitions.
+// The map: nodes in their cells, the lines between the cells, the calls, the partitions, and the homes of stores.
 
 import { keep, s } from "../dom.js";
 import { counted, name, seen } from "../format.js";
 import { to } from "../routes.js";
 import { layout } from "./layout.js";
+import { box, cylinder, lines } from "./sites.js";
 
 /** @typedef {import("../types.js").Summary} Summary */
 /** @typedef {import("./layout.js").Point} Point */
@@ -18,20 +19,18 @@ const RADIUS = 8;
  * @param {number} width
  */
 export function map(summary, width) {
-  const at = layout(summary.nodes, width);
+  const at = layout(summary.nodes, summary.nodes[summary.here]?.cell ?? "", width);
   const radius = at.isLabelled ? RADIUS : RADIUS - 2;
-  const regions = at.regions.map(({ cell, x, y, width, height }) =>
-    s("g", { class: "cell" },
-      s("rect", { x: x + 0.5, y: y + 0.5, width: width - 1, height: height - 1, rx: 8 }),
-      s("text", { x: x + 12, y: y + 20 }, at.regions.length > 1 || cell !== "main" ? `cell ${cell}` : "")));
+  const regions = at.regions.map((region) => box(summary, region, at.regions.length === 1));
   const reach = cuts(summary).slice(0, MOST_LINES).map(({ from, to, seen }) => half(at.places, from, to, seen, radius));
   const calls = busiest(summary).map(({ from, to, rate }) => arc(at.places, from, to, rate, radius));
   const runs = parts(summary);
   const nodes = () => [...at.places].map(([id, place]) => point(summary, id, runs.get(id) ?? 0, place, at.isLabelled, radius));
   const height = Math.ceil(at.height) + 1;
   return s("svg", { class: at.isLabelled ? "map" : "map large", width, height, viewBox: `0 0 ${width} ${height}`, role: "group", "aria-label": "Map of the nodes" },
-    s("defs", {}, arrow()), s("g", {}, ...regions), s("g", {}, ...links(summary, at.places)), s("g", {}, ...reach),
-    s("g", {}, ...calls), keep("map", [summary.nodes, width, JSON.stringify([...runs])], () => s("g", {}, ...nodes())));
+    s("defs", {}, arrow()), s("g", {}, ...lines(summary, at.regions)), s("g", {}, ...regions),
+    s("g", {}, ...links(summary, at.places)), s("g", {}, ...reach), s("g", {}, ...calls),
+    keep("map", [summary.nodes, summary.cells, width, JSON.stringify([...runs])], () => s("g", {}, ...nodes())));
 }
 
 /**
@@ -82,7 +81,8 @@ function links(summary, places) {
   const FEW = 10;
   const ids = Object.keys(summary.nodes).filter((id) => summary.nodes[id]?.seen !== "left").sort();
   if (ids.length > FEW) return [];
-  const isCut = (/** @type {string} */ a, /** @type {string} */ b) =>
+  const isLost = (/** @type {string} */ id) => ["unreachable", "suspect"].includes(summary.nodes[id]?.seen ?? "");
+  const isCut = (/** @type {string} */ a, /** @type {string} */ b) => isLost(a) || isLost(b) ||
     summary.nodes[a]?.sees?.[b] || summary.nodes[b]?.sees?.[a] || summary.nodes[a]?.cell !== summary.nodes[b]?.cell;
   return ids.flatMap((a, at) => ids.slice(at + 1).filter((b) => !isCut(a, b)).map((b) => {
     const [one, other] = [places.get(a), places.get(b)];
@@ -166,16 +166,21 @@ function arrow() {
 function point(summary, id, runs, { x, y, isUp }, isLabelled, radius) {
   const node = summary.nodes[id];
   const called = name(summary, id);
-  const how = `${called}: ${seen(node?.seen ?? "")}, runs ${counted(runs, "component")}`;
+  const data = node?.data ? `, has the data of ${node.data.join(", ")}` : "";
+  // A node of a cell without contact may be running well.
+  const isSilent = summary.cells?.[node?.cell ?? ""]?.state === "no-contact";
   const isAway = ["unreachable", "suspect", "left", "heard-of"].includes(node?.seen ?? "");
-  const kind = ["node", isAway && "away", node?.seen === "here" && "here", runs === 0 && "idle"].filter(Boolean).join(" ");
+  const absence = isSilent ? "no contact" : node?.seen === "left" ? "stopped" : node?.seen !== "heard-of" && isAway && "unreachable";
+  const how = `${called}: ${absence || `${seen(node?.seen ?? "")}, runs ${counted(runs, "component")}`}${data}`;
+  const kind = ["node", isAway && "away", isSilent && "silent", node?.seen === "here" && "here", runs === 0 && "idle"].filter(Boolean).join(" ");
   const [first, second] = isUp ? [y - radius - 22, y - radius - 9] : [y + radius + 18, y + radius + 32];
   return s("a", { class: kind, href: to(["nodes", id]), "aria-label": how, "data-key": id },
     s("title", {}, how),
     node?.seen === "here" && s("circle", { class: "ring", cx: x, cy: y, r: radius + 4 }),
     s("circle", { cx: x, cy: y, r: radius }),
+    node?.data && cylinder(x + radius + (isLabelled ? 14 : 7), y),
     isLabelled && s("text", { x, y: first }, short(called)),
-    isLabelled && s("text", { class: "runs", x, y: second }, runs === 0 ? "runs none" : `runs ${runs}`));
+    isLabelled && s("text", { class: "runs", x, y: second }, absence || (runs === 0 ? "runs none" : `runs ${runs}`)));
 }
 
 /** @param {string} name */

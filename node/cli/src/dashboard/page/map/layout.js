@@ -13,19 +13,28 @@ const LARGEST_RING = 10;
 /** With more nodes than this, names would overlap. */
 const MOST_LABELS = 60;
 
+/** The width that the name and the state of a cell need. */
+const NARROWEST_SITE = 250;
+
 const GAP = 16;
 const HEAD = 30;
+
+/** The length of the line above a cell, and the room for the trunk to the left of the cells. */
+export const LINE = 32;
+export const GUTTER = 24;
 
 /** The slot in its cell that each node has had since the dashboard was opened. */
 /** @type {Map<string, Map<string, number>>} */
 const slots = new Map();
 
 /**
+ * The cell `own` has the first row to itself, and the others follow by name.
  * @param {Record<string, NodeInfo>} nodes
+ * @param {string} own
  * @param {number} width
  * @returns {Layout}
  */
-export function layout(nodes, width) {
+export function layout(nodes, own, width) {
   /** @type {Map<string, string[]>} */
   const cells = new Map();
   const isLabelled = Object.keys(nodes).length <= MOST_LABELS;
@@ -38,20 +47,22 @@ export function layout(nodes, width) {
   /** @type {Cell[][]} */
   const rows = [];
   let used = Infinity;
-  for (const cell of [...cells.keys()].sort()) {
-    const next = cellOf(cell, cells.get(cell) ?? [], width, isLabelled);
-    if (used + next.width > width) {
+  for (const cell of [...cells.keys()].sort((a, b) => Number(b === own) - Number(a === own) || (a < b ? -1 : 1))) {
+    const next = cellOf(cell, cells.get(cell) ?? [], cell === own ? width : width - GUTTER, isLabelled, cells.size > 1);
+    if (used + next.width > width - GUTTER) {
       rows.push([]);
       used = 0;
     }
     rows.at(-1)?.push(next);
-    used += next.width + GAP;
+    used += cell === own ? Infinity : next.width + GAP;
   }
   for (const row of rows) {
+    const isFirst = row === rows[0];
+    let x = isFirst ? 0 : GUTTER;
+    if (!isFirst) all.height += LINE;
     // The cells of a row share the remaining width.
-    const more = (width - row.reduce((sum, cell) => sum + cell.width + GAP, -GAP)) / row.length;
+    const more = (width - x - row.reduce((sum, cell) => sum + cell.width + GAP, -GAP)) / row.length;
     const height = Math.max(...row.map((cell) => cell.height));
-    let x = 0;
     for (const { cell, places, width, height: own } of row) {
       all.regions.push({ cell, x, y: all.height, width: width + more, height });
       const [right, down] = [x + more / 2, all.height + (height - own) / 2];
@@ -69,13 +80,17 @@ export function layout(nodes, width) {
  * @param {string[]} ids
  * @param {number} available
  * @param {boolean} isLabelled
+ * @param {boolean} isSite whether there are other cells, for which it leaves room
  * @returns {Cell}
  */
-function cellOf(cell, ids, available, isLabelled) {
+function cellOf(cell, ids, available, isLabelled, isSite) {
   const taken = slotsOf(cell, ids);
   const count = Math.max(...taken.values()) + 1;
-  const at = count <= LARGEST_RING ? ring(count, available) : rows(count, available, isLabelled);
-  return { cell, width: Math.min(at.width, available), height: at.height, places: new Map([...taken].map(([id, slot]) => [id, at.place(slot)])) };
+  const at = count <= LARGEST_RING ? ring(count, available, isSite) : rows(count, available, isLabelled);
+  const width = Math.min(Math.max(at.width, isSite ? NARROWEST_SITE : 0), available);
+  const centred = (/** @type {Point} */ point) => ({ ...point, x: point.x + Math.max(0, width - at.width) / 2 });
+  const places = new Map([...taken].map(([id, slot]) => [id, centred(at.place(slot))]));
+  return { cell, width, height: at.height, places };
 }
 
 /**
@@ -99,12 +114,13 @@ function slotsOf(cell, ids) {
 /**
  * @param {number} count
  * @param {number} available
+ * @param {boolean} isSmall
  */
-function ring(count, available) {
+function ring(count, available, isSmall) {
   const label = 130;
   // Two nodes are placed side by side.
-  const high = count <= 2 ? 0 : 44 + count * 9;
-  const wide = count === 1 ? 0 : Math.min(count === 2 ? 90 : high * 1.7, (available - label) / 2);
+  const high = count <= 2 ? 0 : (isSmall ? 8 : 44) + count * 9;
+  const wide = count === 1 ? 0 : Math.min(count === 2 ? (isSmall ? 60 : 90) : high * (isSmall ? 2.6 : 1.7), (available - label) / 2);
   const begin = count === 2 ? Math.PI : -Math.PI / 2;
   // Names are outside the ring, where there are no lines.
   const above = count > 2 ? 40 : 20;

@@ -3,8 +3,10 @@
 import { commands } from "../command.js";
 import { h } from "../dom.js";
 import { count, moment, name as nodeName, node, nodes } from "../format.js";
+import { badge } from "../health.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
+import { sites } from "./sites.js";
 
 /** @typedef {import("../types.js").Context} Context */
 /** @typedef {import("../types.js").Summary} Summary */
@@ -25,11 +27,14 @@ export function app(context) {
   ];
   return [
     h("h1", {}, name),
+    app.health ? h("p", {}, badge(app.health, `${name} ${app.health.summary}`)) : null,
+    ...notes(summary, app).map((note) => h("p", {}, note)),
     h("p", { class: "quiet" },
       ...(places.length > 0 ? ["Answers at ", ...places.flatMap((place, at) => [at > 0 && ", ", place]), " · "] : []),
       h("a", { href: to(["logs", name]) }, "View logs")),
     declared(context, name),
     app.update ? h("p", {}, app.update) : null,
+    ...sites(context, [name]),
     h("h2", {}, "Components"),
     table(place, "Components", ["Component", "Runs", "On", "Calls", "Failed", "Note"], Object.entries(app.components),
       ([name, part]) => component(summary, name, part)),
@@ -39,6 +44,7 @@ export function app(context) {
     ...versions(context, name),
     h("h2", {}, "Commands"),
     commands(summary, [
+      ["Show its state at each site", "status", name],
       ["Explain why each node runs a component or not", "why", `${name}/${first ?? ""}`],
       ["Show the changes of its declaration", "history", `app/${name}`],
       ["Roll back to the last healthy version, after showing the changes", "revert", name],
@@ -48,16 +54,27 @@ export function app(context) {
 }
 
 /**
+ * The notes about its health that are not in the table of sites.
+ * @param {Summary} summary
+ * @param {import("../types.js").AppInfo} app
+ */
+function notes(summary, { health }) {
+  const ofSites = summary.sited ? [] : Object.values(health?.sites ?? {}).flatMap((site) => site.notes ?? []);
+  return [...ofSites, ...(health?.notes ?? [])];
+}
+
+/**
  * @param {Summary} summary
  * @param {string} name
  * @param {ComponentInfo} part
  */
 function component(summary, name, part) {
-  const { wanted, running, last, on } = part;
-  const failures = Object.entries(part.failing ?? {}).map(([id, why]) => h("p", {}, node(summary, id), `: ${why}`));
+  const { wanted, running, last, per } = part;
+  const on = [part.on, per && `per ${per}`].filter(Boolean).join(", ");
+  const failures = errors(summary, part.failing);
   return [
     h("span", { title: `${part.digest}, signed by ${part.publisher}` }, name),
-    h("span", { class: running.length < wanted && "bad" }, `${running.length} of ${wanted}`),
+    part.silent ? badge({ state: "no-contact" }) : h("span", { class: running.length < wanted && "bad" }, `${running.length} of ${wanted}`),
     [...nodes(summary, running), ...(on ? [h("span", { class: "quiet" }, ` (${on})`)] : [])],
     count(part.calls),
     h("span", { class: (part.failed ?? 0) > 0 && "bad" }, count(part.failed)),
@@ -69,17 +86,29 @@ function component(summary, name, part) {
 }
 
 /**
+ * The errors of the first few nodes.
+ * @param {Summary} summary
+ * @param {Record<string, string> | undefined} failing
+ */
+function errors(summary, failing) {
+  const FEW = 4;
+  const all = Object.entries(failing ?? {});
+  const first = all.slice(0, FEW).map(([id, why]) => h("p", {}, node(summary, id), `: ${why}`));
+  return all.length > FEW ? [...first, h("p", {}, `and ${all.length - FEW} more`)] : first;
+}
+
+/**
  * @param {Context} context
  * @param {string} name
  */
 function providers({ summary, place }, name) {
   const all = Object.entries(summary.apps[name]?.providers ?? {});
   if (all.length === 0) return [];
-  const rows = table(place, "Providers", ["Provider", "Contract", "On", "Note"], all, ([name, { contract, home, on, failing }]) => [
+  const rows = table(place, "Providers", ["Provider", "Contract", "On", "Note"], all, ([name, { contract, home, on, per, failing }]) => [
     name,
     contract,
-    home ? node(summary, home) : (on ?? "any node"),
-    Object.entries(failing ?? {}).map(([id, why]) => h("p", {}, node(summary, id), `: ${why}`)),
+    per ? `one per ${per}` : home ? node(summary, home) : (on ?? "any node"),
+    errors(summary, failing),
   ]);
   return [h("h2", {}, "Providers"), rows];
 }

@@ -6,7 +6,7 @@ import { count, moment, name as nameOf, node as link, seen } from "../format.js"
 import { calls } from "../map/draw.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
-import { isAway } from "./nodes.js";
+import { status } from "./nodes.js";
 
 /** @typedef {import("../types.js").Summary} Summary */
 
@@ -18,10 +18,11 @@ export function node({ summary, place }) {
     return [h("h1", {}, id), h("p", {}, "No such node is known here. ", h("a", { href: to(["nodes"]) }, "All nodes"))];
   }
   const rows = [
-    ["Status", h("span", { class: isAway(node) && "bad" }, seen(node.seen))],
+    ["Status", status(summary, node)],
     ["Id", h("code", {}, id)],
     ["Cell", node.bridge ? `${node.cell} (bridge)` : node.cell],
     ["Labels", node.labels],
+    ["Has the data of", node.data?.join(", ")],
     ["Reached through", node.via && link(summary, node.via)],
     ["Round trip", node.rtt],
     ["Address", node.address && h("code", {}, node.address)],

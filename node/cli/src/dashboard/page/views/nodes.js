@@ -2,6 +2,7 @@
 
 import { h } from "../dom.js";
 import { count, node as link, seen } from "../format.js";
+import { badge } from "../health.js";
 import { parts } from "../map/draw.js";
 import { filter, fits, table } from "../table.js";
 
@@ -16,7 +17,7 @@ export function nodes({ summary, place }) {
   const heads = ["Node", "Status", "Cell", "Labels", "Runs", "Round trip", "Version"];
   const rows = table(place, "Nodes", heads, all, ([id, node]) => [
     link(summary, id),
-    h("span", { class: isAway(node) && "bad" }, seen(node.seen)),
+    status(summary, node),
     node.bridge ? `${node.cell} (bridge)` : node.cell,
     node.labels ?? "–",
     count(runs.get(id) ?? 0),
@@ -26,7 +27,13 @@ export function nodes({ summary, place }) {
   return [h("h1", {}, "Nodes"), filter(place, "Filter"), all.length > 0 ? rows : h("p", {}, "There is no such node.")];
 }
 
-/** @param {NodeInfo} node */
-export function isAway({ seen }) {
-  return seen === "unreachable" || seen === "suspect";
+/**
+ * The status of a node. One in a cell without contact may be running well.
+ * @param {import("../types.js").Summary} summary
+ * @param {NodeInfo} node
+ */
+export function status(summary, node) {
+  const cell = summary.cells?.[node.cell];
+  if (cell?.state === "no-contact" && node.seen !== "left") return badge(cell);
+  return h("span", { class: ["unreachable", "suspect"].includes(node.seen) && "bad" }, seen(node.seen));
 }

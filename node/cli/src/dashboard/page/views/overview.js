@@ -1,30 +1,42 @@
-// The overview: the health of the mesh in a sentence, a map, and the problems that need attention.
+// The overview: the health of the mesh in a sentence, the problems that need attention, the sites, and a map.
 
-import { h } from "../dom.js";
+import { h, s } from "../dom.js";
 import { count, counted, name, node, seen } from "../format.js";
 import { calls, cuts, map } from "../map/draw.js";
+import { cylinder } from "../map/sites.js";
 import { to } from "../routes.js";
 import { table } from "../table.js";
 import { rows as appRows, heads as appHeads } from "./apps.js";
+import { FEW_SITES, sites } from "./sites.js";
 
 /** @typedef {import("../types.js").Summary} Summary */
 /** @typedef {import("../types.js").Context} Context */
 
+const SIGNS = { good: "✓", attention: "!", unknown: "?", bad: "✕" };
+
+/** Replaces the verdict when the node does not respond, since the last one may no longer be true. */
+const STALE = /** @type {const} */ ({ level: "unknown", sentence: "The current state is unknown." });
+
 /** @type {import("../types.js").View} */
 export function overview(context) {
-  const { summary, width } = context;
-  const { level, sentence, notices, more } = summary.verdict;
+  const { summary, width, isStale } = context;
+  const { notices, more, remarks, survival } = summary.verdict;
+  const { level, sentence } = isStale ? STALE : summary.verdict;
+  const hasMap = Object.keys(summary.cells ?? {}).length <= FEW_SITES;
   const items = notices.map(({ text, app, node }) => {
     const place = app ? to(["apps", app]) : node ? to(["nodes", node]) : null;
     return h("li", {}, place ? h("a", { href: place }, text) : text);
   });
   return [
-    h("h1", { class: `verdict ${level}`, "aria-live": "polite" }, sentence),
+    h("h1", { class: `verdict ${level}`, "aria-live": "polite", "data-sign": SIGNS[level] }, sentence),
     h("p", { class: "quiet" }, facts(summary)),
+    ...(remarks ?? []).map((remark) => h("p", { class: "quiet" }, remark)),
     items.length > 0 ? h("ul", { class: "notices", "aria-label": "What needs attention" }, ...items) : null,
     more ? h("p", { class: "quiet" }, `and ${more} more`) : null,
-    h("figure", {}, map(summary, width), legend(summary), between(context)),
+    ...sites(context, Object.keys(summary.apps)),
+    hasMap ? h("figure", {}, map(summary, width), legend(summary), between(context)) : null,
     h("section", { "aria-label": "Apps" }, apps(context)),
+    survival ? h("section", { "aria-label": "Fault tolerance" }, h("h2", {}, "If a machine fails"), h("p", {}, survival)) : null,
   ];
 }
 
@@ -49,6 +61,8 @@ function legend(summary) {
     h("span", { class: "calls" }, "calls"),
     hasCuts && h("span", { class: "cut" }, "unreachable from the near side"),
     hasCuts && h("span", { class: "detour" }, "no direct connection"),
+    Object.values(summary.nodes).some((node) => node.data) &&
+      h("span", { class: "data" }, s("svg", { width: 14, height: 18, "aria-hidden": "true" }, cylinder(7, 9)), "has the data of a store"),
     h("span", { class: "here" }, `${name(summary, summary.here)}, the reporting node`));
 }
 

@@ -1,0 +1,153 @@
+//! The health of an app at each of its sites, from one node's view and records alone.
+//!
+//! The sites of a component or provider with `per` are the values of that label. The sites of any other are the cells
+//! that it runs in. A site none of whose nodes is alive is neither serving nor failing: there is no contact with it.
+
+mod availability;
+mod sites;
+mod summary;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{App, Hlc};
+use wattle_contracts::trust::UnixMillis;
+
+use crate::deployment::{Deployment, SiteRef};
+use crate::statement::Backlog;
+pub use summary::list;
+
+/// The state of an app at a site, worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ServiceState {
+    /// A component can't run, or something that it needs is unreachable or fails.
+    Failing,
+    /// No node of the site is reachable, so its state is unknown.
+    NoContact,
+    /// No machine has the labels of a component or provider.
+    Waiting,
+    /// A component or store is about to start.
+    Starting,
+    /// Every component runs, and has what it needs.
+    Serving,
+}
+
+/// The effect of a finding, worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FindingLevel {
+    /// The site fails.
+    Failure,
+    /// The site waits for machines.
+    Waiting,
+    /// The site is starting.
+    Starting,
+    /// The site serves, but needs an operator.
+    Warning,
+    /// Nothing needs to be done.
+    Info,
+}
+
+/// An observation about an app.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HealthFinding {
+    /// Its effect.
+    pub level: FindingLevel,
+    /// The description, which anyone may read.
+    pub text: String,
+    /// The error of a component or backend, which only the app's deployers may read.
+    pub error: Option<String>,
+}
+
+impl HealthFinding {
+    /// A finding without an error.
+    pub fn new(level: FindingLevel, text: impl Into<String>) -> Self {
+        Self { level, text: text.into(), error: None }
+    }
+
+    /// Adds the error that caused it.
+    #[must_use]
+    pub fn with_error(self, error: impl Into<String>) -> Self {
+        Self { error: Some(error.into()), ..self }
+    }
+}
+
+/// The health of an app at one site.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SiteHealth<'a> {
+    /// The site; `None` for the parts that no site has a machine for.
+    pub site: Option<SiteRef<'a>>,
+    /// Its state.
+    pub state: ServiceState,
+    /// The declarations that its components run, or ran at the last contact.
+    pub declarations: BTreeSet<Hlc>,
+    /// The time of the last contact, if there is none now and that is known.
+    pub last_contact: Option<UnixMillis>,
+    /// The messages for the app that its nodes hold, or held at the last contact.
+    pub backlog: Backlog,
+    /// The reasons for its state and its warnings, worst first.
+    pub findings: BTreeSet<HealthFinding>,
+    /// The homes of its stores.
+    pub stores: BTreeMap<ComponentId, NodeId>,
+}
+
+impl SiteHealth<'_> {
+    /// Whether it does not serve, or has a warning.
+    pub fn needs_attention(&self) -> bool {
+        self.state != ServiceState::Serving || has_warning(&self.findings)
+    }
+}
+
+/// The health of an app.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppHealth<'a> {
+    /// Its sites: those that need attention first, worst first, and then by name.
+    pub sites: Vec<SiteHealth<'a>>,
+    /// The findings that belong to no site.
+    pub findings: BTreeSet<HealthFinding>,
+    /// The messages for the app on all nodes, including those of cells in which it does not run.
+    pub backlog: Backlog,
+    /// The nodes that match the `on` of a per-site part, but lack the label of its `per`.
+    pub unlabelled: BTreeSet<NodeId>,
+}
+
+/// The node that assesses an app, and its knowledge beyond the deployment.
+pub struct HealthObserver<'a> {
+    /// The node.
+    pub node: NodeId,
+    /// Whether it knows only its own cell and the hubs.
+    pub is_leaf: bool,
+    /// The findings about the app's update at a site.
+    pub update: &'a dyn Fn(SiteRef<'_>) -> Option<HealthFinding>,
+}
+
+impl<'a> AppHealth<'a> {
+    /// Assesses `app`, one of the apps of `deployment`.
+    pub fn assess(
+        deployment: &Deployment<'a>,
+        app: &'a App,
+        observer: &HealthObserver<'_>,
+    ) -> Self {
+        sites::assess(deployment, app, observer)
+    }
+
+    /// The state of its worst site.
+    pub fn state(&self) -> ServiceState {
+        self.sites.iter().map(|site| site.state).min().unwrap_or(ServiceState::Serving)
+    }
+
+    /// Whether any site does not serve, or there is a warning.
+    pub fn needs_attention(&self) -> bool {
+        self.sites.iter().any(SiteHealth::needs_attention) || has_warning(&self.findings)
+    }
+
+    /// The health in a few words that follow the app's name: `serves at all 4 sites`.
+    pub fn summary(&self) -> String {
+        summary::of(self)
+    }
+}
+
+fn has_warning(findings: &BTreeSet<HealthFinding>) -> bool {
+    findings.first().is_some_and(|worst| worst.level <= FindingLevel::Warning)
+}

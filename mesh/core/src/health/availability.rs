@@ -1,0 +1,79 @@
+//! Decides whether one instance of a component or provider can be called, regardless of its dependencies.
+
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::wire::reasons::Reason;
+
+use super::FindingLevel::{Failure, Starting, Waiting};
+use super::{HealthFinding, list};
+use crate::deployment::{DataLocation, Deployment, ObservedNode, PartInstance, PartSpec};
+use crate::membership::NodeStatus;
+
+/// The reason why `instance` can't be called; `None` if it can.
+pub(super) fn obstacle(
+    deployment: &Deployment<'_>,
+    id: &ComponentId,
+    spec: PartSpec<'_>,
+    instance: &PartInstance<'_>,
+) -> Option<HealthFinding> {
+    let mut failing = instance.failing.iter().filter(|(node, _)| node.is_alive());
+    let alive = instance.eligible.iter().filter(|node| node.is_alive()).count();
+    match (spec, &instance.data) {
+        (_, Some(DataLocation::On(home))) => match deployment.node(*home) {
+            Some(node) if node.is_alive() => {
+                let (_, error) = failing.find(|(node, _)| node.id == *home)?;
+                Some(fails_on(id, node, error))
+            }
+            node => {
+                let place = node.map_or_else(
+                    || format!("{}, which can't be reached", home.short()),
+                    |node| absent(&[node]),
+                );
+                Some(HealthFinding::new(Failure, format!("the data of {id} is on {place}")))
+            }
+        },
+        (_, Some(DataLocation::Unusable(why))) => Some(HealthFinding::new(Failure, why)),
+        (PartSpec::Component(_), _) if instance.serving.iter().any(|node| node.is_alive()) => None,
+        _ if instance.eligible.is_empty() => Some(no_machine(id, spec)),
+        _ if alive == 0 => {
+            let text = format!("{id} can only run on {}", absent(&instance.eligible));
+            Some(HealthFinding::new(Failure, text))
+        }
+        (_, Some(DataLocation::Undecided(Some(why)))) => Some(HealthFinding::new(Starting, why)),
+        (PartSpec::Provider(_), None) => {
+            let (node, error) = failing.next()?;
+            (failing.count() + 1 >= alive).then(|| fails_on(id, node, error))
+        }
+        _ => match failing.next() {
+            Some((node, error)) => Some(fails_on(id, node, error)),
+            None if matches!(spec, PartSpec::Component(spec) if spec.may_sleep()) => None,
+            None => Some(HealthFinding::new(Starting, format!("{id} is starting"))),
+        },
+    }
+}
+
+/// The finding about a part that no machine has the labels for.
+pub(super) fn no_machine(id: &ComponentId, spec: PartSpec<'_>) -> HealthFinding {
+    let on = Some(spec.on()).filter(|on| !on.is_empty()).map(ToString::to_string);
+    let per = spec.per().map(|label| format!("a label `{label}`"));
+    let needs: Vec<String> = on.into_iter().chain(per).collect();
+    HealthFinding::new(Waiting, format!("{id} waits for a machine with {}", needs.join(" and ")))
+}
+
+/// The finding about a failure that `node` reports.
+pub(super) fn fails_on(id: &ComponentId, node: &ObservedNode<'_>, error: &str) -> HealthFinding {
+    if Reason::Migrating.matches(error) {
+        return HealthFinding::new(Starting, format!("{id} is busy on {}", node.display_name()))
+            .with_error(error);
+    }
+    HealthFinding::new(Failure, format!("{id} fails on {}", node.display_name())).with_error(error)
+}
+
+/// `till-1, which can't be reached`.
+fn absent(nodes: &[&ObservedNode<'_>]) -> String {
+    let names: Vec<String> = nodes.iter().map(|node| node.display_name()).collect();
+    let state = match nodes {
+        [node] if node.status == NodeStatus::Left => "has stopped",
+        _ => "can't be reached",
+    };
+    format!("{}, which {state}", list(&names))
+}

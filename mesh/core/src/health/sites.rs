@@ -1,0 +1,385 @@
+//! Collects the findings about an app's instances by site.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::{App, ComponentSpec, Hlc};
+use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::reasons::Reason;
+
+use super::FindingLevel::{Failure, Info, Starting, Waiting, Warning};
+use super::availability::{fails_on, no_machine, obstacle};
+use super::{AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list};
+use crate::deployment::{
+    DataLocation, DeployedPart, Deployment, ObservedNode, PartInstance, PartSpec, SiteRef,
+};
+use crate::membership::NodeStatus;
+use crate::placement::{Candidate, rank};
+use crate::statement::Backlog;
+
+/// Nodes that fell silent more than this long before their site did say nothing about its last version, in
+/// milliseconds.
+const SAME_CONTACT_MILLIS: u64 = 60_000;
+
+type Site<'a> = Option<SiteRef<'a>>;
+
+struct Assessor<'d, 'a> {
+    deployment: &'d Deployment<'a>,
+    sites: BTreeMap<Site<'a>, SiteHealth<'a>>,
+    findings: BTreeSet<HealthFinding>,
+    app: &'a App,
+    /// The findings that a part which the update adds has not started. They don't apply to a site that is behind.
+    premature: BTreeSet<HealthFinding>,
+    /// The obstacle of each instance, so that a shared one is assessed once and not for each site.
+    obstacles: BTreeMap<(&'d ComponentId, Site<'a>), Option<HealthFinding>>,
+}
+
+pub(super) fn assess<'a>(
+    deployment: &Deployment<'a>,
+    app: &'a App,
+    observer: &HealthObserver<'_>,
+) -> AppHealth<'a> {
+    let mut assessor = Assessor {
+        deployment,
+        sites: BTreeMap::new(),
+        findings: BTreeSet::new(),
+        app,
+        premature: BTreeSet::new(),
+        obstacles: BTreeMap::new(),
+    };
+    for (id, part) in deployment.parts_of(&app.name) {
+        assessor.add_part(id, part);
+    }
+    let unlabelled = assessor.add_unlabelled(app);
+    let backlog = assessor.add_backlogs(app);
+    if observer.is_leaf {
+        assessor.add_horizon(observer);
+    }
+    let instances = deployment.parts_of(&app.name).flat_map(|(_, part)| part.instances.values());
+    let recorded = instances.filter_map(|instance| match &instance.data {
+        Some(DataLocation::Unusable(why)) => Some(HealthFinding::new(Failure, why)),
+        _ => None,
+    });
+    let recorded: BTreeSet<HealthFinding> = recorded.collect();
+    let Assessor { sites, findings, premature, .. } = assessor;
+    let mut sites: Vec<SiteHealth<'a>> = sites.into_values().collect();
+    for health in &mut sites {
+        if health.state == ServiceState::NoContact {
+            // Whatever it reported is outdated, unlike what the records say.
+            health.findings.retain(|finding| recorded.contains(finding));
+        }
+        let oldest = health.declarations.first().zip(app.update.as_ref());
+        if oldest.is_some_and(|(oldest, update)| *oldest <= update.since) {
+            health.findings = std::mem::take(&mut health.findings)
+                .into_iter()
+                .filter(|finding| !premature.contains(finding))
+                .map(behind_migrations)
+                .collect();
+        }
+        health.findings.extend(parked(health.backlog, ""));
+        health.findings.extend(health.site.and_then(observer.update));
+        health.state = match health.findings.first().map(|worst| worst.level) {
+            _ if health.state == ServiceState::NoContact => ServiceState::NoContact,
+            Some(Failure) => ServiceState::Failing,
+            Some(Waiting) => ServiceState::Waiting,
+            Some(Starting) => ServiceState::Starting,
+            Some(Warning | Info) | None => ServiceState::Serving,
+        };
+    }
+    sites.sort_by_key(|health| (health.state, !health.needs_attention()));
+    AppHealth { sites, findings, backlog, unlabelled: unlabelled.iter().map(|n| n.id).collect() }
+}
+
+impl<'d, 'a> Assessor<'d, 'a> {
+    fn site(&mut self, site: Site<'a>) -> &mut SiteHealth<'a> {
+        let deployment = self.deployment;
+        self.sites.entry(site).or_insert_with(|| {
+            let silent = site.filter(|site| !deployment.has_contact(*site));
+            let nodes = silent.map_or(&[][..], |site| deployment.nodes_at(site));
+            SiteHealth {
+                site,
+                state: silent.map_or(ServiceState::Serving, |_| ServiceState::NoContact),
+                declarations: BTreeSet::new(),
+                last_contact: nodes.iter().filter_map(|node| node.last_contact).max(),
+                backlog: Backlog::default(),
+                findings: BTreeSet::new(),
+                stores: BTreeMap::new(),
+            }
+        })
+    }
+
+    fn note(&mut self, site: Site<'a>, finding: HealthFinding) {
+        self.site(site).findings.insert(finding);
+    }
+
+    fn obstacle(
+        &mut self,
+        id: &'d ComponentId,
+        spec: PartSpec<'a>,
+        (site, instance): (Site<'a>, &PartInstance<'a>),
+    ) -> Option<HealthFinding> {
+        let deployment = self.deployment;
+        let known = self.obstacles.entry((id, site));
+        let found = known.or_insert_with(|| obstacle(deployment, id, spec, instance)).clone();
+        let previous = self.app.update.as_ref().map(|update| &update.previous);
+        let is_added = previous.is_some_and(|app| {
+            app.name == id.app
+                && !app.components.contains_key(&id.name)
+                && !app.providers.contains_key(&id.name)
+        });
+        self.premature.extend(found.clone().filter(|found| is_added && found.level != Failure));
+        found
+    }
+
+    fn add_part(&mut self, id: &'d ComponentId, part: &'d DeployedPart<'a>) {
+        if matches!(part.spec, PartSpec::Component(spec) if spec.max_replicas() == 0) {
+            return;
+        }
+        if part.instances.is_empty() {
+            self.note(None, no_machine(id, part.spec));
+        }
+        let dependencies = self.deployment.dependencies(id);
+        for (site, instance) in &part.instances {
+            let obstacle = self.obstacle(id, part.spec, (*site, instance));
+            let hosts = self.hosts(id, part.spec, (*site, instance));
+            if let Some(obstacle) = &obstacle {
+                let nowhere = hosts.is_empty().then_some(*site);
+                for at in hosts.keys().map(|at| Some(*at)).chain(nowhere) {
+                    self.note(at, obstacle.clone());
+                }
+            }
+            if let Some(DataLocation::On(home)) = instance.data
+                && let Some(at) = site.or(hosts.keys().next().copied())
+            {
+                self.site(Some(at)).stores.insert(id.clone(), home);
+            }
+            for (at, node) in &hosts {
+                self.site(Some(*at));
+                for targets in &dependencies {
+                    let lack = self.lack(id, targets, node);
+                    self.site(Some(*at)).findings.extend(lack);
+                }
+            }
+            match part.spec {
+                PartSpec::Component(spec) => {
+                    self.add_versions(id, (*site, instance));
+                    if obstacle.is_none() {
+                        self.add_warnings(id, spec, (*site, instance), &hosts);
+                    }
+                }
+                // A backend fails for the nodes that report it, even if others reach it.
+                PartSpec::Provider(_) => {
+                    for (node, error) in instance.failing.iter().filter(|(n, _)| n.is_alive()) {
+                        self.note(
+                            Some(site.unwrap_or(node.cell_site())),
+                            fails_on(id, node, error),
+                        );
+                    }
+                }
+            }
+        }
+    }
+
+    /// The sites at which an instance is shown, each with one of its nodes there.
+    fn hosts(
+        &self,
+        id: &ComponentId,
+        spec: PartSpec<'a>,
+        (site, instance): (Site<'a>, &PartInstance<'a>),
+    ) -> BTreeMap<SiteRef<'a>, &'a ObservedNode<'a>> {
+        let deployment = self.deployment;
+        let at = |node: &ObservedNode<'a>| site.unwrap_or(node.cell_site());
+        let alive = || instance.eligible.iter().copied().filter(|node| node.is_alive());
+        let mut nodes: Vec<&'a ObservedNode<'a>> = Vec::new();
+        if let Some(DataLocation::On(home)) = instance.data {
+            nodes.extend(deployment.node(home));
+        } else if matches!(spec, PartSpec::Provider(_)) && instance.data.is_none() {
+            // Without data, it is only shown where it is missed.
+            nodes.extend(instance.eligible.iter().filter(|_| alive().next().is_none()));
+        } else {
+            let is_silent = |node: &ObservedNode<'a>| {
+                node.status != NodeStatus::Left && !deployment.has_contact(at(node))
+            };
+            nodes.extend(instance.serving.iter().filter(|n| n.is_alive() || is_silent(n)));
+            if !nodes.iter().any(|node| node.is_alive()) {
+                let failing = instance.failing.iter().map(|(node, _)| *node);
+                let mut next: Vec<_> = failing.filter(|node| node.is_alive()).collect();
+                if next.is_empty() {
+                    let candidates = alive().map(|n| Candidate { node: n.id, labels: n.labels });
+                    let ranked = rank(id, spec.on(), &candidates.collect::<Vec<_>>());
+                    next.extend(ranked.first().and_then(|first| deployment.node(*first)));
+                }
+                nodes.extend(if next.is_empty() { instance.eligible.clone() } else { next });
+            }
+        }
+        nodes.into_iter().map(|node| (at(node), node)).collect()
+    }
+
+    /// The reason why a caller on `node` can call none of `targets`; `None` if it can call one.
+    fn lack(
+        &mut self,
+        caller: &ComponentId,
+        targets: &[&'a ComponentId],
+        node: &ObservedNode<'a>,
+    ) -> Option<HealthFinding> {
+        let mut first = None;
+        for target in targets.iter().copied() {
+            let mut finding = match self.deployment.part(target) {
+                None => HealthFinding::new(
+                    Failure,
+                    format!("{caller} needs {target}, which is not declared"),
+                ),
+                Some(part) => match part.instance_for(node) {
+                    Some(instance) => self.obstacle(target, part.spec, instance)?,
+                    None => no_machine(target, part.spec),
+                },
+            };
+            // The deployers of one app may not read the errors of another.
+            finding.error = finding.error.filter(|_| target.app == caller.app);
+            first.get_or_insert(finding);
+        }
+        first
+    }
+
+    fn add_versions(&mut self, id: &ComponentId, (site, instance): (Site<'a>, &PartInstance<'a>)) {
+        for node in &instance.serving {
+            let at = Some(site.unwrap_or(node.cell_site()));
+            let Some(health) = self.sites.get_mut(&at) else { continue };
+            let is_last_word = health.state == ServiceState::NoContact
+                && is_same_contact(node.last_contact, health.last_contact);
+            let said = node.runs.components.get(id).filter(|_| node.is_alive() || is_last_word);
+            // The default stands for any earlier declaration.
+            health
+                .declarations
+                .extend(said.map(|said| said.app).filter(|at| *at != Hlc::default()));
+        }
+    }
+
+    /// Adds the warnings about a component that serves.
+    fn add_warnings(
+        &mut self,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+        (site, instance): (Site<'a>, &PartInstance<'a>),
+        hosts: &BTreeMap<SiteRef<'a>, &'a ObservedNode<'a>>,
+    ) {
+        let deployment = self.deployment;
+        let Some(first) = hosts.keys().copied().find(|at| deployment.has_contact(*at)) else {
+            return;
+        };
+        let host_of = |node: &ObservedNode<'a>| {
+            Some(site.unwrap_or(node.cell_site())).filter(|at| hosts.contains_key(at))
+        };
+        let mut is_explained = false;
+        for (node, error) in instance.failing.iter().filter(|(node, _)| node.is_alive()) {
+            let warning = HealthFinding { level: Warning, ..fails_on(id, node, error) };
+            self.note(host_of(node).or(Some(first)), warning);
+            is_explained = true;
+        }
+        // A shared component moves on, but a site that has lost one of its few machines needs a visit.
+        let is_on_all = spec.is_on_all_nodes();
+        let lost = instance.eligible.iter().filter(|_| site.is_some() || is_on_all);
+        for node in lost.filter(|node| !node.is_alive() && node.status != NodeStatus::Left) {
+            let text = format!("{} can't be reached", node.display_name());
+            self.note(Some(site.unwrap_or(node.cell_site())), HealthFinding::new(Warning, text));
+            is_explained = true;
+        }
+        let running = instance.serving.iter().filter(|node| node.is_alive()).count();
+        let wanted = if is_on_all {
+            instance.eligible.iter().filter(|node| node.is_alive()).count()
+        } else {
+            let least = spec.range.as_ref().map_or(spec.replicas, |range| range.min);
+            usize::try_from(least).unwrap_or(usize::MAX)
+        };
+        if running < wanted && !is_explained {
+            let text = format!("{id} runs on {running} of {wanted} machines");
+            self.note(Some(first), HealthFinding::new(Warning, text));
+        }
+    }
+
+    /// Names the nodes that lack the label of a `per`, and returns them.
+    fn add_unlabelled(&mut self, app: &App) -> Vec<&'a ObservedNode<'a>> {
+        let mut all = Vec::new();
+        let mut by_label = BTreeMap::<&str, (bool, BTreeMap<_, _>)>::new();
+        for (_, part) in self.deployment.parts_of(&app.name) {
+            let Some(label) = part.spec.per() else { continue };
+            for node in part.unlabelled.iter().filter(|node| node.status != NodeStatus::Left) {
+                let (is_meant, names) = by_label.entry(label).or_default();
+                // Without an `on`, nothing suggests that the node was meant to be at a site.
+                *is_meant |= !part.spec.on().is_empty();
+                names.insert(node.id, node.display_name());
+                all.push(*node);
+            }
+        }
+        for (label, (is_meant, names)) in by_label {
+            let mut names: Vec<String> = names.into_values().collect();
+            names.sort();
+            let (has, is) = if names.len() == 1 { ("has", "is") } else { ("have", "are") };
+            let text = format!(
+                "{} {has} no label `{label}`, and so {is} at no site; restart with: wattle up \
+                 --label {label}=NAME",
+                list(&names)
+            );
+            self.findings.insert(HealthFinding::new(if is_meant { Warning } else { Info }, text));
+        }
+        all
+    }
+
+    /// Adds each node's messages for `app` to its site, and returns the total.
+    fn add_backlogs(&mut self, app: &App) -> Backlog {
+        let parts = self.deployment.parts_of(&app.name);
+        let labels: BTreeSet<&'a str> = parts.filter_map(|(_, part)| part.spec.per()).collect();
+        let (mut total, mut elsewhere) = (Backlog::default(), Backlog::default());
+        for node in self.deployment.nodes() {
+            let Some(held) = node.backlog.get(&app.name) else { continue };
+            let mut sites = labels.iter().map(|label| node.site(label));
+            let site = sites.find(|site| site.is_some() && self.sites.contains_key(site));
+            let health = self.sites.get_mut(&site.unwrap_or(Some(node.cell_site())));
+            for sum in [&mut total, health.map_or(&mut elsewhere, |health| &mut health.backlog)] {
+                sum.waiting = sum.waiting.saturating_add(held.waiting);
+                sum.parked = sum.parked.saturating_add(held.parked);
+            }
+        }
+        self.findings.extend(parked(elsewhere, " in other cells"));
+        total
+    }
+
+    /// Explains what a leaf can't know, and names the hubs without contact that have no row.
+    fn add_horizon(&mut self, observer: &HealthObserver<'_>) {
+        let deployment = self.deployment;
+        let own = deployment.node(observer.node).map(ObservedNode::cell_site);
+        let hubs: Vec<SiteRef<'a>> = deployment.cells().filter(|at| Some(*at) != own).collect();
+        let names: Vec<&str> = hubs.iter().map(|hub| hub.name).collect();
+        if names.is_empty() {
+            return;
+        }
+        let text = format!(
+            "this node sees only its own site and {}; ask there for other sites",
+            list(&names)
+        );
+        self.findings.insert(HealthFinding::new(Info, text));
+        for hub in hubs.into_iter().filter(|hub| !deployment.has_contact(*hub)) {
+            self.site(Some(hub));
+        }
+    }
+}
+
+/// A failed migration changes nothing, so the previous version goes on with its database.
+fn behind_migrations(finding: HealthFinding) -> HealthFinding {
+    let is_migration =
+        finding.error.as_ref().is_some_and(|why| Reason::MigrationFailed.matches(why));
+    if is_migration { HealthFinding { level: Warning, ..finding } } else { finding }
+}
+
+fn is_same_contact(node: Option<UnixMillis>, site: Option<UnixMillis>) -> bool {
+    node.zip(site).is_none_or(|(node, site)| site.0.saturating_sub(node.0) <= SAME_CONTACT_MILLIS)
+}
+
+fn parked(backlog: Backlog, place: &str) -> Option<HealthFinding> {
+    let count = match backlog.parked {
+        0 => return None,
+        1 => "1 message is".into(),
+        count => format!("{count} messages are"),
+    };
+    Some(HealthFinding::new(Warning, format!("{count} parked{place}; see: wattle outbox parked")))
+}

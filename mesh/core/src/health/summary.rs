@@ -1,0 +1,68 @@
+//! The health of an app in a few words.
+
+use super::ServiceState::{Failing, NoContact, Serving, Starting, Waiting};
+use super::{AppHealth, SiteHealth};
+
+/// Maximum number of names in a list.
+const MAX_NAMES: usize = 3;
+
+/// Maximum number of sites that a summary names; more are counted.
+const MAX_SITES: usize = 2;
+
+/// Lists names in prose: `a`, `a and b`, `a, b and c`, `a, b, c and 4 more`.
+pub fn list(names: &[impl AsRef<str>]) -> String {
+    let first: Vec<&str> = names.iter().take(MAX_NAMES).map(AsRef::as_ref).collect();
+    match first.as_slice() {
+        _ if names.len() > MAX_NAMES => {
+            format!("{} and {} more", first.join(", "), names.len() - MAX_NAMES)
+        }
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        _ => first.concat(),
+    }
+}
+
+pub(super) fn of(health: &AppHealth<'_>) -> String {
+    let names = |is_one: &dyn Fn(&SiteHealth<'_>) -> bool| -> Vec<&str> {
+        let sites = health.sites.iter().filter(|site| is_one(site));
+        sites.filter_map(|site| Some(site.site?.name)).collect()
+    };
+    let total = names(&|_| true).len();
+    let [failing, silent, waiting, starting, serving] =
+        [Failing, NoContact, Waiting, Starting, Serving].map(|state| names(&|s| s.state == state));
+    let named = |sites: &[&str]| match sites.len() {
+        0..=MAX_SITES => list(sites),
+        count => format!("{count} sites"),
+    };
+    // The only site needs no name.
+    let at = |sites: &[&str]| match sites.len() {
+        0 => String::new(),
+        _ if total == 1 => String::new(),
+        1 => format!(" at {}", list(sites)),
+        2 if total == 2 => " at both sites".into(),
+        count if count == total => format!(" at all {total} sites"),
+        count => format!(" at {count} of {total} sites"),
+    };
+    let no_contact = format!("no contact with {}", named(&silent));
+    let serves = format!("serves{}", at(&serving));
+    let (main, rest) = match health.state() {
+        Failing => (format!("fails{}", at(&failing)), (!silent.is_empty()).then_some(no_contact)),
+        NoContact if serving.is_empty() => (format!("has {no_contact}"), None),
+        NoContact => (serves, Some(no_contact)),
+        Waiting if serving.is_empty() || waiting.is_empty() => {
+            (format!("waits for machines{}", at(&waiting)), None)
+        }
+        Waiting => (serves, Some(format!("waiting for machines at {}", named(&waiting)))),
+        Starting if serving.is_empty() => (format!("is starting{}", at(&starting)), None),
+        Starting => (serves, Some(format!("starting at {}", named(&starting)))),
+        Serving if !health.needs_attention() => (serves, None),
+        Serving => {
+            let troubled = names(&|site| site.needs_attention());
+            return match troubled.len() {
+                count if count == 0 || total == 1 => format!("{serves}, but needs attention"),
+                1 => format!("{serves}, but {} needs attention", named(&troubled)),
+                _ => format!("{serves}, but {} need attention", named(&troubled)),
+            };
+        }
+    };
+    rest.map_or_else(|| main.clone(), |rest| format!("{main}; {rest}"))
+}

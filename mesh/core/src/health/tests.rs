@@ -1,0 +1,172 @@
+use proptest::prelude::*;
+use wattle_contracts::record::{Update, UpdatePolicy};
+
+use super::ServiceState::{Failing, NoContact, Serving, Starting, Waiting};
+use super::*;
+use crate::deployment::fixture::{Chain, id, node_id};
+use crate::membership::NodeStatus;
+
+fn assess<T>(chain: &Chain, from: &str, read: impl FnOnce(&AppHealth<'_>) -> T) -> T {
+    let update = |site: SiteRef<'_>| {
+        let rolled_back = HealthFinding::new(FindingLevel::Warning, "rolled back");
+        (site.name == "late").then(|| rolled_back.with_error("no probe"))
+    };
+    let is_leaf = !from.starts_with("hq");
+    let observer = HealthObserver { node: node_id(from), is_leaf, update: &update };
+    chain.with(|all| read(&AppHealth::assess(all, &all.apps()[0], &observer)))
+}
+
+fn summary(chain: &Chain) -> String {
+    assess(chain, "hq-1", |health| health.summary())
+}
+
+/// The state of a site, and its findings.
+fn site(chain: &Chain, name: &str) -> (ServiceState, String) {
+    assess(chain, "hq-1", |health| {
+        let is_it = |one: &&SiteHealth<'_>| one.site.map_or("", |site| site.name) == name;
+        let site = health.sites.iter().find(is_it).unwrap();
+        let findings = site.findings.iter().map(|HealthFinding { text, error, .. }| match error {
+            Some(error) => format!("{text}: {error}"),
+            None => text.clone(),
+        });
+        (site.state, findings.collect::<Vec<_>>().join("; "))
+    })
+}
+
+#[test]
+fn a_shop_fails_without_the_till_that_has_its_data_and_serves_without_the_other() {
+    let mut chain = Chain::new(&["north", "south", "west"]);
+    assert_eq!(summary(&chain), "serves at all 4 sites");
+    chain.lose("south-2");
+    assert_eq!(site(&chain, "south"), (Serving, "south-2 can't be reached".into()));
+    assert_eq!(summary(&chain), "serves at all 4 sites, but south needs attention");
+    chain.lose("west-1");
+    let why =
+        "the data of chain/shop is on west-1, which can't be reached; west-1 can't be reached";
+    assert_eq!(site(&chain, "west"), (Failing, why.into()));
+    assert_eq!(summary(&chain), "fails at west");
+    let order = assess(&chain, "hq-1", |health| {
+        health.sites.iter().map(|one| one.site.unwrap().name).collect::<Vec<_>>().join(" ")
+    });
+    assert_eq!(order, "west south hq north");
+}
+
+#[test]
+fn a_silent_shop_neither_serves_nor_fails_and_keeps_its_last_version() {
+    let mut chain = Chain::new(&["north", "south"]);
+    chain.node("north-1").run("till", 2);
+    chain.node("north-2").run("till", 2);
+    chain.node("north-2").fail("till", "outdated");
+    chain.lose("north");
+    assert_eq!(site(&chain, "north"), (NoContact, String::new()));
+    assert_eq!(summary(&chain), "serves at 2 of 3 sites; no contact with north");
+    assess(&chain, "hq-1", |health| {
+        assert_eq!(health.sites[0].last_contact, Some(UnixMillis(543)));
+        assert_eq!(health.sites[0].declarations, [Hlc { millis: 2, counter: 0 }].into());
+    });
+}
+
+#[test]
+fn a_shop_whose_tills_were_all_shut_down_keeps_its_row() {
+    let mut chain = Chain::new(&["north"]);
+    chain.vanished.push("south");
+    assert_eq!(summary(&chain), "serves at 2 of 3 sites; no contact with south");
+}
+
+#[test]
+fn a_shop_that_is_cut_off_serves_unless_it_needs_the_office() {
+    let mut chain = Chain::new(&["north"]);
+    chain.lose("hq");
+    assess(&chain, "north-1", |health| {
+        assert_eq!(health.summary(), "serves at north; no contact with hq");
+        assert!(health.findings.first().unwrap().text.contains("only its own site and hq"));
+    });
+    chain.link("till", "office");
+    let summary = assess(&chain, "north-1", |health| health.summary());
+    assert_eq!(summary, "fails at north; no contact with hq");
+}
+
+#[test]
+fn a_failing_store_fails_the_sites_that_depend_on_it() {
+    let mut chain = Chain::new(&["north"]);
+    chain.node("hq-1").fail("books", "damaged");
+    let failure = (Failing, "chain/books fails on hq-1: damaged".to_owned());
+    assert_eq!((site(&chain, "hq"), site(&chain, "north").0), (failure.clone(), Serving));
+    chain.link("till", "office");
+    assert_eq!(site(&chain, "north"), failure);
+    assert_eq!(summary(&chain), "fails at both sites");
+}
+
+#[test]
+fn an_app_waits_for_its_machines_and_a_new_site_starts() {
+    let mut chain = Chain::new(&[]);
+    assert_eq!(summary(&chain), "waits for machines");
+    let (state, why) = site(&chain, "");
+    assert!(state == Waiting && why.contains("with role=till and a label `cell`"), "{why}");
+    chain.add("east-1", "cell=east,role=till");
+    assert_eq!(site(&chain, "east").0, Starting);
+    assert_eq!(summary(&chain), "serves at hq; starting at east");
+    chain.node("east-1").fail("till", "out of memory");
+    assert_eq!(site(&chain, "east").0, Failing);
+}
+
+#[test]
+fn rollbacks_parked_messages_and_missing_labels_need_attention() {
+    let mut chain = Chain::new(&["late", "north"]);
+    assert_eq!(site(&chain, "late"), (Serving, "rolled back: no probe".into()));
+    chain.add("stray", "role=till");
+    for name in ["north-1", "north-2", "stray"] {
+        chain.node(name).backlog.insert(id("till").app, Backlog { waiting: 3, parked: 1 });
+    }
+    assert!(site(&chain, "north").1.starts_with("2 messages are parked;"));
+    assess(&chain, "hq-1", |health| {
+        assert_eq!(health.backlog, Backlog { waiting: 9, parked: 3 });
+        assert_eq!(health.unlabelled, [node_id("stray")].into());
+        let texts: Vec<&str> = health.findings.iter().map(|one| one.text.as_str()).collect();
+        assert!(texts[0].starts_with("1 message is parked in other cells"), "{texts:?}");
+        assert!(texts[1].starts_with("stray has no label `cell`"), "{texts:?}");
+    });
+}
+
+#[test]
+fn a_site_that_is_behind_does_not_wait_for_the_parts_that_the_update_adds() {
+    let mut chain = Chain::new(&["north", "pilot"]);
+    let (previous, since) = (chain.app.clone(), Hlc { millis: 1, counter: 0 });
+    let update = Update::new("2".into(), previous, since, UpdatePolicy::default(), UnixMillis(0));
+    chain.app.update = Some(Box::new(update));
+    chain.app.components.insert(id("scale").name, chain.app.components[&id("till").name].clone());
+    chain.node("pilot-1").run("till", 2);
+    chain.node("pilot-2").run("till", 2);
+    assert_eq!(site(&chain, "north"), (Serving, String::new()));
+    assert_eq!(site(&chain, "pilot"), (Starting, "chain/scale is starting".into()));
+
+    // The previous version serves with the database that a failed migration has left as it was.
+    chain.node("north-1").fail("shop", "migrating: 2.sql");
+    assert_eq!(site(&chain, "north").0, Starting);
+    chain.node("north-1").fail("shop", "migration failed: 2.sql");
+    let warning = "chain/shop fails on north-1: migration failed: 2.sql";
+    assert_eq!(site(&chain, "north"), (Serving, warning.into()));
+}
+
+proptest! {
+    #[test]
+    fn a_site_serves_exactly_if_its_store_and_a_replica_are_alive(alive: [bool; 6]) {
+        let shops = ["a", "b", "c"];
+        let mut chain = Chain::new(&shops);
+        for (node, _) in chain.nodes.iter_mut().zip(alive).filter(|(_, is_alive)| !is_alive) {
+            node.status = NodeStatus::Unreachable;
+        }
+        for (shop, tills) in shops.iter().zip(alive.chunks(2)) {
+            let (state, findings) = site(&chain, shop);
+            let expected = match tills {
+                [true, _] => Serving,
+                [false, true] => Failing,
+                _ => NoContact,
+            };
+            prop_assert_eq!(state, expected);
+            prop_assert_eq!(findings.is_empty(), tills[0] == tills[1]);
+        }
+        let needs_attention = assess(&chain, "hq-1", |health| health.needs_attention());
+        prop_assert_eq!(needs_attention, alive.contains(&false));
+    }
+}

@@ -1,0 +1,123 @@
+//! The components and providers of an app as text, at all sites or at one.
+
+use std::collections::BTreeSet;
+
+use wattle_contracts::id::NodeId;
+use wattle_node_api::{
+    ComponentInfo, HealthState, MemberStatus, Names, NodeInfo, ProviderInfo, SiteHealthInfo,
+};
+
+use crate::call_stats::Total;
+use crate::output::{rfc3339, shown};
+
+/// Maximum number of nodes that are listed for a component or provider, unless one site is shown.
+pub(super) const MAX_LISTED: usize = 12;
+
+/// The nodes that are shown: all, or those of one site.
+pub(super) struct PartsView<'a> {
+    pub(super) nodes: Vec<&'a NodeInfo>,
+    pub(super) names: &'a Names,
+    pub(super) site: Option<&'a SiteHealthInfo>,
+}
+
+impl PartsView<'_> {
+    /// The replica count of a component, and its state on each node involved.
+    pub(super) fn component(&self, component: &ComponentInfo) -> String {
+        let ComponentInfo { id, replicas, failing, per, .. } = component;
+        let [running, placed, silent] =
+            [&component.running, &component.placed, &component.no_contact]
+                .map(|nodes| nodes.iter().copied().collect::<BTreeSet<NodeId>>());
+        let state = |node: &NodeInfo| match failing.get(&node.id) {
+            _ if running.contains(&node.id) => Some((1, runs(component, node.id))),
+            Some(why) => Some((0, format!("can't run it: {why}"))),
+            None if silent.contains(&node.id) => Some((4, "ran it at the last contact".into())),
+            None if node.status != MemberStatus::Alive => None,
+            None if node.runs.contains(id) => Some((2, "still runs an earlier version".into())),
+            None => placed.contains(&node.id).then(|| (3, "is about to run it".into())),
+        };
+        let mut states: Vec<_> =
+            self.nodes.iter().filter_map(|node| Some((state(node)?, node.id))).collect();
+        states.sort_by_key(|((rank, _), _)| *rank);
+        let many = if *replicas == 1 { "node" } else { "nodes" };
+        let runs = format!("runs on {} of {replicas} {many}", component.serving().len());
+        let heading = match (self.site, per) {
+            (Some(_), _) if states.is_empty() => return String::new(),
+            (Some(site), _) => format!("{id} at {}", shown(&site.title())),
+            (None, _) if component.is_out_of_contact() => {
+                format!("{id}: no contact with its nodes")
+            }
+            (None, Some(label)) => format!("{id} {runs}, per {}", shown(label)),
+            (None, None) => format!("{id} {runs}"),
+        };
+        let mut text = format!("\n{heading}\n");
+        let count = states.len();
+        if self.site.is_none() && count > MAX_LISTED {
+            // The table of sites has the same, in fewer lines.
+            states.truncate(if per.is_some() { 0 } else { MAX_LISTED });
+        }
+        for ((_, says), node) in &states {
+            text.push_str(&format!("  {}  {}\n", shown(&self.names.short(*node)), shown(says)));
+        }
+        match count - states.len() {
+            0 => {}
+            _ if per.is_some() => {
+                text.push_str(&format!(
+                    "  for the nodes of a site: wattle status {} --cell NAME\n",
+                    id.app
+                ));
+            }
+            more => text.push_str(&format!("  and {more} more; see: wattle why {id}\n")),
+        }
+        let is_short = self.site.is_none() && !component.is_out_of_contact();
+        let shortfall = component.shortfall.as_ref().filter(|_| is_short);
+        text.extend(shortfall.map(|why| format!("  {}\n", shown(why))));
+        let last = Total::of(component).last_failure(self.names);
+        text.extend(last.map(|last| format!("  last failure: {last}\n")));
+        text
+    }
+
+    /// The place of a provider, and its failures.
+    pub(super) fn provider(&self, provider: &ProviderInfo) -> Option<String> {
+        let at_site = self.site.and_then(|site| site.stores.get(&provider.id.name)).copied();
+        let home = if self.site.is_some() { at_site } else { provider.home };
+        let is_shown = |node: &NodeId| self.nodes.iter().any(|shown| shown.id == *node);
+        let place = match (home, &provider.per) {
+            (Some(home), _) => {
+                let is_alive =
+                    |node: &&NodeInfo| node.id == home && node.status == MemberStatus::Alive;
+                let is_silent = self.site.is_some_and(|site| site.state == HealthState::NoContact);
+                let away = if self.nodes.iter().any(is_alive) {
+                    ""
+                } else if is_silent || provider.no_contact {
+                    ", with whose site there is no contact"
+                } else {
+                    ", which is unreachable: calls to it fail"
+                };
+                format!("its data is on {}{away}", self.names.short(home))
+            }
+            (None, _) if self.site.is_some() && provider.is_store => return None,
+            (None, Some(label)) => format!("one per {label}"),
+            (None, None) if provider.is_store => "it has no home yet".into(),
+            (None, None) => "served by every eligible node".into(),
+        };
+        let failing =
+            provider.failing.iter().filter(|(node, _)| self.site.is_none() || is_shown(node));
+        let failing = failing.take(MAX_LISTED);
+        let failing =
+            failing.map(|(node, why)| format!("; fails on {}: {why}", self.names.short(*node)));
+        Some(format!(
+            "{} ({}): {place}{}",
+            provider.id,
+            provider.contract,
+            failing.collect::<String>()
+        ))
+    }
+}
+
+fn runs(component: &ComponentInfo, node: NodeId) -> String {
+    let stats = component.calls.get(&node);
+    let since = stats.and_then(|stats| stats.since);
+    let since = since.map(|since| format!(" since {}", rfc3339(since))).unwrap_or_default();
+    let calls = stats.map(|stats| format!(", {} calls, {} failed", stats.calls, stats.failures));
+    format!("runs{since}{}", calls.unwrap_or_default())
+}

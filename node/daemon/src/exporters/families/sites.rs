@@ -1,0 +1,56 @@
+//! The health of each app at each site, as metrics.
+
+use wattle_contracts::id::CellName;
+use wattle_mesh_core::health::SiteHealth;
+use wattle_mesh_core::statement::Backlog;
+use wattle_node_api::HealthState;
+
+use super::{Family, gauge};
+use crate::snapshot::MeshSnapshot;
+
+/// The health of an app at a site.
+pub(super) struct SiteSample {
+    app: String,
+    site: String,
+    state: HealthState,
+    needs_attention: bool,
+    backlog: Backlog,
+}
+
+pub(super) fn samples(snapshot: &MeshSnapshot<'_>) -> Vec<SiteSample> {
+    snapshot.with_deployment(|deployment| {
+        let mut samples = Vec::new();
+        for app in deployment.apps() {
+            let sample = |health: &SiteHealth<'_>| SiteSample {
+                app: app.name.to_string(),
+                site: health.site.map_or_else(String::new, |site| match site.label {
+                    CellName::LABEL => site.name.into(),
+                    label => format!("{label}={}", site.name),
+                }),
+                state: health.state.into(),
+                needs_attention: health.needs_attention(),
+                backlog: health.backlog,
+            };
+            samples.extend(snapshot.assess(deployment, app).sites.iter().map(sample));
+        }
+        samples
+    })
+}
+
+pub(super) fn families(sites: &[SiteSample]) -> [Family; 4] {
+    let families = [
+        gauge("site_state", "Always 1, with the state of an app at a site as this node sees it"),
+        gauge("site_needs_attention", "1 if an app does not serve at a site, or has a warning"),
+        gauge("site_messages_waiting", "Durable messages for an app that wait at a site"),
+        gauge("site_messages_parked", "Durable messages for an app that are parked at a site"),
+    ];
+    sites.iter().fold(families, |[state, attention, waiting, parked], one| {
+        let labels = || vec![("app", one.app.clone()), ("site", one.site.clone())];
+        [
+            state.with([labels(), vec![("state", one.state.to_string())]].concat(), 1),
+            attention.with(labels(), one.needs_attention.into()),
+            waiting.with(labels(), one.backlog.waiting),
+            parked.with(labels(), one.backlog.parked),
+        ]
+    })
+}

@@ -1,0 +1,112 @@
+//! A node's knowledge of its mesh at one moment. The API and the metrics describe apps from it, without a query to any
+//! other node.
+
+mod health;
+mod homes;
+mod parts;
+mod survival;
+
+use std::sync::Arc;
+
+use wattle_contracts::id::{AppName, ComponentId, NodeId};
+use wattle_contracts::record::{App, ComponentSpec};
+use wattle_contracts::wire::OPEN_RECORDS;
+use wattle_mesh_core::app_versions::VersionHistory;
+use wattle_mesh_core::deployment::{Deployment, ObservedNode, SiteRef, StoreLocations};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::health::HealthFinding;
+use wattle_mesh_core::rollout::Outcome;
+use wattle_mesh_net::{NodeView, View, WallClock};
+use wattle_node_api::Names;
+
+pub(crate) use self::parts::serving;
+pub use self::survival::SurvivalError;
+use crate::apps::{Replicas, Updates};
+use crate::state::NodeState;
+
+/// The view and the records of one node.
+pub struct MeshSnapshot<'a> {
+    /// The node.
+    pub me: NodeId,
+    /// The nodes that it knows.
+    pub view: &'a View,
+    /// Its desired state.
+    pub desired: &'a DesiredState,
+    /// The apps for all sites, as they are declared or were rolled back to. An app in an update has both versions.
+    pub apps: &'a [App],
+    /// The location of each store's data.
+    pub homes: &'a StoreLocations<'a>,
+    /// The versions of an app, if they are counted.
+    pub versions: &'a dyn Fn(&AppName) -> Option<VersionHistory>,
+    /// The state of an app's update at a site, unless there is nothing to say.
+    pub update: &'a dyn Fn(&AppName, SiteRef<'_>) -> Option<HealthFinding>,
+    /// The current number of replicas of a shared component.
+    pub replicas: &'a dyn Fn(&ComponentId, &ComponentSpec) -> u32,
+}
+
+impl MeshSnapshot<'_> {
+    /// Calls `read` with the apps laid over the nodes.
+    pub(crate) fn with_deployment<T>(&self, read: impl FnOnce(&Deployment<'_>) -> T) -> T {
+        let nodes: Vec<ObservedNode<'_>> = self.view.nodes.values().map(observed).collect();
+        let links =
+            self.desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
+        read(&Deployment::new(self.apps, links, &nodes, self.homes))
+    }
+
+    /// The names of the nodes.
+    pub fn names(&self) -> Names {
+        self.view.nodes.values().filter_map(|node| Some((node.id, node.name.clone()?))).collect()
+    }
+}
+
+/// The handles from which a running node takes snapshots.
+#[derive(Clone)]
+pub(crate) struct SnapshotSources {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) updates: Arc<Updates>,
+}
+
+impl SnapshotSources {
+    /// Calls `read` with the current snapshot.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&MeshSnapshot<'_>) -> T) -> T {
+        let Self { state, replicas, .. } = self;
+        let (desired, mesh) = (state.desired(), state.mesh());
+        let view = mesh.map(|mesh| mesh.view()).unwrap_or_default();
+        let records = mesh.map(|mesh| mesh.records()).unwrap_or_default();
+        let now = WallClock::default().now();
+        let are_counted = mesh.is_some_and(|mesh| mesh.behind(OPEN_RECORDS, now).is_empty());
+        let declared = |app: &App| match desired.update(&app.name) {
+            Some(update) if !matches!(update.outcome, Outcome::WentBack(_)) => {
+                update.declared.clone()
+            }
+            _ => desired.unlocalized(&app.name).unwrap_or(app).clone(),
+        };
+        let apps: Vec<App> = desired.apps().map(declared).collect();
+        let homes = homes::locate(state, desired.homes(), &apps);
+        read(&MeshSnapshot {
+            me: state.id(),
+            view: &view,
+            desired: &desired,
+            apps: &apps,
+            homes: &homes::by_store(&homes, &view),
+            versions: &|app| are_counted.then(|| records.versions(app)),
+            update: &|app, _| health::failed_update(&desired.update(app)?.outcome),
+            replicas: &|id, spec| replicas.scaled(id, spec).replicas,
+        })
+    }
+}
+
+fn observed(node: &NodeView) -> ObservedNode<'_> {
+    ObservedNode {
+        id: node.id,
+        name: node.name.as_deref(),
+        cell: &node.cell,
+        labels: &node.about.labels,
+        status: node.status,
+        serves_http: node.about.http.is_some(),
+        runs: &node.runs,
+        backlog: &node.backlog,
+        last_contact: node.last_contact,
+    }
+}

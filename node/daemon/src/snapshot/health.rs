@@ -1,0 +1,78 @@
+//! The health of apps, in the types of the API.
+
+use std::collections::BTreeSet;
+
+use wattle_contracts::record::App;
+use wattle_mesh_core::deployment::Deployment;
+use wattle_mesh_core::health::{
+    AppHealth, FindingLevel, HealthFinding, HealthObserver, SiteHealth,
+};
+use wattle_mesh_core::rollout::Outcome;
+use wattle_node_api::{AppHealthInfo, HealthNote, SiteHealthInfo};
+
+use super::MeshSnapshot;
+
+impl MeshSnapshot<'_> {
+    /// The health of `app`, one of the apps of `deployment`.
+    pub(crate) fn assess<'a>(&self, deployment: &Deployment<'a>, app: &'a App) -> AppHealth<'a> {
+        let observer = HealthObserver {
+            node: self.me,
+            is_leaf: self.view.is_partial,
+            update: &|site| (self.update)(&app.name, site),
+        };
+        AppHealth::assess(deployment, app, &observer)
+    }
+
+    pub(super) fn health<'a>(&self, deployment: &Deployment<'a>, app: &'a App) -> AppHealthInfo {
+        let (health, history) = (self.assess(deployment, app), (self.versions)(&app.name));
+        // After a rollback, the unchanged components still announce the declaration that failed.
+        let update = self.desired.update(&app.name);
+        let update = update.filter(|update| matches!(update.outcome, Outcome::WentBack(_)));
+        let rolled_back =
+            update.filter(|_| app.update.is_none()).and_then(|one| Some(one.update()?.since));
+        let site = |health: &SiteHealth<'a>| {
+            let declared =
+                health.declarations.iter().map(|at| rolled_back.map_or(*at, |to| to.min(*at)));
+            let versions: BTreeSet<u64> =
+                declared.filter_map(|at| history.as_ref()?.number_of(at)).collect();
+            let nodes = health.site.into_iter().flat_map(|site| deployment.nodes_at(site));
+            SiteHealthInfo {
+                label: health.site.map(|site| site.label.into()),
+                name: health.site.map(|site| site.name.into()),
+                state: health.state.into(),
+                needs_attention: health.needs_attention(),
+                versions: versions.into_iter().collect(),
+                last_contact: health.last_contact.map(|at| at.0),
+                waiting: health.backlog.waiting,
+                parked: health.backlog.parked,
+                notes: health.findings.iter().map(note).collect(),
+                stores: health.stores.iter().map(|(id, home)| (id.name.clone(), *home)).collect(),
+                nodes: nodes.map(|node| node.id).collect(),
+            }
+        };
+        AppHealthInfo {
+            state: health.state().into(),
+            needs_attention: health.needs_attention(),
+            summary: health.summary(),
+            sites: health.sites.iter().map(site).collect(),
+            notes: health.findings.iter().map(note).collect(),
+            waiting: health.backlog.waiting,
+            parked: health.backlog.parked,
+            unlabelled: health.unlabelled.iter().copied().collect(),
+        }
+    }
+}
+
+/// The warning about an update that all nodes prove together, if it has failed.
+pub(super) fn failed_update(outcome: &Outcome) -> Option<HealthFinding> {
+    let (text, failure) = match outcome {
+        Outcome::WentBack(failure) => ("rolled back", failure),
+        Outcome::Stopped(failure) => ("the update has stopped", failure),
+        Outcome::UnderWay | Outcome::Done => return None,
+    };
+    Some(HealthFinding::new(FindingLevel::Warning, text).with_error(&failure.why))
+}
+
+fn note(HealthFinding { level, text, error }: &HealthFinding) -> HealthNote {
+    HealthNote { text: text.clone(), error: error.clone(), is_remark: *level == FindingLevel::Info }
+}

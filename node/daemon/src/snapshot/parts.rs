@@ -1,0 +1,264 @@
+//! The components and providers of apps, over all their sites, in the types of the API.
+
+use std::collections::BTreeMap;
+
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{App, ComponentSpec, ProviderSpec, ReplicaRange};
+use wattle_mesh_core::deployment::{
+    DataLocation, DeployedPart, Deployment, ObservedNode, PartSpec,
+};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::placement::{Candidate, place_replicas};
+use wattle_mesh_net::{NodeView, View};
+use wattle_node_api::{AppInfo, ComponentInfo, ProviderInfo, RangeInfo};
+
+use super::MeshSnapshot;
+
+/// The placement of a component at all sites with which there is contact.
+#[derive(Default)]
+struct TotalPlacement {
+    nodes: Vec<NodeId>,
+    replicas: u32,
+    /// The nodes that ran it at the other sites.
+    no_contact: Vec<NodeId>,
+    /// The reason of the first site that has too few nodes.
+    shortfall: Option<String>,
+}
+
+impl MeshSnapshot<'_> {
+    /// The apps, without what only a running node knows: its own replicas, the timers and the updates.
+    pub fn describe_apps(&self) -> Vec<AppInfo> {
+        self.with_deployment(|all| all.apps().iter().map(|app| self.app(all, app)).collect())
+    }
+
+    fn app<'a>(&self, deployment: &Deployment<'a>, app: &'a App) -> AppInfo {
+        let (mut components, mut providers) = (Vec::new(), Vec::new());
+        for (id, part) in deployment.parts_of(&app.name) {
+            match part.spec {
+                PartSpec::Component(spec) => {
+                    let placement = self.place(deployment, id, spec, part);
+                    components.push(self.component(id, spec, placement));
+                }
+                PartSpec::Provider(spec) => {
+                    providers.push(self.provider(deployment, id, spec, part))
+                }
+            }
+        }
+        AppInfo {
+            name: app.name.clone(),
+            components,
+            providers,
+            http: app.http.clone(),
+            timers: Vec::new(),
+            update: None,
+            may_ask: false,
+            health: Some(self.health(deployment, app)),
+        }
+    }
+
+    fn place<'a>(
+        &self,
+        deployment: &Deployment<'a>,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+        part: &DeployedPart<'a>,
+    ) -> TotalPlacement {
+        let mut total = TotalPlacement::default();
+        let mut add = |at: Option<&str>, replicas, candidates: &[Candidate<'_>]| {
+            let placed = place_replicas(id, replicas, &spec.on, spec.spread.as_deref(), candidates);
+            total.replicas = total.replicas.saturating_add(placed.wanted());
+            total.nodes.extend(placed.nodes);
+            if let Some(reason) = placed.reason.filter(|_| total.shortfall.is_none()) {
+                let at = at.map(|site| format!("at {site}, ")).unwrap_or_default();
+                total.shortfall = Some(format!("{at}{reason}"));
+            }
+        };
+        for (site, instance) in &part.instances {
+            let replicas = match (site, &spec.range) {
+                (Some(site), _) if !deployment.has_contact(*site) => continue,
+                (None, _) => (self.replicas)(id, spec),
+                // Each site scales by its own load, which this node does not know.
+                (Some(_), Some(range)) => {
+                    let running = instance.serving.iter().filter(|node| node.is_alive()).count();
+                    u32::try_from(running).unwrap_or(u32::MAX).max(range.min).min(range.max)
+                }
+                (Some(_), None) => spec.replicas,
+            };
+            let alive = instance.eligible.iter().filter(|node| node.is_alive());
+            let candidates = alive.map(|node| Candidate { node: node.id, labels: node.labels });
+            add(site.map(|site| site.name), replicas, &candidates.collect::<Vec<_>>());
+        }
+        if let Some(label) = spec.per.as_ref().filter(|_| part.instances.is_empty()) {
+            add(None, spec.replicas, &[]);
+            let on = if spec.on.is_empty() { String::new() } else { format!("{} and ", spec.on) };
+            total.shortfall =
+                Some(format!("it has no site yet: no node carries {on}a label `{label}`"));
+        }
+        for (site, instance) in &part.instances {
+            let nodes = instance.serving.iter().filter(|node| !node.is_alive());
+            let nodes =
+                nodes.filter(|node| !deployment.has_contact(site.unwrap_or(node.cell_site())));
+            total.no_contact.extend(nodes.map(|node| node.id));
+        }
+        total
+    }
+
+    fn component(
+        &self,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+        placed: TotalPlacement,
+    ) -> ComponentInfo {
+        let (running, outdated) = by_version(self.view, self.desired, id);
+        // A site keeps its version until its turn, and after a rollback.
+        let has_sites_behind = spec.per.is_some() && self.desired.update(&id.app).is_some();
+        ComponentInfo {
+            id: id.clone(),
+            digest: spec.digest,
+            publisher: spec.publisher,
+            replicas: placed.replicas,
+            per: spec.per.clone(),
+            on: spec.on.clone(),
+            placed: placed.nodes,
+            running,
+            former: if has_sites_behind { outdated.clone() } else { Vec::new() },
+            outdated,
+            no_contact: placed.no_contact,
+            shortfall: placed.shortfall,
+            failing: failing(self.view, self.desired, id),
+            here: None,
+            range: spec.range.as_ref().map(|range| describe_range(range, id, self.view)),
+            spread: spec.spread.clone(),
+            calls: BTreeMap::new(),
+        }
+    }
+
+    fn provider(
+        &self,
+        deployment: &Deployment<'_>,
+        id: &ComponentId,
+        spec: &ProviderSpec,
+        part: &DeployedPart<'_>,
+    ) -> ProviderInfo {
+        let mut failing = failing(self.view, self.desired, id);
+        let home = match part.instances.get(&None).and_then(|shared| shared.data.as_ref()) {
+            Some(DataLocation::On(home)) => Some(*home),
+            Some(DataLocation::Unusable(why)) => {
+                failing.extend(spec.node.map(|home| (home, why.clone())));
+                spec.node
+            }
+            Some(DataLocation::Undecided(_)) | None => None,
+        };
+        let cell = home.and_then(|home| deployment.node(home)).map(ObservedNode::cell_site);
+        let is_broker = spec.kind.is_broker();
+        ProviderInfo {
+            id: id.clone(),
+            contract: spec.kind.contract().into(),
+            home,
+            per: spec.per.clone(),
+            no_contact: cell.is_some_and(|cell| !deployment.has_contact(cell)),
+            is_store: spec.kind.is_stateful(),
+            on: spec.on.clone(),
+            connected: if is_broker { serving(self.view, self.desired, id) } else { Vec::new() },
+            failing,
+        }
+    }
+}
+
+fn describe_range(range: &ReplicaRange, id: &ComponentId, view: &View) -> RangeInfo {
+    // Nodes of other cells don't report their load.
+    let runs = |node: &&NodeView| !node.from_summary && node.runs.components.contains_key(id);
+    let busy = view.alive().filter(runs).map(|node| u32::from(node.load.of(id).busy_percent));
+    let busy: Vec<u32> = busy.collect();
+    let count = u32::try_from(busy.len()).unwrap_or(u32::MAX);
+    let busy_percent = busy.iter().sum::<u32>().checked_div(count);
+    RangeInfo { min: range.min, max: range.max, busy_percent }
+}
+
+/// The live nodes that report serving `id` in a version that is in force.
+pub(crate) fn serving(view: &View, desired: &DesiredState, id: &ComponentId) -> Vec<NodeId> {
+    let serves = |node: &&NodeView| {
+        node.runs.components.get(id).is_some_and(|said| desired.accepts(id, said))
+    };
+    view.alive().filter(serves).map(|node| node.id).collect()
+}
+
+/// The nodes that serve the target version of `id`, and those that serve another version.
+fn by_version(view: &View, desired: &DesiredState, id: &ComponentId) -> (Vec<NodeId>, Vec<NodeId>) {
+    let wanted = desired.wanted_declaration(id);
+    let (mut current, mut others) = (Vec::new(), Vec::new());
+    for node in view.alive() {
+        match node.runs.components.get(id) {
+            Some(served) if Some(*served) == wanted => current.push(node.id),
+            Some(_) => others.push(node.id),
+            None => {}
+        }
+    }
+    (current, others)
+}
+
+/// The live nodes that report failing to run the current declaration of `id`, with the reasons. Failures of earlier
+/// declarations are ignored.
+fn failing(view: &View, desired: &DesiredState, id: &ComponentId) -> BTreeMap<NodeId, String> {
+    let current = desired.wanted_declaration(id);
+    let failed = |node: &NodeView| {
+        let failure = node.runs.failing.get(id)?;
+        (Some(failure.declaration) == current).then(|| (node.id, failure.why.clone()))
+    };
+    view.alive().filter_map(failed).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::id::CellName;
+    use wattle_contracts::key::SigningKey;
+    use wattle_contracts::record::{Hlc, Record, RecordBody, RecordKey};
+    use wattle_mesh_net::{About, FoundBy, Load, NodeStatus, Runs, StartFailure};
+
+    use super::*;
+
+    #[test]
+    fn a_failure_of_an_earlier_declaration_is_not_reported_for_the_current_one() {
+        let id: ComponentId = "shop/basket".parse().unwrap();
+        let declared = |millis| {
+            let key = SigningKey::from_seed([1; 32]).unwrap();
+            let app = RecordBody::App(Box::new(App::new(id.app.clone())));
+            let about = RecordKey::App(id.app.clone());
+            DesiredState::new(
+                [&Record::sign(&key, about, Hlc { millis, counter: 0 }, app).unwrap()],
+            )
+        };
+        let (before, now) = (declared(1), declared(2));
+        let declaration = before.declaration(&id).unwrap();
+        let failure = StartFailure { declaration, why: "out of memory".into() };
+        let node = NodeView {
+            backlog: Default::default(),
+            last_contact: None,
+            id: NodeId::from_bytes([1; 32]),
+            name: None,
+            is_self: false,
+            cell: CellName::default(),
+            from_summary: false,
+            bridge: false,
+            status: NodeStatus::Alive,
+            connected: true,
+            via: None,
+            one_way: false,
+            duplicate_key: false,
+            sees: None,
+            addresses: Vec::new(),
+            reads: 6,
+            found_by: FoundBy::Peer,
+            rtt: None,
+            about: About::default(),
+            runs: Runs { failing: [(id.clone(), failure)].into(), ..Runs::default() },
+            load: Load::default(),
+            audit: None,
+        };
+        let view = View { nodes: [(node.id, node)].into(), ..View::default() };
+        let told: Vec<String> = failing(&view, &before, &id).into_values().collect();
+        assert_eq!(told, ["out of memory"]);
+        assert!(failing(&view, &now, &id).is_empty());
+        assert!(failing(&view, &DesiredState::default(), &id).is_empty());
+    }
+}
