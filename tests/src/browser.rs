@@ -106,12 +106,21 @@ impl Browser {
 
     /// Reloads the dashboard with a fake mesh of 200 nodes.
     pub async fn pretend_many_nodes(&mut self) {
+        self.reload_with(include_str!("browser/many_nodes.js")).await;
+        self.shows("document.querySelectorAll('.map .node').length", 200).await;
+    }
+
+    /// Reloads the dashboard with a fake mesh of an office and 100 shops.
+    pub async fn pretend_many_sites(&mut self) {
+        self.reload_with(include_str!("browser/many_sites.js")).await;
+        self.shows("document.querySelectorAll('.sites tbody tr').length", 100).await;
+    }
+
+    async fn reload_with(&mut self, script: &str) {
         self.ask("Page.enable", json!({})).await;
-        let script = json!({ "source": include_str!("browser/many_nodes.js") });
-        self.ask("Page.addScriptToEvaluateOnNewDocument", script).await;
+        self.ask("Page.addScriptToEvaluateOnNewDocument", json!({ "source": script })).await;
         self.value("location.hash = '#/'; document.body.replaceChildren()").await;
         self.ask("Page.reload", json!({})).await;
-        self.shows("document.querySelectorAll('.map .node').length", 200).await;
     }
 
     /// Saves a screenshot as `target/pictures/NAME.png`, for manual review.

@@ -72,6 +72,7 @@ mod renewal;
 mod scaling;
 mod secrets;
 mod shop;
+mod site_health;
 mod stores;
 mod streaming;
 mod telemetry;

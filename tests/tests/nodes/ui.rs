@@ -55,8 +55,7 @@ async fn look(link: &str, page: &str, near: &str) {
     let mut browser = Browser::start().await;
     browser.look(1200, "light").await;
     browser.open(link).await;
-    let sentence = "document.querySelector('h1')?.textContent.startsWith('The app bad serves. ')";
-    browser.shows(sentence, true).await;
+    browser.shows("document.querySelector('h1.good')?.textContent", "The app bad serves.").await;
     browser.shows("document.querySelectorAll('.map .node:not(.away)').length", 2).await;
     let light = browser.value("getComputedStyle(document.body).backgroundColor").await;
     browser.picture("light").await;
@@ -103,8 +102,8 @@ async fn look(link: &str, page: &str, near: &str) {
 }
 
 #[tokio::test]
-async fn the_dashboard_of_a_partitioned_node_shows_the_partition_and_fits_200_nodes() {
-    let test = "the_dashboard_of_a_partitioned_node_shows_the_partition_and_fits_200_nodes";
+async fn the_dashboard_of_a_partitioned_node_shows_the_partition_and_fits_large_meshes() {
+    let test = "the_dashboard_of_a_partitioned_node_shows_the_partition_and_fits_large_meshes";
     if !requirement::programs(test, &[browser::PROGRAM]) {
         return;
     }
@@ -130,6 +129,26 @@ async fn the_dashboard_of_a_partitioned_node_shows_the_partition_and_fits_200_no
     browser.pretend_many_nodes().await;
     browser.shows("document.documentElement.scrollWidth <= innerWidth", true).await;
     browser.picture("200-nodes").await;
+
+    // Many sites are a list, with the troubled ones first.
+    browser.pretend_many_sites().await;
+    browser.shows(&count(".map, img"), 0).await;
+    let rows = "[...document.querySelectorAll('.sites tbody tr')].slice(0, 5)\
+                .map((row) => `${row.cells[0].textContent} ${row.querySelector('.state').lastChild.data}`)";
+    let warning = |site: &str| format!("{site} serving, with a warning");
+    let first = json!([
+        "shop-87 failing",
+        "shop-42 no contact",
+        warning("shop-9"),
+        warning("shop-63"),
+        "hq (here) serving"
+    ]);
+    browser.shows(rows, first).await;
+    browser.picture("100-sites").await;
+    browser.look(360, "dark").await;
+    browser.value("location.hash = '#/?filter=no contact'").await;
+    browser.shows(rows, json!(["shop-42 no contact"])).await;
+    browser.shows("document.documentElement.scrollWidth <= innerWidth", true).await;
     browser.close().await;
     ui.stop().await;
 }
