@@ -15,6 +15,7 @@ mod load;
 mod messages;
 mod migrations;
 mod outputs;
+mod pace;
 mod receive;
 mod record_replicator;
 mod requests;
@@ -28,7 +29,7 @@ mod timers;
 mod updates;
 mod versions;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::id::{CellName, Labels, NodeId};
@@ -209,6 +210,7 @@ pub(crate) struct Machine {
     guests: Option<Box<Guests<guests::Ends>>>,
     /// Whether state that other parts depend on has changed since the last check.
     changed: bool,
+    pace: pace::SimPace,
     ticks: Ticks,
 }
 
@@ -217,6 +219,8 @@ pub(crate) struct Identity {
     pub(crate) id: NodeId,
     pub(crate) key: Arc<SigningKey>,
     pub(crate) members: Arc<BTreeSet<NodeId>>,
+    /// The number of each member.
+    pub(crate) numbers: Arc<BTreeMap<NodeId, usize>>,
     pub(crate) labels: Arc<Labels>,
     pub(crate) cell: CellName,
     pub(crate) known_peers: Option<Arc<BTreeSet<NodeId>>>,
@@ -232,7 +236,7 @@ impl Machine {
         hints: &[String],
         cx: &mut Cx<'_>,
     ) -> Self {
-        let Identity { id, key, members, labels, cell, known_peers, reads } = identity;
+        let Identity { id, key, members, numbers, labels, cell, known_peers, reads } = identity;
         let (kept, tick) = (cx.disk, settings.timing.tick);
         let first = cx.now.plus(cx.rng.up_to(tick));
         let node = MeshNode::new(
@@ -270,7 +274,7 @@ impl Machine {
             scheduler: scheduler::SimScheduler::default(),
             load: load::SimLoad::default(),
             calls: calls::Calls::default(),
-            streams: streams::Streams::new(settings.broken),
+            streams: streams::Streams::new(settings.broken, numbers),
             serving: serve::Serving::default(),
             shutdown: None,
             messages: messages::Messages::load(kept, settings.outbox.clone(), cx.wall),
@@ -283,6 +287,7 @@ impl Machine {
             stores: StoreServer::start(kept.stores()),
             guests: None,
             changed: true,
+            pace: pace::SimPace::default(),
             ticks: Ticks::new(first, tick),
             settings,
         };
@@ -389,7 +394,8 @@ impl Machine {
     /// Processes the consequences of an input. Runs after each one.
     fn settle(&mut self, cx: &mut Cx<'_>) {
         self.perform_outputs(cx);
-        while std::mem::take(&mut self.changed) {
+        while self.may_reconcile(cx) {
+            self.changed = false;
             self.reconcile(cx);
             self.step_calls(cx);
             self.step_messages(cx);

@@ -64,7 +64,7 @@ pub struct SimulatedMesh {
     nodes: Vec<SimulatedNode>,
     /// Whether the nodes began with several versions.
     is_mixed: bool,
-    numbers: BTreeMap<NodeId, usize>,
+    numbers: Arc<BTreeMap<NodeId, usize>>,
     by_address: BTreeMap<String, usize>,
     pipes: Slots<Pipe>,
     /// The QUIC connections, if they are used instead of pipes.
@@ -218,7 +218,7 @@ impl SimulatedMesh {
             settings: Arc::new(settings),
             nodes: plans.iter().zip(&keys).map(node).collect(),
             is_mixed: plans.iter().any(|plan| plan.reads.is_some()),
-            numbers: ids.iter().enumerate().map(|(number, id)| (*id, number)).collect(),
+            numbers: Arc::new(ids.iter().enumerate().map(|(number, id)| (*id, number)).collect()),
             by_address: ids.iter().enumerate().map(|(n, id)| (address(*id), n)).collect(),
             pipes: Slots::default(),
             quic,
@@ -476,11 +476,16 @@ impl SimulatedMesh {
         self.seen.push(TimedEvent { at: self.now, node, what });
     }
 
-    fn identity(node: &SimulatedNode, is_mixed: bool) -> Identity {
+    fn identity(
+        node: &SimulatedNode,
+        numbers: &Arc<BTreeMap<NodeId, usize>>,
+        is_mixed: bool,
+    ) -> Identity {
         Identity {
             id: node.id,
             key: Arc::clone(&node.key),
             members: Arc::clone(&node.members),
+            numbers: Arc::clone(numbers),
             labels: Arc::clone(&node.labels),
             cell: node.cell.clone(),
             known_peers: node.known_peers.clone(),

@@ -68,6 +68,11 @@ impl TimerRun {
 }
 
 impl TimerRuns {
+    /// Whether records of `key` hold timer runs.
+    pub fn is_key(key: &RecordKey) -> bool {
+        matches!(key, RecordKey::Other(key) if key.right == Right::Member && key.kind.as_str() == KIND)
+    }
+
     /// Converts the runs to the record of `node`. It describes the node itself, so any member may write it.
     pub fn to_record(&self, node: NodeId) -> (RecordKey, RecordBody) {
         let key = OtherKey {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::manifest::Process;
-use wattle_contracts::record::{App, ProviderKind, ProviderSpec, RecordKey};
+use wattle_contracts::record::{App, ProviderKind, ProviderSpec, RecordKey, TimerRuns};
 use wattle_mesh_core::desired_state::{DesiredState, Target, app_of};
 use wattle_mesh_net::{Mesh, RecordSnapshot, View};
 use wattle_node_providers::backends::Backends;
@@ -30,8 +30,14 @@ struct Known {
 impl Known {
     /// The apps that differ in `records`, if nothing but apps has changed.
     fn changed_apps(&self, records: &RecordSnapshot) -> Option<BTreeSet<AppName>> {
-        records.changed_since(self.changes?)?.map(|key| app_of(key).cloned()).collect()
+        let changed = records.changed_since(self.changes?)?.filter(|key| may_matter(key));
+        changed.map(|key| app_of(key).cloned()).collect()
     }
+}
+
+/// Whether the desired state may depend on the record of `key`. An office gets the others from its sites all the time.
+fn may_matter(key: &RecordKey) -> bool {
+    !matches!(key, RecordKey::Cell(_) | RecordKey::Renewed(_)) && !TimerRuns::is_key(key)
 }
 
 /// Rebuilds the desired state from the records, and ends what it no longer allows.
@@ -118,6 +124,10 @@ impl StateRefresher {
             return;
         }
         let changed = known.changed_apps(&records);
+        if changed.as_ref().is_some_and(BTreeSet::is_empty) {
+            *known = Known { records: Arc::downgrade(&records), changes: Some(records.changes()) };
+            return;
+        }
         let is_of_apps_only = changed.is_some();
         let in_force = |app: &App| self.updates.in_force(app, &self.running);
         let desired = Arc::new(match changed {

@@ -180,7 +180,8 @@ impl Machine {
                     let ops = writes.into_iter().map(Op::Record).collect();
                     cx.out.push(Effect::Write { ops, then: Then::Records });
                 }
-                Output::Publish(batch) => {
+                Output::Publish(mut batch) => {
+                    self.postpone_changes(cx.now, &mut batch.outputs);
                     self.publish_records(batch.outputs, cx);
                     for ((), record) in batch.taken {
                         let is_tombstone = record.is_tombstone();
@@ -197,7 +198,7 @@ impl Machine {
         }
     }
 
-    fn publish_records(&mut self, outputs: Vec<SetOutput>, cx: &mut Cx<'_>) {
+    pub(super) fn publish_records(&mut self, outputs: Vec<SetOutput>, cx: &mut Cx<'_>) {
         let (mut declares, mut has_new_summaries) = (false, false);
         let mut reports = Vec::new();
         for output in outputs {

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -18,7 +18,6 @@ use wattle_mesh_core::routing::relay::from_relay;
 use super::frame::{Body, ResponseBody, SimFrame};
 use super::{Cx, Effect, Machine, Payload, Wake};
 use crate::mutant::Mutant;
-use crate::simulated_mesh::SimulatedMesh;
 
 /// The state of all call streams. The node's state machine changes a part of it through a shared reference, as its [`Host`].
 #[derive(Debug, Default)]
@@ -33,6 +32,8 @@ pub(super) struct Streams {
     to_drain: RefCell<Vec<u64>>,
     /// [`Mutant::KeepDrained`].
     hides_drains: bool,
+    /// The number of each member of the mesh.
+    numbers: Arc<BTreeMap<NodeId, usize>>,
 }
 
 #[derive(Debug)]
@@ -57,8 +58,8 @@ pub(super) enum Whose {
 }
 
 impl Streams {
-    pub(super) fn new(broken: Option<Mutant>) -> Self {
-        Self { hides_drains: broken == Some(Mutant::KeepDrained), ..Self::default() }
+    pub(super) fn new(broken: Option<Mutant>, numbers: Arc<BTreeMap<NodeId, usize>>) -> Self {
+        Self { hides_drains: broken == Some(Mutant::KeepDrained), numbers, ..Self::default() }
     }
 
     /// Gives up the attempts of a call, and returns their nodes.
@@ -115,11 +116,9 @@ impl Host<u64> for Streams {
         true
     }
 
-    /// The first node of a simulated mesh has founded it, and the others joined together.
+    /// Simulated nodes count as having joined in the order of their numbers.
     fn joined_at(&self, node: NodeId) -> Option<UnixMillis> {
-        static FOUNDER: LazyLock<Option<NodeId>> =
-            LazyLock::new(|| SimulatedMesh::ids_of(1).next());
-        Some(UnixMillis(u64::from(*FOUNDER != Some(node))))
+        self.numbers.get(&node).map(|number| UnixMillis(*number as u64))
     }
 }
 

@@ -21,7 +21,7 @@ impl SimulatedMesh {
 
     pub(super) fn start_now(&mut self, number: usize) {
         let (now, settings) = (self.now, Arc::clone(&self.settings));
-        let Self { nodes, rng, is_mixed, .. } = self;
+        let Self { nodes, rng, numbers, is_mixed, .. } = self;
         let Some(node) = nodes.get_mut(number).filter(|node| node.machine.is_none()) else {
             return;
         };
@@ -32,8 +32,12 @@ impl SimulatedMesh {
         let (local, wall) = (node.clocks.local(now), node.clocks.wall(now));
         let (age, disk) = (node.clocks.age(now), node.disk.kept());
         let mut cx = Cx { now: local, wall, age, disk, rng, out: &mut out };
-        let machine =
-            Machine::start(Self::identity(node, *is_mixed), settings, &node.hints, &mut cx);
+        let machine = Machine::start(
+            Self::identity(node, numbers, *is_mixed),
+            settings,
+            &node.hints,
+            &mut cx,
+        );
         node.machine = Some(Box::new(machine));
         let is_hostile = node.is_hostile;
         self.note(number, SimEvent::Started);

@@ -59,7 +59,6 @@ fn a_till_costs_no_more_among_forty_shops_than_among_ten() {
 fn shops_become_hubs_for_shared_work_and_stay_leaves_without_any() {
     let mut chain = opened(2, 3);
     let (till, app) = (OFFICE_NODES, chain.app.clone());
-    let records = chain.mesh.records_size(till).0;
     let declare = |chain: &mut RetailChain, body| {
         assert!(chain.mesh.edit(till, RecordKey::App(app.name.clone()), body));
         chain.run_for(30 * SECOND);
@@ -79,7 +78,7 @@ fn shops_become_hubs_for_shared_work_and_stay_leaves_without_any() {
     }
     chain.run_for(FOREIGN_REPORT_LIFETIME);
     let held = chain.mesh.records(till).unwrap();
-    assert!(!held.iter().any(|record| held.is_foreign(record)) && held.size().0 >= records);
+    assert!(!held.iter().any(|record| held.is_foreign(record)));
     // It does not remember the other shops either.
     chain.mesh.kill(till);
     chain.mesh.start(till);

@@ -20,9 +20,9 @@ pub const SPARE_HUBS: usize = 4;
 /// The role that a cell states in its summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CellRole {
-    /// A hub in a mesh without leaves. Its summary has no label, like those of versions before 0.3.
+    /// A hub in a mesh that can't have leaves. Its summary has no label, like those of versions before 0.3.
     Plain,
-    /// A hub that knows of leaves.
+    /// A hub in a mesh with leaves, or with an app that has `per = "cell"`.
     Hub,
     /// A cell that connects only to hubs, and holds no reports of other leaves.
     Leaf,

@@ -30,7 +30,7 @@ pub(super) struct Roles {
     stated: Option<CellRole>,
     /// The role that this node would state; `None` while it knows too little.
     decided: Option<CellRole>,
-    /// Whether any summary shows that the mesh has leaves.
+    /// Whether any summary shows that the mesh may have leaves.
     has_leaves: bool,
     /// The time of the first connection to another cell.
     first_link: Option<Time>,
@@ -90,9 +90,9 @@ impl<C: Copy + Ord> MeshNode<C> {
         let own = &self.config.cell;
         let roles = || records.iter().filter_map(|record| stated_role(record));
         self.roles.stated = roles().find(|(cell, _)| *cell == own).map(|(_, role)| role);
-        // Its own `Hub` is left out, or the statement would never end.
-        let shows_leaves = |(cell, role): (&CellName, CellRole)| {
-            role.is_leaf() || (role == CellRole::Hub && self.roles.stated.is_none() && cell != own)
+        // Only a new cell relies on `Hub`, or the hubs would confirm it to each other forever.
+        let shows_leaves = |(_, role): (&CellName, CellRole)| {
+            role.is_leaf() || (role == CellRole::Hub && self.roles.stated.is_none())
         };
         self.roles.has_leaves = roles().any(shows_leaves);
         if !self.roles.stated.is_some_and(CellRole::is_leaf) {
@@ -184,7 +184,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         if is_early && (lacks_hubs() || lacks_apps) {
             return None;
         }
-        Some(if has_leaves { CellRole::Hub } else { CellRole::Plain })
+        Some(if allows_leaves { CellRole::Hub } else { CellRole::Plain })
     }
 
     /// Whether this leaf is to be a relay. That follows its connections to other leaves with a delay.

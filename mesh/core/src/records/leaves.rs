@@ -110,7 +110,7 @@ impl Records {
 
     /// Whether `peer` holds fewer records than this node.
     pub(super) fn is_leaf_peer(&self, peer: NodeId) -> bool {
-        self.set.scopes.has_reports()
+        self.set.scopes.has_leaves()
             && self.scope_of(&self.leaves.cell) == RecordScope::All
             && self.scope_with(peer) != RecordScope::All
     }

@@ -27,6 +27,8 @@ pub(super) struct Scopes {
     reports: BTreeMap<CellName, BTreeMap<ElementId, Element>>,
     /// The cells whose summaries state that they hold all records.
     complete: BTreeSet<CellName>,
+    /// Those of them that state that the mesh may have leaves.
+    hubs: BTreeSet<CellName>,
     /// The common records, and the reports of the leaf that was compared last. One tree serves all leaves: a switch
     /// costs the hashes on the paths of a few reports, and not one for each record.
     narrow: Option<(Ranges, Option<CellName>)>,
@@ -38,11 +40,14 @@ pub(super) struct Scopes {
 impl Scopes {
     /// Indexes a new element, which replaces `previous`.
     pub(super) fn insert(&mut self, id: ElementId, element: &Element, previous: Option<&Element>) {
-        let before = (self.reports.is_empty(), self.complete.len());
+        let before = (self.has_leaves(), self.complete.len());
         if let Some(previous) = previous {
             self.forget(&id, previous);
         }
-        self.complete.extend(complete_cell(element).cloned());
+        if let Some((cell, role)) = complete_cell(element) {
+            self.complete.insert(cell.clone());
+            self.hubs.extend((role == CellRole::Hub).then(|| cell.clone()));
+        }
         let leaf = leaf(element);
         if let Some((tree, _)) =
             self.narrow.as_mut().filter(|(_, shown)| leaf.is_none() || *shown == leaf)
@@ -52,7 +57,7 @@ impl Scopes {
         if let Some(leaf) = leaf {
             self.reports.entry(leaf).or_default().insert(id, element.clone());
         }
-        self.changes += u64::from(before != (self.reports.is_empty(), self.complete.len()));
+        self.changes += u64::from(before != (self.has_leaves(), self.complete.len()));
     }
 
     /// Removes an element from the index.
@@ -66,8 +71,9 @@ impl Scopes {
     }
 
     fn forget(&mut self, id: &ElementId, element: &Element) {
-        if let Some(cell) = complete_cell(element) {
+        if let Some((cell, _)) = complete_cell(element) {
             self.complete.remove(cell);
+            self.hubs.remove(cell);
         }
         if let Some((tree, _)) = &mut self.narrow {
             tree.remove(id);
@@ -89,9 +95,9 @@ impl Scopes {
         }
     }
 
-    /// Whether any record was written in a leaf. If not, all scopes are equal.
-    pub(super) fn has_reports(&self) -> bool {
-        !self.reports.is_empty()
+    /// Whether the mesh may have leaves. If not, all scopes are equal.
+    pub(super) fn has_leaves(&self) -> bool {
+        !self.reports.is_empty() || !self.hubs.is_empty()
     }
 
     /// The reports of all leaves but `cell`.
@@ -150,11 +156,11 @@ pub(super) fn leaf(element: &Element) -> Option<CellName> {
     leaf_of(&element.record).filter(|_| element.kind == Kind::Current)
 }
 
-/// The cell of a summary which states that its nodes hold all records.
-fn complete_cell(element: &Element) -> Option<&CellName> {
+/// The cell and the role of a summary which states that its nodes hold all records.
+fn complete_cell(element: &Element) -> Option<(&CellName, CellRole)> {
     match (element.kind, &element.record.key, &element.record.body) {
         (Kind::Current, RecordKey::Cell(cell), RecordBody::Cell(summary)) => {
-            (CellRole::of(summary) != CellRole::Leaf).then_some(cell)
+            Some((cell, CellRole::of(summary))).filter(|(_, role)| *role != CellRole::Leaf)
         }
         _ => None,
     }
