@@ -47,6 +47,7 @@ mod inference;
 mod input;
 mod key_rotation;
 mod languages;
+mod leaves;
 mod lifecycle;
 mod limits;
 mod links;
