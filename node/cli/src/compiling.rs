@@ -1,10 +1,13 @@
-//! Reports compilations while an operator waits for them.
+//! Reports compilations, and the migrations of an update, while an operator waits for them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{AppsReply, Client, CompilingInfo, Names};
+
+use crate::output::shown;
 
 /// Interval between two queries of the compilations.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,7 +26,7 @@ pub(super) async fn told<T>(
     work: impl Future<Output = T>,
 ) -> T {
     let tell = async {
-        let mut told = Reported::default();
+        let (mut told, mut migration_told) = (Reported::default(), None::<Instant>);
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             // `work` itself reports a node that does not respond.
@@ -37,6 +40,12 @@ pub(super) async fn told<T>(
             {
                 eprintln!("{line}");
             }
+            if migration_told.is_none_or(|told| told.elapsed() >= NOTICE_INTERVAL)
+                && let Some(line) = app.and_then(|app| migration_line(&reply, app))
+            {
+                eprintln!("{line}");
+                migration_told = Some(Instant::now());
+            }
         }
     };
     let mut work = std::pin::pin!(work);
@@ -44,6 +53,18 @@ pub(super) async fn told<T>(
         done = &mut work => done,
         () = tell => work.await,
     }
+}
+
+/// The report of one migration that the update of `app` waits for.
+fn migration_line(reply: &AppsReply, app: &AppName) -> Option<String> {
+    let app = reply.apps.iter().find(|info| info.name == *app)?;
+    app.update.as_ref().filter(|update| !update.is_done())?;
+    app.providers.iter().find_map(|provider| {
+        let (node, step) =
+            provider.failing.iter().find(|(_, why)| Reason::Migrating.matches(why))?;
+        let node = reply.names.short(*node);
+        Some(shown(&format!("wattle: `{}` on {node} is {step}", provider.id)))
+    })
 }
 
 /// The compilations that have been seen and reported.

@@ -307,7 +307,11 @@ fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) 
         }
     };
     let away = provider.failing.iter();
-    let away = away.map(|(node, why)| Reason { node: *node, state: State::Fails, why: shown(why) });
+    let away = away.map(|(node, why)| {
+        let is_busy = wattle_contracts::wire::reasons::Reason::Migrating.matches(why);
+        let state = if is_busy { State::Starts } else { State::Fails };
+        Reason { node: *node, state, why: shown(why) }
+    });
     Explained { id: provider.id.clone(), summary, nodes: away.collect(), help: None }
 }
 

@@ -146,7 +146,7 @@ impl MigrationWatch<'_> {
                 }
                 Ok(Some(MigrationStatus::Running(step))) => {
                     if told.is_none_or(|told| told.elapsed() >= NOTICE_INTERVAL) {
-                        eprintln!("wattle: migrating {place}: {}", shown(&step));
+                        eprintln!("wattle: {place} is migrating: {}", shown(&step));
                         told = Some(Instant::now());
                     }
                 }

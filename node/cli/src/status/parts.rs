@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::id::NodeId;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{
     ComponentInfo, HealthState, MemberStatus, Names, NodeInfo, ProviderInfo, SiteHealthInfo,
 };
@@ -103,8 +104,10 @@ impl PartsView<'_> {
         let failing =
             provider.failing.iter().filter(|(node, _)| self.site.is_none() || is_shown(node));
         let failing = failing.take(MAX_LISTED);
-        let failing =
-            failing.map(|(node, why)| format!("; fails on {}: {why}", self.names.short(*node)));
+        let failing = failing.map(|(node, why)| {
+            let state = if Reason::Migrating.matches(why) { "busy" } else { "fails" };
+            format!("; {state} on {}: {why}", self.names.short(*node))
+        });
         Some(format!(
             "{} ({}): {place}{}",
             provider.id,

@@ -82,11 +82,19 @@ pub(super) fn evidence(mesh: &Mesh, provider: &ComponentId) -> MigrationEvidence
             evidence.add_verdict(app, &provider.name, verdict);
         }
     }
+    let is_shared = app.providers.get(&provider.name).is_some_and(|spec| spec.per.is_none());
     // Without an update, the homes are the only witnesses.
     for runs in view.nodes.values().map(|node| &node.runs) {
         match (runs.failing.get(provider), runs.components.get(provider)) {
-            (Some(failure), _) if failure.declaration.app == record.version.at => {
-                evidence.has_failure |= Reason::MigrationFailed.matches(&failure.why);
+            (Some(failure), _)
+                if failure.declaration.app == record.version.at
+                    && Reason::MigrationFailed.matches(&failure.why) =>
+            {
+                evidence.has_failure = true;
+                // There is no other site whose database could have them.
+                if is_shared {
+                    return MigrationEvidence { has_success: false, ..evidence };
+                }
             }
             (None, Some(served)) => {
                 evidence.has_success |= app.update.is_none() && served.app == record.version.at

@@ -33,7 +33,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LEASE: Duration = Duration::from_secs(30);
 
 /// The same time once their update has failed here. They block the writes of the previous version.
-const LEASE_AFTER_FAILURE: Duration = Duration::from_secs(2);
+const LEASE_AFTER_FAILURE: Duration = Duration::from_secs(3);
 
 /// The jobs of each provider: at most one for each version in its app's record.
 #[derive(Default)]
@@ -194,7 +194,11 @@ impl ProviderHost {
             let outcome = desired.update(&provider.app).map(|update| &update.outcome);
             let is_wanted = matches!(outcome, Some(Outcome::UnderWay | Outcome::Done));
             let lease = if is_wanted { LEASE } else { LEASE_AFTER_FAILURE };
-            jobs.retain(|job| due.is_some_and(|due| job.is_for(due)) || job.is_asked_within(lease));
+            let is_declared = |job: &Job| Schema::find(&desired, provider, job.schema).is_some();
+            jobs.retain(|job| {
+                due.is_some_and(|due| job.is_for(due))
+                    || (job.is_asked_within(lease) && is_declared(job))
+            });
             !jobs.is_empty()
         });
         has_any || !all.is_empty()

@@ -46,6 +46,8 @@ impl JobState {
 
 /// A running or finished job. Dropping it rolls back the migrations in progress.
 pub(super) struct Job {
+    /// The [id](Schema::id) of its schema.
+    pub(super) schema: Digest,
     backend: Backend,
     digest: Digest,
     /// The version of the app's record when it began.
@@ -68,7 +70,16 @@ impl Job {
         let (digest, now) = (migrations.digest, Instant::now());
         let work = JobTask { host, provider, backend: backend.clone(), migrations, state: sender };
         let task = AbortOnDropHandle::new(tokio::spawn(work.run()));
-        Self { backend, digest, declared, begun: now, asked: now, state, _task: task }
+        Self {
+            schema: schema.id(),
+            backend,
+            digest,
+            declared,
+            begun: now,
+            asked: now,
+            state,
+            _task: task,
+        }
     }
 
     pub(super) fn is_for(&self, schema: Schema<'_>) -> bool {
