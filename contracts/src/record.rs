@@ -29,6 +29,7 @@ mod replica_range;
 mod resealed_keys;
 mod revocation;
 mod secret;
+mod site_update;
 mod summary;
 mod timer;
 mod timer_runs;
@@ -67,6 +68,9 @@ pub use replica_range::ReplicaRange;
 pub use resealed_keys::{ResealedKey, ResealedKeys};
 pub use revocation::{Revocation, Revoked};
 pub use secret::{SealedKey, Secret};
+pub use site_update::{
+    PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
+};
 pub use summary::{CellMember, Declaration, Summary};
 pub use timer::{CatchUp, DuringPartition, TimerSpec};
 pub use timer_runs::{TimerRun, TimerRuns};

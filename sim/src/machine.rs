@@ -281,7 +281,7 @@ impl Machine {
             backlog: backlog::SimBacklog::default(),
             receiving: receive::Receiving::load(kept),
             timers: timers::TimerRunner::new(id),
-            updates: updates::Updates::new(id),
+            updates: updates::Updates::load(id, kept),
             homes: homes::Homes::new(id),
             mixed: reads.map(|reads| versions::Mixed::load(reads, kept)),
             stores: StoreServer::start(kept.stores()),

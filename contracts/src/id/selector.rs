@@ -75,6 +75,27 @@ impl LabelSelector {
         self.0.iter().all(|(key, own)| other.0.get(key).is_none_or(|all| !all.is_disjoint(own)))
     }
 
+    /// The selector of the nodes that both select.
+    #[must_use]
+    pub fn and(&self, other: &Self) -> Self {
+        let mut both = self.clone();
+        for (key, values) in &other.0 {
+            let own = both.0.entry(key.clone()).or_insert_with(|| values.clone());
+            own.retain(|value| values.contains(value));
+        }
+        both
+    }
+
+    /// Each listed label and value, with this selector narrowed to it.
+    pub fn alternatives(&self) -> impl Iterator<Item = (&String, &String, Self)> {
+        let pairs = self.0.iter().flat_map(|(key, all)| all.iter().map(move |value| (key, value)));
+        pairs.map(|(key, value)| {
+            let mut narrowed = self.clone();
+            narrowed.narrow(key, Some(value));
+            (key, value, narrowed)
+        })
+    }
+
     /// Labels that a selected node may have: the first value of each.
     pub fn example(&self) -> Labels {
         let first = |(key, values): (&String, &BTreeSet<String>)| {

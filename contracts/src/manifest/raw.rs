@@ -170,4 +170,6 @@ pub(super) struct RawUpdate {
     pub(super) max_errors: Option<Text>,
     pub(super) canary: Option<Text>,
     pub(super) revert: Option<Text>,
+    #[serde(default)]
+    pub(super) first: RawSelector,
 }

@@ -45,6 +45,7 @@ pub(super) fn policy(
                 *is_manual
             }
         },
+        first: super::parse::selector(at, &raw.first)?,
     };
     if let Some(path) = &raw.probe {
         check_probe(at, path, &policy, routes)?;
@@ -113,6 +114,7 @@ pub(super) fn write(out: &mut String, policy: &UpdatePolicy) -> fmt::Result {
             writeln!(out, "{key} = \"{percent}%\"")?;
         }
     }
+    super::write::selector(out, "first", &policy.first)?;
     match REVERT.iter().find(|(_, is_manual)| *is_manual == policy.is_manual) {
         Some((name, _)) if policy.is_manual != usual.is_manual => {
             writeln!(out, "revert = \"{name}\"")
@@ -141,6 +143,7 @@ deadline = "1h"
 probe = "/shop/health?deep=1"
 max_errors = "5%"
 canary = "10%"
+first = { "cell" = "north" }
 revert = "manual"
 "#;
 
@@ -154,6 +157,7 @@ revert = "manual"
             max_errors_percent: Some(5),
             canary_percent: Some(10),
             is_manual: true,
+            first: [("cell".into(), "north".into())].into(),
         };
         assert_eq!(manifest.update, expected);
         assert_eq!(manifest.to_string(), SHOP);
@@ -172,7 +176,7 @@ revert = "manual"
             ("/shop/health", "/bank", (13, 9), "no [[http]] route"),
             ("\"5%\"", "\"101%\"", (14, 14), "\"100%\""),
             ("\"10%\"", "\"0%\"", (15, 10), "\"1%\""),
-            ("\"manual\"", "\"never\"", (16, 10), "\"auto\""),
+            ("\"manual\"", "\"never\"", (17, 10), "\"auto\""),
         ] {
             let error = Manifest::parse("app.toml", &SHOP.replacen(from, to, 1)).unwrap_err();
             assert_eq!((error.line, error.column), place, "{to}: {error}");

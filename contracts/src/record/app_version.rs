@@ -25,6 +25,10 @@ const PINNED: &str = "pinned";
 pub enum VersionHealth {
     /// Its update finished, or it needed none.
     Healthy,
+    /// It was released to all sites and healthy at most of them, but failed at some.
+    MostSites,
+    /// It was healthy at some sites, but failed at as many, or was never released to the others.
+    SomeSites,
     /// Its update failed.
     Failed,
     /// Its update had not finished, or it could not start.

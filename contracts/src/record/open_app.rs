@@ -187,6 +187,7 @@ impl App {
             || self.providers.values().any(|spec| !spec.queue.is_empty())
             || self.http.iter().any(|route| !route.on.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
+            || self.update.as_ref().is_some_and(|update| update.is_staged())
     }
 
     /// Checks that version 0.1 can read the whole app.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{App, ComponentSpec, Hlc, HttpRoute};
+use super::{App, ComponentSpec, Hlc, HttpRoute, SitePlan};
 use crate::id::{Digest, LabelCondition as _, LabelSelector, LocalName, MeshId, NodeId};
 use crate::trust::UnixMillis;
 
@@ -37,6 +37,16 @@ pub struct Update<A = App> {
     /// the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshId>,
+    /// The nodes or sites to which an operator has confined the update; empty for no limit. Needs Wattle 0.3, like
+    /// the fields below.
+    #[serde(default, skip_serializing_if = "LabelSelector::is_empty")]
+    pub only: LabelSelector,
+    /// The nodes that prove the new version before any other takes it, in an app without sites.
+    #[serde(default, skip_serializing_if = "LabelSelector::is_empty")]
+    pub pilots: LabelSelector,
+    /// The plan for an app with sites, each of which proves the new version for itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<SitePlan>,
 }
 
 impl Update {
@@ -58,7 +68,15 @@ impl Update {
             affected: BTreeSet::new(),
             canaries: BTreeMap::new(),
             mesh: None,
+            only: LabelSelector::new(),
+            pilots: LabelSelector::new(),
+            sites: None,
         }
+    }
+
+    /// Whether some nodes or sites take the new version only after others, or on an operator's command.
+    pub fn is_staged(&self) -> bool {
+        !self.only.is_empty() || !self.pilots.is_empty() || self.sites.is_some()
     }
 }
 
@@ -92,6 +110,9 @@ pub struct UpdatePolicy {
     /// Whether a failure only stops the update and leaves the rollback to the operators.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_manual: bool,
+    /// The labels of the pilots, which prove the new version before the others take it; empty for none.
+    #[serde(default, skip_serializing_if = "LabelSelector::is_empty")]
+    pub first: LabelSelector,
 }
 
 impl Default for UpdatePolicy {
@@ -103,6 +124,7 @@ impl Default for UpdatePolicy {
             max_errors_percent: None,
             canary_percent: None,
             is_manual: false,
+            first: LabelSelector::new(),
         }
     }
 }
@@ -162,10 +184,20 @@ impl<A> Update<A> {
         self,
         into: impl FnOnce(A) -> Result<B, E>,
     ) -> Result<Update<B>, E> {
-        let Self { id, previous, since, policy, deadline, is_paused, affected, canaries, mesh } =
-            self;
-        let previous = Box::new(into(*previous)?);
-        Ok(Update { id, previous, since, policy, deadline, is_paused, affected, canaries, mesh })
+        Ok(Update {
+            id: self.id,
+            previous: Box::new(into(*self.previous)?),
+            since: self.since,
+            policy: self.policy,
+            deadline: self.deadline,
+            is_paused: self.is_paused,
+            affected: self.affected,
+            canaries: self.canaries,
+            mesh: self.mesh,
+            only: self.only,
+            pilots: self.pilots,
+            sites: self.sites,
+        })
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, TimerRun};
+use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, SiteVerdict, TimerRun};
 use crate::id::{AppName, LocalName, NodeId};
 use crate::trust::UnixMillis;
 
@@ -21,7 +22,7 @@ pub struct UpdateVerdicts {
 /// A node's verdict on an update.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateVerdict {
-    /// The id of the update.
+    /// The id of the update, or of its trial at the node's site.
     pub update: String,
     /// The time of the last change to this verdict.
     pub at: UnixMillis,
@@ -41,6 +42,12 @@ pub struct UpdateVerdict {
     /// over to the next update, in which they may be the previous version.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub rejected: BTreeSet<String>,
+    /// Whether the node has seen the version proven on all [pilots](super::Update::pilots).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_piloted: bool,
+    /// The findings about the node's site, if the update goes site by site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<Box<SiteVerdict>>,
 }
 
 impl UpdateVerdict {
@@ -54,6 +61,8 @@ impl UpdateVerdict {
             failure: None,
             held: BTreeSet::new(),
             rejected: BTreeSet::new(),
+            is_piloted: false,
+            site: None,
         }
     }
 }
@@ -106,14 +115,19 @@ impl UpdateVerdicts {
 
     /// Parses the writer's verdicts from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
-        let (RecordKey::Other(key), RecordBody::Open(open)) = (&record.key, &record.body) else {
-            return None;
-        };
-        let is_of_kind = key.kind.as_str() == KIND && open.kind.as_str() == KIND;
-        // A record under another node's name would give the writer a second vote.
-        let is_own = key.right == Right::Member && key.name == record.version.writer.to_string();
-        (is_of_kind && is_own).then(|| serde_json::from_slice(&open.bytes).ok())?
+        own_report(record, KIND)
     }
+}
+
+/// Parses a record of this `kind` that a node has written about itself.
+pub(super) fn own_report<T: DeserializeOwned>(record: &Record, kind: &str) -> Option<T> {
+    let (RecordKey::Other(key), RecordBody::Open(open)) = (&record.key, &record.body) else {
+        return None;
+    };
+    let is_of_kind = key.kind.as_str() == kind && open.kind.as_str() == kind;
+    // A record under another node's name would give the writer a second vote.
+    let is_own = || key.right == Right::Member && key.name == record.version.writer.to_string();
+    (is_of_kind && is_own()).then(|| serde_json::from_slice(&open.bytes).ok())?
 }
 
 #[cfg(test)]

@@ -321,8 +321,7 @@ impl DesiredState {
     /// The current declaration of `id`. It changes with its app and its configuration.
     pub fn declaration(&self, id: &ComponentId) -> Option<Declaration> {
         let version = self.version(&id.app)?;
-        let update = self.update(&id.app).filter(|update| !update.takes(&id.name));
-        let since = update.and_then(AppUpdate::update).map(|update| update.since);
+        let since = self.update(&id.app).and_then(|update| update.declared_at(&id.name));
         Some(Declaration { app: since.unwrap_or(version.at), config: self.settings.hash(id) })
     }
 

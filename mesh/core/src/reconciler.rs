@@ -287,13 +287,17 @@ impl Reconciler {
             }
             return false;
         }
-        if self.failed.get(id).is_some_and(|(failed, at)| *failed == request && now < *at) {
+        let retry_at = self.failed.get(id).filter(|(failed, _)| *failed == request);
+        if retry_at.is_some_and(|(_, at)| now < *at) {
             return replicas.failure(id).is_some();
         }
-        out.push(ReconcileAction::SetStatus(id.clone(), ReplicaStatus::Starting));
+        let failure = retry_at.and(replicas.failure(id));
+        let status =
+            failure.map_or(ReplicaStatus::Starting, |why| ReplicaStatus::Retrying(why.into()));
+        out.push(ReconcileAction::SetStatus(id.clone(), status));
         out.push(ReconcileAction::Start { id: id.clone(), request: request.clone() });
         self.starting.insert(id.clone(), request);
-        false
+        failure.is_some()
     }
 
     /// Starts the previous version of a component whose new version fails while nothing serves: it

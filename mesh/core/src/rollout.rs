@@ -14,29 +14,51 @@
 //!
 //! No node writes the app's record. An operator may replace it at any time, and with it the update.
 //!
-//! Bounds: one update of each app, and one record of verdicts of each node.
+//! An app with sites is divided into units, and all of this happens in each of them separately: from the version
+//! that the unit ran, with its own deadline and its own rollback (`site`). Only the pilots' reports cross units.
+//!
+//! Bounds: one update of each app, two records of verdicts of each node, and [`MAX_KEPT_VERSIONS`] of each app with
+//! sites.
 
 mod advance;
 mod begin;
+mod gate;
 mod in_force;
+mod kept;
+mod other_versions;
 mod outcome;
+mod pilots;
+mod plan;
 mod probe;
+mod report;
+mod site;
 mod trial;
+mod unit;
+mod verdicts;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
-use wattle_contracts::record::{App, ComponentSpec, Update, UpdateVerdict, UpdateVerdicts};
+use wattle_contracts::id::{AppName, ComponentId, Labels, LocalName, NodeId};
+use wattle_contracts::record::{
+    App, ComponentSpec, Hlc, PilotVerdicts, Record, Update, UpdateVerdict, UpdateVerdicts,
+};
 use wattle_contracts::trust::UnixMillis;
 
 use super::time::Time;
 use in_force::Step;
-pub use in_force::{InForce, StartupCheck, before, needs_trial, on_trial};
+pub use in_force::{InForce, SiteVersions, StartupCheck, before, needs_trial, on_trial};
+use kept::Shelf;
+pub use kept::{KeptVersions, MAX_KEPT_VERSIONS};
 pub use outcome::{LATE_AFTER, Outcome, RolloutProgress, in_words};
+pub use plan::UpdateRequest;
 pub use probe::{ProbeError, ProbeRequest, StartupProbe};
+pub use report::{SiteReport, SiteUpdate, SitesOverview, SitesPhase, UnitNode, UnitStatus};
+use site::SiteTrial;
 pub use trial::replicas_on_trial;
 use trial::{FinalProbe, Placed, Trial};
+pub use unit::site_label;
+use verdicts::Verdicts;
 
 /// Time for which a component may fail to start on a node before it counts as failed there. A
 /// missing dependency may be on its way.
@@ -69,6 +91,8 @@ pub enum Health {
     },
     /// It can't be started.
     Failing(String),
+    /// It can't be started, and the node does not have its files.
+    Unfetched(String),
 }
 
 /// An action for the driver.
@@ -77,6 +101,10 @@ pub enum Output {
     /// Write this node's verdicts into the records. Once they are on disk, pass them to
     /// [`Rollouts::handle_verdicts`].
     Write(UpdateVerdicts),
+    /// Write this node's reports as a pilot into the records, and pass them to [`Rollouts::handle_pilot`] likewise.
+    WritePilot(PilotVerdicts),
+    /// Store this for [`Rollouts::handle_kept`], instead of the app's earlier state.
+    Keep(AppName, KeptVersions),
     /// The parts of the app that apply on this node have changed: ask [`Rollouts::in_force`].
     Changed(AppName),
     /// Report how an update has ended, or that it has stopped.
@@ -89,11 +117,13 @@ pub enum Output {
 }
 
 /// A node's view of the rest of the mesh.
-pub struct Surroundings<P, H> {
+pub struct Surroundings<'a, P, H> {
     /// The nodes on which a component is to run, best first; as many as [`replicas_on_trial`] returns.
     pub placed: P,
     /// Returns the health of a component's new version on this node.
     pub health: H,
+    /// Returns the labels of a node that is alive.
+    pub labels: &'a dyn Fn(NodeId) -> Option<&'a Labels>,
     /// Whether this node has had the time to find the others: one that has just started sees nobody.
     pub has_joined: bool,
 }
@@ -103,10 +133,17 @@ pub struct Surroundings<P, H> {
 pub struct Rollouts {
     me: NodeId,
     /// The verdicts of each node. This node's own are ahead of the records.
-    verdicts: BTreeMap<NodeId, UpdateVerdicts>,
+    verdicts: Verdicts,
     trials: BTreeMap<AppName, Trial>,
+    /// The trial in this node's unit, for each app with sites.
+    sites: BTreeMap<AppName, SiteTrial>,
+    shelves: BTreeMap<AppName, Shelf>,
+    /// The time of the declaration that was last in force here, for each app that had no sites then.
+    undivided: BTreeMap<AppName, Hlc>,
     /// When this node's verdicts are written again, if they are not among the records.
     unwritten: Option<Time>,
+    /// This node's reports as a pilot that are not among the records yet, and when they are written again.
+    piloting: Option<(PilotVerdicts, Time)>,
     wakes: Time,
 }
 
@@ -115,6 +152,18 @@ pub struct Rollouts {
 struct Declared<'a> {
     app: &'a App,
     update: &'a Update,
+    /// The trial that they belong to, if the app has sites.
+    site: Option<&'a SiteTrial>,
+}
+
+impl<'a> Declared<'a> {
+    /// The two versions of `app` that concern this node.
+    fn of(app: &'a App, sites: &'a BTreeMap<AppName, SiteTrial>) -> Option<Self> {
+        match sites.get(&app.name) {
+            Some(site) => site.declared(),
+            None => Some(Self { app, update: app.update.as_deref()?, site: None }),
+        }
+    }
 }
 
 impl Rollouts {
@@ -122,43 +171,93 @@ impl Rollouts {
     pub fn new(me: NodeId) -> Self {
         Self {
             me,
-            verdicts: BTreeMap::new(),
+            verdicts: Verdicts::default(),
             trials: BTreeMap::new(),
+            sites: BTreeMap::new(),
+            shelves: BTreeMap::new(),
+            undivided: BTreeMap::new(),
             unwritten: None,
+            piloting: None,
             wakes: Time::NEVER,
         }
     }
 
+    /// Restores the last [`Output::Keep`] of an earlier run. Call it before any other input.
+    pub fn handle_kept(&mut self, app: &AppName, kept: KeptVersions) {
+        self.shelves.insert(app.clone(), Shelf::load(app, &kept));
+        if kept.verdict.is_some() {
+            self.verdicts.set(self.me, app, kept.verdict, None);
+            self.unwritten = Some(Time::ZERO);
+        }
+    }
+
+    /// Handles an [`Output::Keep`] that could not be stored. The next step repeats it.
+    pub fn handle_keep_failed(&mut self, app: &AppName) {
+        self.shelves.get_mut(app).into_iter().for_each(Shelf::mark_unsaved);
+    }
+
+    /// Handles a record, if it has verdicts of any kind. Returns whether they may change what is in force here.
+    pub fn handle_report(&mut self, record: &Record) -> Option<bool> {
+        let writer = record.version.writer;
+        match UpdateVerdicts::of(record) {
+            Some(report) => Some(self.handle_verdicts(writer, report)),
+            None => PilotVerdicts::of(record).map(|report| self.handle_pilot(writer, report)),
+        }
+    }
+
     /// Handles a node's stored verdicts. This node's own are from an earlier run, or have just been
-    /// written.
-    pub fn handle_verdicts(&mut self, node: NodeId, report: UpdateVerdicts) {
-        if node != self.me {
-            self.verdicts.insert(node, report);
-            return;
-        }
-        let own = self.verdicts.entry(node).or_default();
-        if report.apps.iter().all(|(app, verdict)| own.apps.get(app) == Some(verdict)) {
-            self.unwritten = None;
-        }
-        for (app, verdict) in report.apps {
-            if own.apps.get(&app).is_none_or(|known| known.at < verdict.at) {
-                own.apps.insert(app, verdict);
+    /// written. Returns whether they may change what is in force here.
+    pub fn handle_verdicts(&mut self, node: NodeId, mut report: UpdateVerdicts) -> bool {
+        let mut known = self.verdicts.of_node(node).apps;
+        if node == self.me {
+            if report.apps.iter().all(|(app, verdict)| known.get(app) == Some(verdict)) {
+                self.unwritten = None;
             }
+            report.apps.retain(|app, one| known.get(app).is_none_or(|known| known.at < one.at));
+            known.clear();
+        }
+        known.retain(|app, _| !report.apps.contains_key(app));
+        let dropped = known.into_keys().map(|app| (app, None));
+        let mut matters = node == self.me;
+        for (app, verdict) in
+            report.apps.into_iter().map(|(app, one)| (app, Some(one))).chain(dropped)
+        {
+            let own = self.sites.get(&app).map(|site| &site.unit);
+            matters |= self.verdicts.set(node, &app, verdict, own);
+        }
+        matters
+    }
+
+    /// Handles the stored reports of a pilot. Returns whether they have changed.
+    pub fn handle_pilot(&mut self, node: NodeId, report: PilotVerdicts) -> bool {
+        self.verdicts.pilots.insert(node, report.clone()) != Some(report)
+    }
+
+    /// Forgets the verdicts of another node on apps with sites, because its records are gone.
+    pub fn handle_forgotten(&mut self, node: NodeId) {
+        if node != self.me {
+            let mut report = self.verdicts.of_node(node);
+            report.apps.retain(|_, verdict| verdict.site.is_none());
+            self.handle_verdicts(node, report);
+            self.verdicts.pilots.remove(&node);
         }
     }
 
     /// Registers a declaration of `app`, before the node acts on it. `is_assigned` tells whether a
     /// component runs here, or is being started.
     pub fn handle_declared(&mut self, app: &App, is_assigned: impl Fn(&LocalName) -> bool) {
-        let Some(update) = app.update.as_deref() else { return };
+        let Some(declared) = Declared::of(app, &self.sites) else { return };
+        let Declared { app, update, site } = declared;
         if self.trial(&app.name, update).is_some() {
             return;
         }
         let mut trial = Trial::new(update);
         let names = on_trial(app, update).map(|(name, _)| name);
         let ran = names.filter(|name| update.previous.components.contains_key(*name));
-        trial.held = ran.filter(|name| is_assigned(name)).cloned().collect();
-        trial.held.extend(self.own(Declared { app, update }).held);
+        let is_held =
+            |name: &&LocalName| site.map_or_else(|| is_assigned(name), SiteTrial::is_behind);
+        trial.held = ran.filter(is_held).cloned().collect();
+        trial.held.extend(self.own(declared).held);
         self.trials.insert(app.name.clone(), trial);
     }
 
@@ -172,21 +271,22 @@ impl Rollouts {
         }
     }
 
-    /// The parts of `app` that are in force on this node, if it has two versions.
+    /// The parts of `app` that are in force on this node, if it has two versions or sites.
     pub fn in_force(&self, app: &App) -> Option<InForce> {
-        self.in_force_with(app, |step| step)
+        self.in_force_with(app, false)
     }
 
     /// Like [`Rollouts::in_force`], but as a probe sees it: with the links and providers that apply
     /// once it has passed.
     pub fn in_force_for_probe(&self, app: &App) -> Option<InForce> {
-        self.in_force_with(app, |step| Step { has_passed: true, ..step })
+        self.in_force_with(app, true)
     }
 
-    fn in_force_with(&self, app: &App, adjust: impl Fn(Step) -> Step) -> Option<InForce> {
-        let update = app.update.as_deref()?;
+    fn in_force_with(&self, app: &App, is_for_probe: bool) -> Option<InForce> {
+        let declared = Declared::of(app, &self.sites)?;
+        let Declared { app, update, site } = declared;
         let outcome = self.outcome(&app.name, update);
-        let (own, unseen) = (self.own(Declared { app, update }), Trial::new(update));
+        let (own, unseen) = (self.own(declared), Trial::new(update));
         let trial = self.trial(&app.name, update).unwrap_or(&unseen);
         let is_under_way = outcome == Outcome::UnderWay;
         let step = |name: &LocalName| {
@@ -194,7 +294,7 @@ impl Rollouts {
             let previous = || update.previous.component_version(name);
             Step {
                 has_turn: is_proven || (is_under_way && trial.granted.contains(name)),
-                has_passed: is_proven || trial.passed.contains(name),
+                has_passed: is_for_probe || is_proven || trial.passed.contains(name),
                 is_proven_anywhere: self.proven_on(&app.name, update, name).next().is_some(),
                 is_held: trial.held.contains(name),
                 is_previous_rejected: !own.rejected.is_empty()
@@ -202,26 +302,53 @@ impl Rollouts {
                 is_probed_again: matches!(&trial.final_probe, FinalProbe::Due(due) if due == name),
             }
         };
-        let steps = on_trial(app, update).map(|(name, _)| (name, adjust(step(name)))).collect();
-        Some(InForce::new(app, update, outcome, &steps, is_under_way && trial.is_bystander))
+        let steps: BTreeMap<_, _> =
+            on_trial(app, update).map(|(name, _)| (name, step(name))).collect();
+        let mut in_force =
+            InForce::new(app, update, outcome, &steps, is_under_way && trial.is_bystander);
+        if is_for_probe && is_under_way && steps.values().any(|step| step.has_turn) {
+            in_force.app.providers.extend(app.providers.clone());
+        }
+        if let Some(site) = site {
+            let serve = |(other, is_newest): &(App, bool)| {
+                other_versions::serve(&mut in_force.app, other, *is_newest, &site.labels)
+            };
+            let others = site.others.iter().filter_map(serve).collect();
+            in_force.site = Some(SiteVersions { tried: app.clone(), at: site.at, others });
+        }
+        Some(in_force)
     }
 
-    /// The state of the update of `app`.
+    /// The state of an update of `app`: the declared one of an app without sites, or the trial in one unit.
     pub fn outcome(&self, app: &AppName, update: &Update) -> Outcome {
-        Outcome::of(update, self.verdicts.values().filter_map(|report| report.apps.get(app)))
+        let verdicts = self.verdicts.on(app, &update.id).map(|(_, verdict)| verdict);
+        let own = self.verdicts.get(self.me, app).filter(|own| own.update == update.id);
+        match Outcome::of(update, verdicts) {
+            Outcome::UnderWay if own.is_some_and(is_idle) => Outcome::Done,
+            outcome => outcome,
+        }
     }
 
-    /// The progress of the update of `app`. `placed` returns the nodes on which a component is to
-    /// run.
+    /// The progress of the update of `app`, which has no sites. `placed` returns the nodes on which a component is
+    /// to run.
     pub fn progress(
         &self,
         app: &App,
         placed: impl Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
     ) -> RolloutProgress {
         let Some(update) = app.update.as_deref() else { return RolloutProgress::default() };
+        self.count_proven(app, update, Placed::all(app, update, placed))
+    }
+
+    fn count_proven<'a>(
+        &self,
+        app: &App,
+        update: &Update,
+        placed: impl IntoIterator<Item = Placed<'a>>,
+    ) -> RolloutProgress {
         let mut nodes: BTreeMap<NodeId, bool> = BTreeMap::new();
         let mut unplaced = 0;
-        for Placed { name, nodes: all, .. } in Placed::all(app, update, placed) {
+        for Placed { name, nodes: all, .. } in placed {
             unplaced += usize::from(all.is_empty());
             for node in all {
                 *nodes.entry(node).or_insert(true) &=
@@ -239,32 +366,40 @@ impl Rollouts {
         now: Time,
         wall: UnixMillis,
         apps: impl IntoIterator<Item = &'a App>,
-        mesh: &Surroundings<P, H>,
+        mesh: &Surroundings<'_, P, H>,
         out: &mut Vec<Output>,
     ) where
         P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
         H: Fn(&ComponentId) -> Health,
     {
         let mut trials = std::mem::take(&mut self.trials);
+        let mut sites = std::mem::take(&mut self.sites);
         self.wakes = Time::NEVER;
         let mut has_news = self.unwritten.is_some_and(|at| at <= now);
         for app in apps {
-            let Some(update) = app.update.as_deref() else { continue };
-            let known = trials.remove(&app.name).filter(|trial| trial.id == update.id);
-            let mut trial = known.unwrap_or_else(|| Trial::new(update));
-            let declared = Declared { app, update };
+            let Some(declared) = Declared::of(app, &sites) else { continue };
+            let known = trials.remove(&app.name).filter(|trial| trial.id == declared.update.id);
+            let mut trial = known.unwrap_or_else(|| Trial::new(declared.update));
             has_news |= self.advance((now, wall), declared, &mut trial, mesh, out);
             self.trials.insert(app.name.clone(), trial);
         }
+        sites.retain(|app, _| self.trials.contains_key(app));
+        self.sites = sites;
         if has_news {
-            let own = self.verdicts.entry(self.me).or_default();
             // Drop the verdicts on updates that were replaced in the meantime.
-            let trials = &self.trials;
-            own.apps.retain(|app, verdict| {
-                trials.get(app).is_some_and(|trial| trial.id == verdict.update)
-            });
-            out.push(Output::Write(own.clone()));
+            for (app, verdict) in self.verdicts.of_node(self.me).apps {
+                if self.trials.get(&app).is_none_or(|trial| trial.id != verdict.update) {
+                    self.verdicts.set(self.me, &app, None, None);
+                }
+            }
+            out.push(Output::Write(self.verdicts.of_node(self.me)));
             self.unwritten = Some(now.plus(REWRITE_DELAY));
+        }
+        self.report_as_pilot(now, out);
+        for (app, shelf) in self.shelves.iter_mut().filter(|(app, _)| self.sites.contains_key(*app))
+        {
+            let unsaved = shelf.unsaved(self.verdicts.get(self.me, app));
+            out.extend(unsaved.map(|kept| Output::Keep(app.clone(), kept)));
         }
         self.wakes = self.unwritten.into_iter().fold(self.wakes, Time::min);
     }
@@ -274,15 +409,38 @@ impl Rollouts {
         self.wakes
     }
 
+    /// Writes this node's reports as a pilot, if the records have others.
+    fn report_as_pilot(&mut self, now: Time, out: &mut Vec<Output>) {
+        let reports = self.sites.iter();
+        let apps =
+            reports.filter_map(|(app, site)| Some((app.clone(), site.pilot_verdict(self, app)?)));
+        let report = PilotVerdicts { apps: apps.collect() };
+        let stored = |app: &AppName| self.verdicts.pilots.get(&self.me)?.apps.get(app);
+        if report.apps.iter().all(|(app, verdict)| stored(app) == Some(verdict)) {
+            self.piloting = None;
+            return;
+        }
+        let again = match &self.piloting {
+            Some((written, at)) if *written == report && now < *at => *at,
+            _ => {
+                out.push(Output::WritePilot(report.clone()));
+                now.plus(REWRITE_DELAY)
+            }
+        };
+        self.piloting = Some((report, again));
+        self.wake(again);
+    }
+
     fn trial(&self, app: &AppName, update: &Update) -> Option<&Trial> {
         self.trials.get(app).filter(|trial| trial.id == update.id)
     }
 
     /// This node's verdict on an update so far.
-    fn own(&self, Declared { app, update }: Declared<'_>) -> UpdateVerdict {
+    fn own(&self, Declared { app, update, site }: Declared<'_>) -> UpdateVerdict {
         let mut verdict = UpdateVerdict::new(update.id.clone());
-        match self.verdicts.get(&self.me).and_then(|own| own.apps.get(&app.name)) {
-            Some(known) if known.update == update.id => return known.clone(),
+        let last = self.verdicts.get(self.me, &app.name);
+        match last {
+            Some(known) if known.update == update.id => verdict = known.clone(),
             Some(known) if !known.rejected.is_empty() => {
                 let previous = &update.previous;
                 let versions =
@@ -291,6 +449,7 @@ impl Rollouts {
             }
             _ => {}
         }
+        verdict.site = site.map(|site| Box::new(site.verdict(last)));
         verdict
     }
 
@@ -301,17 +460,22 @@ impl Rollouts {
         update: &Update,
         name: &LocalName,
     ) -> impl Iterator<Item = NodeId> {
-        let nodes = self.verdicts.keys().copied();
-        nodes.filter(move |node| self.is_proven(*node, app, &update.id, name))
+        let verdicts = self.verdicts.on(app, &update.id);
+        verdicts.filter(move |(_, verdict)| verdict.healthy.contains(name)).map(|(node, _)| node)
     }
 
     /// Whether a node reports that a component has proven itself there.
     pub fn is_proven(&self, node: NodeId, app: &AppName, id: &str, name: &LocalName) -> bool {
-        let verdict = self.verdicts.get(&node).and_then(|report| report.apps.get(app));
+        let verdict = self.verdicts.get(node, app);
         verdict.is_some_and(|verdict| verdict.update == id && verdict.healthy.contains(name))
     }
 
     fn wake(&mut self, at: Time) {
         self.wakes = self.wakes.min(at);
     }
+}
+
+/// Whether the node of `verdict` took the version without a trial, because its unit had nothing to try.
+fn is_idle(verdict: &UpdateVerdict) -> bool {
+    verdict.site.as_ref().is_some_and(|site| site.is_idle)
 }

@@ -23,6 +23,7 @@ use super::NodeArgs;
 use super::compiling;
 use super::output::{notes, print, print_json};
 use super::units::{SECONDS, duration};
+use super::up::label;
 
 #[derive(Args)]
 pub(super) struct Apply {
@@ -36,7 +37,7 @@ pub(super) struct Apply {
 }
 
 /// The options of every command that declares an app.
-#[derive(Args, Debug, Clone, Copy)]
+#[derive(Args, Debug, Clone)]
 pub(super) struct Declare {
     /// Time to wait until the app runs, in seconds or with a unit (5min). The default is 30, plus the time for
     /// compiling and for an update. With 0, exit status 0 only means that the app is declared.
@@ -47,7 +48,7 @@ pub(super) struct Declare {
 }
 
 /// The permitted side effects and the preconditions of a declaration.
-#[derive(Args, Debug, Clone, Copy, Default)]
+#[derive(Args, Debug, Clone, Default)]
 pub(crate) struct Changes {
     /// Change nothing unless the app is still at this version, as listed by `wattle history`; 0 if it must not be
     /// declared yet.
@@ -67,12 +68,22 @@ pub(crate) struct Changes {
     /// without this flag continues it.
     #[arg(long)]
     pause: bool,
+    /// Update only the sites or nodes with this label, or try a failed version there again; exit status 0 then only
+    /// means that it runs there. The same command without this flag updates the others. Repeat it for more sites.
+    #[arg(long, value_name = "LABEL=VALUE", value_parser = label, conflicts_with_all = ["pause", "at_once"])]
+    only: Vec<(String, String)>,
 }
 
 impl Changes {
     /// No staged rollout, for a developer who wants to see an edit at once.
-    pub(crate) const AT_ONCE: Self =
-        Self { if_version: None, take_over: false, new_stores: true, at_once: true, pause: false };
+    pub(crate) const AT_ONCE: Self = Self {
+        if_version: None,
+        take_over: false,
+        new_stores: true,
+        at_once: true,
+        pause: false,
+        only: Vec::new(),
+    };
 }
 
 /// The promise of a command that has declared an app and exits with status 0.
@@ -81,9 +92,9 @@ impl Changes {
 pub(super) enum State {
     /// The declared version runs.
     Running,
-    /// It is healthy on the first nodes, and the others wait (`--pause`).
+    /// It is healthy on the first nodes, and the others wait (`--pause`, `--only`).
     Paused,
-    /// It is declared, and nothing else is known (`--wait 0`).
+    /// It is declared, and nothing else is known (`--wait 0`), or it waits for its machines.
     Declared,
 }
 
@@ -143,7 +154,7 @@ impl Declare {
             _ => Some(FirstCalls::before(node, &name).await?),
         };
         let mut sent = BTreeSet::new();
-        let declared = app.apply(client, self.changes, &mut sent);
+        let declared = app.apply(client, self.changes.clone(), &mut sent);
         let ApplyReply { mut notes, .. } = compiling::told(client, None, declared).await?;
         let Some(first_calls) = first_calls else {
             notes.push(format!(
@@ -160,7 +171,7 @@ impl Declare {
             migrations(false).run().await?;
             let patience = until.map(|until| until.saturating_duration_since(Instant::now()));
             let (state, mut notes) =
-                watch::until_running(client, app, patience, self.changes.pause).await?;
+                watch::until_running(client, app, patience, &self.changes).await?;
             notes.extend(migrations(true).run().await?);
             anyhow::Ok((state, notes))
         };
@@ -185,11 +196,14 @@ impl Declare {
 /// A command with these arguments for the same node, as an operator types it.
 pub(super) fn command_line(node: &NodeArgs, args: &[&str]) -> String {
     let flags = node.flags();
-    let words = args.iter().copied().chain(flags.iter().map(String::as_str)).map(|word| {
-        let is_plain = word.chars().all(|c| c.is_alphanumeric() || "-_./:#=@+,".contains(c));
-        if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', "'\\''")) }
-    });
+    let words = args.iter().copied().chain(flags.iter().map(String::as_str)).map(shell_word);
     format!("wattle {}", words.collect::<Vec<_>>().join(" "))
+}
+
+/// An argument, quoted if a shell needs that.
+fn shell_word(word: &str) -> String {
+    let is_plain = word.chars().all(|c| c.is_alphanumeric() || "-_./:#=@+,".contains(c));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', "'\\''")) }
 }
 
 /// Sends a manifest and its components to a node. Nothing is sent if the manifest is invalid.

@@ -98,7 +98,7 @@ impl Deploy {
             Some(self.declare.run(&self.node, &client, &app).await?)
         };
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let urls = urls(&nodes.nodes, &app.manifest().http);
+        let urls = urls::of_manifest(&nodes.nodes, app.manifest());
         if self.node.json {
             let (state, notes) = applied.map(|applied| (applied.state, applied.notes)).unzip();
             let applied = state.is_some() && !plan.changes.is_empty();
@@ -111,8 +111,14 @@ impl Deploy {
             return Ok(());
         }
         let names = nodes.names();
-        let urls: String = urls.iter().map(|url| format!("  {}\n", line(url, &names))).collect();
-        print(&format!("{name} answers at\n{urls}"))
+        let (urls, more) = urls::shortened(urls);
+        let mut lines: String =
+            urls.iter().map(|url| format!("  {}\n", line(url, &names))).collect();
+        if more > 0 {
+            lines +=
+                &format!("  and on {more} more nodes; all are in: wattle status {name} --json\n");
+        }
+        print(&format!("{name} answers at\n{lines}"))
     }
 
     fn command(&self) -> String {

@@ -75,7 +75,11 @@ fn listed(versions: &[VersionInfo], went_back: bool) -> Result<String> {
         let current = match (is_current, health) {
             (true, _) if went_back => ", which failed and was rolled back",
             (true, Some(VersionHealth::Failed)) => ", current, failed",
+            (true, Some(VersionHealth::MostSites)) => ", current, failed at some sites",
+            (true, Some(VersionHealth::SomeSites)) => ", current at some sites only",
             (true, _) => ", current",
+            (false, Some(VersionHealth::MostSites)) => ", failed at some sites",
+            (false, Some(VersionHealth::SomeSites)) => ", healthy at some sites only",
             (false, Some(VersionHealth::Failed)) => ", failed",
             (false, Some(VersionHealth::Unproven)) => ", never healthy",
             (false, _) => "",

@@ -4,6 +4,7 @@ mod call_stats;
 mod change_error;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod kept_files;
 pub(crate) mod link_check;
 mod node_values;
 mod replicas;
@@ -14,6 +15,7 @@ mod updates;
 
 pub(crate) use call_stats::call_stats;
 pub(crate) use change_error::{ChangeError, Notes};
+pub(crate) use kept_files::KeptFiles;
 pub(crate) use link_check::is_built_in;
 pub(crate) use node_values::{ComponentConfig, NodeValues, values_digest};
 pub use node_values::{Readers, ValueSources};

@@ -26,7 +26,7 @@ use wattle_node_storage::state::{
 };
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
-use crate::apps::{NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
+use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
 use crate::data_access::DataAccess;
@@ -151,7 +151,7 @@ impl Node {
             Arc::new(Processes::new(process_publishers, data_dir.processes(as_own_users())));
         let logs = Arc::new(Logs::open(&data_dir.logs()));
         let homes = Arc::new(StoreHomes::open(data_dir.homes()));
-        let updates = Arc::new(Updates::new(id));
+        let updates = Arc::new(Updates::open(id, KeptFiles(data_dir.rollouts())));
         let executor = Arc::new(CallExecutor::new(work));
         let backends = Arc::new(Backends::default());
         let known_damage = Arc::new(KnownDamage::default());
@@ -367,6 +367,7 @@ impl Node {
             updates: self.updates.clone(),
             running: self.running.clone(),
             replicas: self.replicas.clone(),
+            loader: self.loader.clone(),
         };
         tasks.spawn(updates::run(driver, mesh.clone(), stop.clone()));
         let prefetcher = Prefetcher {

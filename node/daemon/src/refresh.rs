@@ -129,12 +129,12 @@ impl StateRefresher {
             return;
         }
         let is_of_apps_only = changed.is_some();
-        let in_force = |app: &App| self.updates.in_force(app, &self.running);
+        let labels = self.state.with_labels(Clone::clone);
+        let in_force = |app: &App| self.updates.in_force(app, (&records, &labels), &self.running);
         let desired = Arc::new(match changed {
             Some(apps) => before.with_changed(apps, records.iter(), in_force, self.state.now()),
             None => {
                 self.updates.read(&records);
-                let labels = self.state.with_labels(Clone::clone);
                 DesiredState::of_node(Some(self.state.id()), records.iter(), &labels, in_force)
                     .after(&before, self.state.now())
             }

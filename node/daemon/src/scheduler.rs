@@ -268,6 +268,10 @@ impl Scheduler {
                         ReplicaStatus::Starting => Status::Starting,
                         ReplicaStatus::Running => Status::Running,
                         ReplicaStatus::Failed(why) => Status::Failed(why),
+                        ReplicaStatus::Retrying(why) => {
+                            self.running.set_retrying(id, why);
+                            continue;
+                        }
                     };
                     self.running.set_status(id, status);
                 }

@@ -1,18 +1,22 @@
 //! Updates apps: drives the state machine that decides which version runs here (`wattle_mesh_core::rollout`), reports
 //! the new version's health to it, and records this node's verdicts.
 
+mod sites;
+
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
-use wattle_contracts::record::{App, ComponentSpec};
+use wattle_contracts::record::{App, ComponentSpec, RecordBody, RecordKey};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::reconciler::{RolloutInputs, placed_on_trial};
 use wattle_mesh_core::rollout::{Outcome, Output, RolloutProgress};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, View, WallClock};
 
+pub(crate) use self::sites::{NodeNamer, describe_sites};
 use crate::apps::{Replicas, Running, Updates};
+use crate::artifacts::ArtifactLoader;
 use crate::refresh::StateRefresher;
 use crate::state::NodeState;
 
@@ -23,6 +27,7 @@ pub(crate) struct UpdateDriver {
     pub(crate) updates: Arc<Updates>,
     pub(crate) running: Arc<Running>,
     pub(crate) replicas: Arc<Replicas>,
+    pub(crate) loader: Arc<ArtifactLoader>,
 }
 
 /// Takes part in updates until `stop`.
@@ -56,15 +61,13 @@ async fn step(driver: &UpdateDriver, mesh: &Mesh) -> Time {
     // Persist this node's verdicts before acting on them.
     let (writes, others): (Vec<_>, Vec<_>) =
         out.into_iter().partition(|output| matches!(output, Output::Write(_)));
-    let has_changed = !writes.is_empty() || !others.is_empty();
+    let has_changed =
+        writes.iter().chain(&others).any(|output| !matches!(output, Output::Keep(..)));
     for output in writes.into_iter().chain(others) {
         match output {
-            Output::Write(report) => {
-                let (key, body) = report.to_record(driver.state.id());
-                if let Err(error) = mesh.put_record(key, body).await {
-                    tracing::warn!(%error, "failed to record the progress of app updates; trying again");
-                }
-            }
+            Output::Write(report) => write(mesh, report.to_record(driver.state.id())).await,
+            Output::WritePilot(report) => write(mesh, report.to_record(driver.state.id())).await,
+            Output::Keep(app, kept) => driver.updates.keep(app, kept).await,
             Output::Changed(app) => tracing::debug!(%app, "switched to another version"),
             Output::Ended { app, outcome } => log(&app, &outcome),
         }
@@ -74,6 +77,12 @@ async fn step(driver: &UpdateDriver, mesh: &Mesh) -> Time {
         driver.state.wake_scheduler();
     }
     due
+}
+
+async fn write(mesh: &Mesh, (key, body): (RecordKey, RecordBody)) {
+    if let Err(error) = mesh.put_record(key, body).await {
+        tracing::warn!(%error, "failed to record the progress of app updates; trying again");
+    }
 }
 
 /// Feeds the current state to the state machine. Returns its next deadline and its outputs.
@@ -91,6 +100,7 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
             let stats = driver.running.actor(id).map(|actor| actor.stats()).unwrap_or_default();
             (stats.calls, stats.failures)
         },
+        has_files: &|spec| spec.artifacts().all(|(digest, _)| driver.loader.holds(digest)),
         is_only_member: &|| mesh.members(wall).iter().all(|member| *member == driver.state.id()),
     };
     let has_joined = inputs.has_joined(driver.state.now());

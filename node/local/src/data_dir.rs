@@ -206,6 +206,11 @@ impl DataDir {
         self.root.join("homes")
     }
 
+    /// The folder with the versions that the sites of each app run.
+    pub fn rollouts(&self) -> PathBuf {
+        self.root.join("rollouts")
+    }
+
     /// The folder of the components' logs.
     pub fn logs(&self) -> PathBuf {
         self.root.join("logs")

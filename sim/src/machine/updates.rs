@@ -1,13 +1,15 @@
 //! Drives the rollouts of `mesh::core`.
 
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy, UpdateVerdicts};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
+use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy};
 use wattle_mesh_core::reconciler::RolloutInputs;
-use wattle_mesh_core::rollout::{InForce, Output, Rollouts, on_trial};
+use wattle_mesh_core::rollout::{InForce, Output, Rollouts, UpdateRequest, on_trial};
+use wattle_mesh_core::routing::{KnownNode as _, MeshView as _};
 use wattle_mesh_core::time::Time;
 
-use super::{Cx, Machine, Wake};
+use super::{Cx, Effect, Machine, Then, Wake};
 use crate::mutant::Mutant;
+use crate::simulated_mesh::disk::{DiskContents, Op};
 use crate::simulated_mesh::event::SimEvent;
 
 /// The updates in which a node takes part.
@@ -18,8 +20,10 @@ pub(super) struct Updates {
 }
 
 impl Updates {
-    pub(super) fn new(me: NodeId) -> Self {
-        Self { rollouts: Rollouts::new(me), wakes: Time::NEVER }
+    pub(super) fn load(me: NodeId, disk: &DiskContents) -> Self {
+        let mut rollouts = Rollouts::new(me);
+        disk.app_versions().iter().for_each(|(app, kept)| rollouts.handle_kept(app, kept.clone()));
+        Self { rollouts, wakes: Time::NEVER }
     }
 }
 
@@ -27,9 +31,15 @@ impl Machine {
     /// Declares an app here. A running app is updated, if every node can read the update's record.
     pub(crate) fn declare(&mut self, app: &App, policy: &UpdatePolicy, cx: &mut Cx<'_>) {
         let key = RecordKey::App(app.name.clone());
-        let record = self.records().and_then(|set| set.get(&key)).filter(|_| self.mixed.is_none());
-        let rollouts = &self.updates.rollouts;
-        let update = record.and_then(|record| rollouts.begin(record, app, policy, false, cx.wall));
+        let record = self.records().and_then(|set| set.get(&key)).map(|record| &**record);
+        let known: Vec<_> = self.node.known_nodes().collect();
+        let nodes = known.iter().map(|node| (node.labels(), node.is_alive()));
+        let nodes: Vec<_> = nodes.chain([(&*self.labels, true)]).collect();
+        let (only, now) = (&LabelSelector::new(), cx.wall);
+        let request = UpdateRequest { policy, is_paused: false, only, nodes: &nodes, now };
+        let update =
+            self.updates.rollouts.plan(record, app, &request).filter(|_| self.mixed.is_none());
+        drop(known);
         let app = App { update: update.map(Box::new), ..app.clone() };
         self.edit(key, RecordBody::of_app(app), cx);
     }
@@ -46,8 +56,10 @@ impl Machine {
 
     /// Registers the declared updates, before the desired state is built from them.
     pub(super) fn register_updates(&mut self) {
-        let records = self.replicator.records().into_iter().flat_map(|set| set.iter());
-        for app in records.filter_map(|record| record.app()) {
+        let Some(records) = self.replicator.records() else { return };
+        for (record, app) in records.iter().filter_map(|record| Some((record, record.app()?))) {
+            let get = |key: &RecordKey| records.get(key).map(|record| &**record);
+            self.updates.rollouts.handle_record(record, &self.labels, get);
             let statuses = &self.scheduler.replicas.statuses;
             self.updates.rollouts.handle_declared(app, |name| {
                 statuses.contains_key(&ComponentId::new(app.name.clone(), name.clone()))
@@ -70,9 +82,7 @@ impl Machine {
         for key in keys {
             let record = self.replicator.records().and_then(|set| set.get(key));
             let Some(record) = record else { continue };
-            let Some(report) = UpdateVerdicts::of(record) else { continue };
-            self.updates.rollouts.handle_verdicts(record.version.writer, report);
-            is_news = true;
+            is_news |= self.updates.rollouts.handle_report(record) == Some(true);
         }
         if is_news {
             self.refresh_desired_state(cx.now);
@@ -99,6 +109,8 @@ impl Machine {
                 let stats = real.map(|(guests, version)| guests.stats(id, version));
                 stats.map_or((0, 0), |stats| (stats.calls, stats.failures))
             },
+            // Fetching is only the time that it takes.
+            has_files: &|_| true,
             is_only_member: &|| self.members.len() <= 1,
         };
         let rollouts = &mut self.updates.rollouts;
@@ -113,6 +125,14 @@ impl Machine {
                 Output::Write(report) => {
                     let (key, body) = report.to_record(self.me);
                     self.put_record(key, body, cx);
+                }
+                Output::WritePilot(report) => {
+                    let (key, body) = report.to_record(self.me);
+                    self.put_record(key, body, cx);
+                }
+                Output::Keep(app, kept) => {
+                    let ops = vec![Op::AppVersions(app, Box::new(kept))];
+                    cx.out.push(Effect::Write { ops, then: Then::Nothing });
                 }
                 Output::Changed(_) => {
                     self.refresh_desired_state(cx.now);

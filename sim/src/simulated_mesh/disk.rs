@@ -10,10 +10,11 @@ use std::sync::Arc;
 
 use rand::Rng;
 use wattle_contracts::control::RecordMessage;
-use wattle_contracts::id::{NodeId, Subject};
+use wattle_contracts::id::{AppName, NodeId, Subject};
 use wattle_contracts::message::Group;
 use wattle_mesh_core::outbox::{OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage};
 use wattle_mesh_core::records::{Stored, Write};
+use wattle_mesh_core::rollout::KeptVersions;
 use wattle_mesh_core::versions::Versions;
 
 use self::records::RecordDisk;
@@ -60,6 +61,8 @@ pub enum Op {
     Said(u64),
     /// The wire versions that peers have announced.
     Versions(Versions),
+    /// The kept versions of an app with sites.
+    AppVersions(AppName, Box<KeptVersions>),
     /// The body of a durable message, stored only if a component reads it.
     Body(u64, Arc<[u8]>),
     /// The encoded directory of sites.
@@ -80,6 +83,7 @@ pub struct DiskContents {
     said: u64,
     sites: Vec<u8>,
     versions: Versions,
+    app_versions: BTreeMap<AppName, KeptVersions>,
     stores: DiskStores,
     bodies: BTreeMap<u64, Arc<[u8]>>,
 }
@@ -204,6 +208,11 @@ impl DiskContents {
         &self.versions
     }
 
+    /// The kept versions of the apps with sites.
+    pub fn app_versions(&self) -> &BTreeMap<AppName, KeptVersions> {
+        &self.app_versions
+    }
+
     /// The body of a message that waits: zeros of its size, if it was published without one.
     pub fn body(&self, sequence: u64) -> Vec<u8> {
         match self.bodies.get(&sequence) {
@@ -245,6 +254,7 @@ impl DiskContents {
             Op::Remember(nodes) => self.remembered = nodes,
             Op::Said(number) => self.said = number,
             Op::Versions(versions) => self.versions = versions,
+            Op::AppVersions(app, kept) => _ = self.app_versions.insert(app, *kept),
             Op::Body(sequence, body) => _ = self.bodies.insert(sequence, body),
             Op::Sites(sites) => self.sites = sites,
             Op::Store => {}

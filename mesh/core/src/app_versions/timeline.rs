@@ -62,7 +62,7 @@ impl<'a> Timeline<'a> {
                 continue;
             }
             judged.push(version.app);
-            if *health == VersionHealth::Healthy {
+            if matches!(health, VersionHealth::Healthy | VersionHealth::MostSites) {
                 healthy.push(*version);
             }
         }
@@ -142,6 +142,16 @@ mod tests {
         assert_eq!(target(&history, Some(&shop("/b", None))), Some(1));
         assert_eq!(target(&history, Some(&shop("/e", Some("/d")))), Some(4), "it finished");
         assert_eq!(target(&history[2..], None), None);
+    }
+
+    #[test]
+    fn revert_takes_a_version_that_most_sites_ran_and_skips_one_that_only_some_did() {
+        let history = [
+            (shop("/a", None), Some(Healthy)),
+            (shop("/b", Some("/a")), Some(VersionHealth::MostSites)),
+            (shop("/c", Some("/b")), Some(VersionHealth::SomeSites)),
+        ];
+        assert_eq!(target(&history, Some(&shop("/d", Some("/b")))), Some(2));
     }
 
     #[test]

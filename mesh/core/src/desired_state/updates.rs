@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName};
-use wattle_contracts::record::{App, ComponentSpec, Declaration, Link, LinkKey, Update, Version};
+use wattle_contracts::record::{
+    App, ComponentSpec, Declaration, Hlc, Link, LinkKey, Update, Version,
+};
 
 use super::{ConfigOverrides, DesiredState, artifacts_of};
 use crate::links::Links;
-use crate::rollout::{InForce, Outcome, StartupCheck, before, on_trial};
+use crate::rollout::{InForce, Outcome, SiteVersions, StartupCheck, before, on_trial};
 use crate::routes::Routes;
 
 /// An app with a current or finished update.
@@ -17,8 +19,10 @@ use crate::routes::Routes;
 pub struct AppUpdate {
     /// The app with both versions, as its record declares it.
     pub declared: App,
-    /// The state of the update.
+    /// The state of the update; in this node's unit, if the app has sites.
     pub outcome: Outcome,
+    /// The versions of this node's unit, if the app has sites.
+    site: Option<SiteVersions>,
     /// The components that run here in the previous version.
     former: BTreeSet<LocalName>,
     /// The components that have to prove themselves.
@@ -42,14 +46,18 @@ pub(super) struct OtherVersion {
 impl AppUpdate {
     /// Splits `in_force` into the update and the app that applies on this node.
     pub(super) fn new(declared: &App, in_force: InForce) -> (Self, App) {
-        let InForce { app, outcome, former, pending, fallbacks, pinned, checks } = in_force;
-        let previous = declared.update.iter().flat_map(|update| &update.previous.components);
+        let InForce { app, outcome, former, pending, fallbacks, pinned, checks, site } = in_force;
+        let tried = site.as_ref().map_or(declared, |site| &site.tried);
+        let previous = tried.update.iter().flat_map(|update| &update.previous.components);
         let fallbacks = previous.filter(|(name, _)| fallbacks.contains(*name));
         let fallbacks = fallbacks.map(|(name, spec)| (name.clone(), spec.clone())).collect();
-        let on_trial = declared.update.iter().flat_map(|update| on_trial(declared, update));
+        let on_trial = tried.update.iter().flat_map(|update| on_trial(tried, update));
         let on_trial = on_trial.map(|(name, _)| name.clone()).collect();
         let declared = declared.clone();
-        (Self { declared, outcome, former, on_trial, pending, fallbacks, pinned, checks }, app)
+        (
+            Self { declared, outcome, site, former, on_trial, pending, fallbacks, pinned, checks },
+            app,
+        )
     }
 
     /// Applies the configuration overrides to the fallbacks, and confines them to the site of `labels`.
@@ -63,12 +71,39 @@ impl AppUpdate {
 
     /// Whether this node may exchange calls with nodes that run the other version.
     pub(super) fn is_mixed(&self) -> bool {
-        self.outcome.is_mixed() || !self.fallbacks.is_empty()
+        self.outcome.is_mixed() || !self.fallbacks.is_empty() || !self.of_other_units().is_empty()
     }
 
-    /// The update: the previous version, and the checks that the new one must pass.
+    /// The update: the previous version, and the checks that the new one must pass. In an app with sites, it is the
+    /// one of this node's unit.
     pub fn update(&self) -> Option<&Update> {
-        self.declared.update.as_deref()
+        self.tried().update.as_deref()
+    }
+
+    /// The new version on this node, with its update. A site that is held back has an earlier one than `declared`.
+    pub fn tried(&self) -> &App {
+        self.site.as_ref().map_or(&self.declared, |site| &site.tried)
+    }
+
+    /// The time of the declaration that this node runs `component` by, unless that is the current record.
+    pub(super) fn declared_at(&self, component: &LocalName) -> Option<Hlc> {
+        let is_rolled_back = self.site.is_some() && matches!(self.outcome, Outcome::WentBack(_));
+        if is_rolled_back || !self.takes(component) {
+            return self.update().map(|update| update.since);
+        }
+        self.site.as_ref().map(|site| site.at)
+    }
+
+    fn of_other_units(&self) -> &[App] {
+        self.site.as_ref().map_or(&[], |site| &site.others)
+    }
+
+    /// The versions whose links and routes other nodes may be using.
+    fn other_versions(&self) -> Vec<App> {
+        let is_updating = self.outcome.is_mixed() || !self.fallbacks.is_empty();
+        let update = self.update().filter(|_| is_updating);
+        let own = update.map(|update| [before(self.tried(), update), self.tried().alone()]);
+        own.into_iter().flatten().chain(self.of_other_units().iter().cloned()).collect()
     }
 
     /// Whether a component is to run here in the new version.
@@ -88,14 +123,14 @@ pub(super) fn other_versions<'a>(
     updates: impl Iterator<Item = (&'a AppUpdate, Version)>,
     overrides: &[(&LinkKey, &Link, Version)],
 ) -> Vec<OtherVersion> {
-    let (mut former, mut new) = (Vec::new(), Vec::new());
-    for (one, version) in updates.filter(|(one, _)| one.is_mixed()) {
-        let Some(update) = one.update() else { continue };
-        former.push((before(&one.declared, update), version));
-        new.push((one.declared.alone(), version));
+    // A table holds at most one version of each app.
+    let mut all = BTreeMap::<usize, Vec<_>>::new();
+    for (one, version) in updates {
+        for (at, app) in one.other_versions().into_iter().enumerate() {
+            all.entry(at).or_default().push((app, version));
+        }
     }
-    let all = [former, new].into_iter().filter(|apps| !apps.is_empty());
-    let tables = all.map(|apps| {
+    let tables = all.into_values().map(|apps| {
         let apps = || apps.iter().map(|(app, version)| (app, *version));
         let links = Links::new(apps(), overrides.iter().copied());
         OtherVersion { links, routes: Routes::new(apps()) }
@@ -146,7 +181,8 @@ impl DesiredState {
         let own = self.declaration(id)?;
         match self.update(&id.app) {
             Some(update) if update.outcome.is_mixed() => {
-                Some(Declaration { app: self.version(&id.app)?.at, ..own })
+                let at = update.site.as_ref().map(|site| site.at);
+                Some(Declaration { app: at.or(self.version(&id.app).map(|one| one.at))?, ..own })
             }
             _ => Some(own),
         }
@@ -167,6 +203,10 @@ impl DesiredState {
     /// Whether a node that reports the declaration `said` for `id` runs an accepted version.
     pub fn accepts(&self, id: &ComponentId, said: &Declaration) -> bool {
         let Some(own) = self.declaration(id) else { return false };
+        // Each site runs the version that works there, for any length of time.
+        if self.update(&id.app).is_some_and(|update| update.site.is_some()) {
+            return own.config == said.config && said.app != Hlc::default();
+        }
         let update = self.update(&id.app).filter(|_| self.is_on_trial(id));
         let since = update.and_then(AppUpdate::update).map(|update| update.since);
         let new = update.and_then(|_| self.version(&id.app)).map(|version| version.at);
@@ -177,7 +217,11 @@ impl DesiredState {
     pub(super) fn artifacts_of_both(&self, app: &AppName) -> impl Iterator<Item = Digest> {
         self.update(app).into_iter().flat_map(|one| {
             let former = one.update().into_iter().flat_map(|update| artifacts_of(&update.previous));
-            artifacts_of(&one.declared).chain(former)
+            let released = one.declared.update.iter().flat_map(|one| artifacts_of(&one.previous));
+            artifacts_of(&one.declared)
+                .chain(artifacts_of(one.tried()))
+                .chain(former)
+                .chain(released)
         })
     }
 }

@@ -19,6 +19,9 @@ pub enum ReplicaStatus {
     Running,
     /// It can't be started, for this reason.
     Failed(String),
+    /// It is being started again, after it has failed for this reason. Until that succeeds it counts as failed, so
+    /// that a substitute on another node goes on.
+    Retrying(String),
 }
 
 /// An action of the [`Reconciler`](super::Reconciler), for its driver to execute.
@@ -123,7 +126,7 @@ impl ReplicaTable {
     /// The reason why `id` is failing, if it is.
     pub(super) fn failure(&self, id: &ComponentId) -> Option<&str> {
         match self.statuses.get(id)? {
-            ReplicaStatus::Failed(why) => Some(why),
+            ReplicaStatus::Failed(why) | ReplicaStatus::Retrying(why) => Some(why),
             ReplicaStatus::Starting | ReplicaStatus::Running => None,
         }
     }

@@ -164,6 +164,21 @@ fn a_failed_start_is_announced_and_retried_soon_and_then_less_often() {
 }
 
 #[test]
+fn a_slow_substitute_keeps_starting_while_the_failed_replica_is_retried() {
+    let mut mesh = TestMesh::new(2, declared(1, 1));
+    let [first, second] = mesh.ranked()[..] else { panic!("two nodes") };
+    mesh.reconcile(first);
+    mesh.finish(first, false);
+    assert!(has_start(&mesh.reconcile(second)));
+    mesh.now = mesh.now.plus(FIRST_RETRY_DELAY);
+    assert!(has_start(&mesh.reconcile(first)));
+    assert!(mesh.nodes[first].runs.failing.contains_key(&web()));
+    assert_eq!(mesh.reconcile(second), []);
+    mesh.finish(first, true);
+    assert!(mesh.nodes[first].runs.failing.is_empty());
+}
+
+#[test]
 fn a_withdrawn_declaration_cancels_its_start_and_the_result_is_ignored() {
     let mut mesh = serving_first();
     mesh.desired = declared(2, 1);

@@ -4,11 +4,12 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::ComponentSpec;
 use wattle_contracts::trust::UnixMillis;
 
-use super::ReplicaTable;
+use super::{ReplicaStatus, ReplicaTable};
 use crate::desired_state::DesiredState;
 use crate::live_nodes::LiveNodes;
 use crate::placement::place;
-use crate::rollout::{Health, Output, Rollouts, Surroundings, replicas_on_trial};
+use crate::rollout::{Health, Output, Rollouts, Surroundings, replicas_on_trial, site_label};
+use crate::routing::carries;
 use crate::time::Time;
 use crate::timers::JOIN_TIME;
 
@@ -24,6 +25,8 @@ pub struct RolloutInputs<'a> {
     pub replica_count: &'a dyn Fn(&ComponentId, &ComponentSpec) -> u32,
     /// The number of calls of a replica of this node, and the number of those that failed.
     pub call_counts: &'a dyn Fn(&ComponentId) -> (u64, u64),
+    /// Whether this node holds the files of a component.
+    pub has_files: &'a dyn Fn(&ComponentSpec) -> bool,
     /// Whether this node is the only member of the mesh.
     pub is_only_member: &'a dyn Fn() -> bool,
 }
@@ -49,6 +52,7 @@ impl RolloutInputs<'_> {
                 placed_on_trial(self.nodes, id, spec, (self.replica_count)(id, spec))
             },
             health: |id: &ComponentId| self.health(id),
+            labels: &|node| self.nodes.get(node).map(|node| node.labels),
             has_joined,
         };
         let (apps, mut out) = (self.desired.updates().map(|update| &update.declared), Vec::new());
@@ -67,7 +71,19 @@ impl RolloutInputs<'_> {
             let (calls, failures) = (self.call_counts)(id);
             return Health::Running { calls, failures };
         }
-        replicas.failure(id).map_or(Health::Starting, |why| Health::Failing(why.into()))
+        let spec = desired.app(&id.app).and_then(|app| app.components.get(&id.name));
+        let has_sites =
+            desired.update(&id.app).is_some_and(|one| site_label(&one.declared).is_some());
+        match replicas.statuses.get(id) {
+            Some(ReplicaStatus::Failed(why) | ReplicaStatus::Retrying(why))
+                if has_sites && spec.is_some_and(|spec| !(self.has_files)(spec)) =>
+            {
+                Health::Unfetched(why.clone())
+            }
+            Some(ReplicaStatus::Failed(why)) => Health::Failing(why.clone()),
+            // A retry may need longer than the patience with failed starts, to compile for instance.
+            _ => Health::Starting,
+        }
     }
 }
 
@@ -78,7 +94,10 @@ pub fn placed_on_trial(
     spec: &ComponentSpec,
     count: u32,
 ) -> Vec<NodeId> {
-    let running = nodes.ids().filter(|node| nodes.runs(*node, id)).count();
+    let is_at_site = |node| {
+        spec.per.is_none() || nodes.get(node).is_some_and(|one| carries(one.labels, &spec.on))
+    };
+    let running = nodes.ids().filter(|node| nodes.runs(*node, id) && is_at_site(*node)).count();
     let replicas = replicas_on_trial(spec, count, running);
     place(id, &spec.with_replicas(replicas), &nodes.candidates()).nodes
 }

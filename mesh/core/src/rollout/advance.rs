@@ -4,8 +4,14 @@ use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::record::{ComponentSpec, UpdateFailure, UpdateVerdict};
 use wattle_contracts::trust::UnixMillis;
 
+use super::pilots::{absent, confined};
+use super::site::SiteTrial;
 use super::trial::{FinalProbe, Placed, Trial, wave};
-use super::{CHECK_INTERVAL, Declared, Health, Outcome, Output, Rollouts, Surroundings, on_trial};
+use super::{
+    CHECK_INTERVAL, Declared, Health, Outcome, Output, Rollouts, Surroundings, is_idle,
+    needs_trial, on_trial,
+};
+use crate::sites::confine;
 use crate::time::Time;
 
 impl Rollouts {
@@ -15,14 +21,14 @@ impl Rollouts {
         (now, wall): (Time, UnixMillis),
         declared: Declared<'_>,
         trial: &mut Trial,
-        mesh: &Surroundings<P, H>,
+        mesh: &Surroundings<'_, P, H>,
         out: &mut Vec<Output>,
     ) -> bool
     where
         P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
         H: Fn(&ComponentId) -> Health,
     {
-        let Declared { app, update } = declared;
+        let Declared { app, update, site } = declared;
         let mut verdict = self.own(declared);
         let in_force = |trial: &Trial| {
             (trial.granted.len(), trial.held.len(), trial.final_probe.clone(), trial.is_bystander)
@@ -31,16 +37,23 @@ impl Rollouts {
         let mut has_news = false;
         if self.outcome(&app.name, update) == Outcome::UnderWay {
             trial.is_watched = true;
-            if mesh.has_joined {
+            if mesh.has_joined || (site.is_some() && !needs_trial(app, update)) {
                 self.take_part((now, wall), declared, trial, mesh, &mut verdict);
                 has_news = self.record(&app.name, &verdict, wall);
             } else {
                 self.wake(now.plus(CHECK_INTERVAL));
             }
         }
-        let outcome = self.outcome(&app.name, update);
+        let mut outcome = self.outcome(&app.name, update);
         if outcome == Outcome::Done {
-            self.catch_up(now, declared, trial, mesh, &mut verdict);
+            self.catch_up((now, wall), declared, trial, mesh, &mut verdict);
+            if site.is_some() && verdict.failure.is_some() {
+                has_news |= self.record(&app.name, &verdict, wall);
+                outcome = self.outcome(&app.name, update);
+            }
+        }
+        if let Some(site) = &mut verdict.site {
+            site.obstacle = trial.obstacles.values().next().filter(|_| outcome.is_mixed()).cloned();
         }
         trial.held.retain(|name| !verdict.healthy.contains(name));
         verdict.held.clone_from(&trial.held);
@@ -57,14 +70,25 @@ impl Rollouts {
         (now, wall): (Time, UnixMillis),
         declared: Declared<'_>,
         trial: &mut Trial,
-        mesh: &Surroundings<P, H>,
+        mesh: &Surroundings<'_, P, H>,
         verdict: &mut UpdateVerdict,
     ) where
         P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
         H: Fn(&ComponentId) -> Health,
     {
-        let (Declared { app, update }, me) = (declared, self.me);
-        let placed: Vec<Placed<'_>> = Placed::all(app, update, &mesh.placed).collect();
+        let (Declared { app, update, site }, me) = (declared, self.me);
+        let in_unit = |id: &ComponentId, spec: &ComponentSpec| placed_in(site, mesh, id, spec);
+        let mut placed: Vec<Placed<'_>> = Placed::all(app, update, in_unit).collect();
+        let is_placed_here = placed.iter().any(|one| one.nodes.contains(&me));
+        let within = self.confinement(app, update);
+        if let Some(within) = within {
+            placed = confined(app, update, within, &mesh.placed);
+        }
+        if let Some(site) = &mut verdict.site {
+            // A site need not have nodes for every component. Those that return later catch up.
+            placed.retain(|one| !one.nodes.is_empty());
+            site.is_idle = placed.is_empty();
+        }
         for one in &placed {
             let name = one.name;
             if self.has_turn(declared, one) {
@@ -74,21 +98,11 @@ impl Rollouts {
                 continue;
             }
             let health = health(declared, name, trial, mesh, verdict);
-            let is_running = matches!(health, Health::Running { .. });
-            if is_running {
-                self.wake(now.plus(CHECK_INTERVAL));
-            }
-            match trial.judge(now, name, &health, &update.policy) {
-                Ok(at) if at <= now => _ = verdict.healthy.insert(name.clone()),
-                Ok(at) => self.wake(at),
-                Err(why) => {
-                    let why = format!("{name} on {}: {why}", me.short());
-                    verdict.failure = Some(UpdateFailure::new(wall, me, &why));
-                }
-            }
+            self.judge((now, wall), declared, trial, (name, health), verdict);
         }
         let has_part = placed.iter().any(|one| one.nodes.contains(&me));
-        trial.is_bystander = !has_part && trial.granted.is_empty() && verdict.healthy.is_empty();
+        trial.is_bystander =
+            !is_placed_here && trial.granted.is_empty() && verdict.healthy.is_empty();
         // Only an operator ends a pause, also if every replica that is left has the new version.
         if !has_part || verdict.failure.is_some() || update.is_paused {
             return;
@@ -101,6 +115,27 @@ impl Rollouts {
             let lacking = one.nodes.iter().find(|node| !is_proven(**node, one.name));
             lacking.map(|node| (one.name, *node))
         });
+        if site.is_some_and(SiteTrial::is_first) {
+            // With nothing to roll back to there is no deadline, and one node that fails does not hold up the others.
+            let runs = |one: &Placed<'_>| one.nodes.iter().any(|node| is_proven(*node, one.name));
+            verdict.is_done = placed.iter().all(runs);
+            return;
+        }
+        let is_obstructed = |node: &NodeId| {
+            let verdict = self.verdicts.get(*node, &app.name).filter(|one| one.update == update.id);
+            verdict.and_then(|one| one.site.as_ref()).is_some_and(|site| site.obstacle.is_some())
+        };
+        if placed.iter().flat_map(|one| &one.nodes).any(is_obstructed) {
+            trial.suspend_deadline();
+        }
+        if let Some(within) = within.filter(|_| open.is_none()) {
+            verdict.is_piloted |=
+                update.only.is_empty() && absent(app, update, within, &mesh.placed) == 0;
+            if verdict.is_piloted && update.only.is_empty() {
+                self.wake(now.plus(CHECK_INTERVAL));
+            }
+            return trial.suspend_deadline();
+        }
         if open.is_none() {
             // Unreachable is not done. The site gets its time when it is back.
             if placed.iter().any(|one| one.nodes.is_empty()) {
@@ -126,8 +161,48 @@ impl Rollouts {
         }
     }
 
+    /// Judges the new version of a component by its health on this node.
+    fn judge(
+        &mut self,
+        (now, wall): (Time, UnixMillis),
+        Declared { update, site, .. }: Declared<'_>,
+        trial: &mut Trial,
+        (name, health): (&LocalName, Health),
+        verdict: &mut UpdateVerdict,
+    ) {
+        let is_running = matches!(health, Health::Running { .. });
+        if is_running {
+            self.wake(now.plus(CHECK_INTERVAL));
+        }
+        let why = match trial.judge(now, name, &health, &update.policy) {
+            Ok(at) => {
+                if is_running {
+                    trial.obstacles.remove(name);
+                }
+                if at <= now {
+                    verdict.healthy.insert(name.clone());
+                } else {
+                    self.wake(at);
+                }
+                return;
+            }
+            Err(why) => format!("{name} on {}: {why}", self.me.short()),
+        };
+        let failure = UpdateFailure::new(wall, self.me, &why);
+        // A line that drops after the record has arrived says nothing about the version.
+        if site.is_some_and(|site| site.is_first() || matches!(health, Health::Unfetched(_))) {
+            // The counts of failed calls change every second, and each change would be a record.
+            if !is_running || !trial.obstacles.contains_key(name) {
+                trial.obstacles.insert(name.clone(), failure.why);
+            }
+            trial.forgive(name);
+        } else {
+            verdict.failure = Some(failure);
+        }
+    }
+
     /// Whether this node may take the new version of a component now.
-    fn has_turn(&self, Declared { app, update }: Declared<'_>, placed: &Placed<'_>) -> bool {
+    fn has_turn(&self, Declared { app, update, .. }: Declared<'_>, placed: &Placed<'_>) -> bool {
         let Placed { name, nodes, skips_waves } = placed;
         let place = nodes.iter().position(|node| *node == self.me);
         if *skips_waves {
@@ -146,32 +221,35 @@ impl Rollouts {
         place.is_some_and(|place| place < wave(nodes, is_proven, update))
     }
 
-    /// Follows the probes of a node that takes a finished update. A failure here is this node's alone.
+    /// Follows the probes of a node that takes a finished update. A failure here is this node's alone, unless it
+    /// ran the earlier version at a site: then the site rolls back.
     fn catch_up<P, H>(
         &mut self,
-        now: Time,
+        (now, wall): (Time, UnixMillis),
         declared: Declared<'_>,
         trial: &mut Trial,
-        mesh: &Surroundings<P, H>,
+        mesh: &Surroundings<'_, P, H>,
         verdict: &mut UpdateVerdict,
     ) where
         P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
         H: Fn(&ComponentId) -> Health,
     {
-        let Declared { app, update } = declared;
+        let Declared { app, update, site } = declared;
         for (name, spec) in on_trial(app, update) {
             if verdict.healthy.contains(name) {
                 continue;
             }
-            health(declared, name, trial, mesh, verdict);
-            if trial.passed.contains(name) {
+            let health = health(declared, name, trial, mesh, verdict);
+            let id = ComponentId::new(app.name.clone(), name.clone());
+            if trial.held.contains(name) && !placed_in(site, mesh, &id, spec).contains(&self.me) {
+                trial.held.remove(name);
+            }
+            if trial.passed.contains(name) && !(site.is_some() && trial.held.contains(name)) {
                 verdict.healthy.insert(name.clone());
             } else if trial.held.contains(name) {
-                let id = ComponentId::new(app.name.clone(), name.clone());
-                if (mesh.placed)(&id, spec).contains(&self.me) {
-                    self.wake(now.plus(CHECK_INTERVAL));
-                } else {
-                    trial.held.remove(name);
+                self.wake(now.plus(CHECK_INTERVAL));
+                if site.is_some() && mesh.has_joined {
+                    self.judge((now, wall), declared, trial, (name, health), verdict);
                 }
             }
         }
@@ -179,8 +257,7 @@ impl Rollouts {
 
     /// Adopts `verdict` as this node's, and returns whether it differs from the last one.
     fn record(&mut self, app: &AppName, verdict: &UpdateVerdict, wall: UnixMillis) -> bool {
-        let own = &mut self.verdicts.entry(self.me).or_default().apps;
-        let known = own.get(app);
+        let known = self.verdicts.get(self.me, app);
         let empty = UpdateVerdict::new(verdict.update.clone());
         let last = known.filter(|known| known.update == verdict.update).unwrap_or(&empty);
         if *last == (UpdateVerdict { at: last.at, ..verdict.clone() }) {
@@ -188,9 +265,24 @@ impl Rollouts {
         }
         // The time orders this node's verdicts, so it advances even if the clock is set back.
         let at = known.map_or(wall, |known| wall.max(UnixMillis(known.at.0.saturating_add(1))));
-        own.insert(app.clone(), UpdateVerdict { at, ..verdict.clone() });
+        self.verdicts.set(self.me, app, Some(UpdateVerdict { at, ..verdict.clone() }), None);
         true
     }
+}
+
+/// The nodes on which a component is to run: those of this node's unit, if the app has sites.
+fn placed_in<P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>, H>(
+    site: Option<&SiteTrial>,
+    mesh: &Surroundings<'_, P, H>,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+) -> Vec<NodeId> {
+    let Some(site) = site else { return (mesh.placed)(id, spec) };
+    let mut spec = spec.clone();
+    confine(&mut spec.on, spec.per.as_deref(), &site.labels);
+    let mut nodes = (mesh.placed)(id, &spec);
+    nodes.retain(|node| (mesh.labels)(*node).is_some_and(|labels| site.includes(labels)));
+    nodes
 }
 
 /// The health of a component's new version here. Notes in `verdict` whether that version is rejected.
@@ -198,7 +290,7 @@ fn health<P, H: Fn(&ComponentId) -> Health>(
     Declared { app, .. }: Declared<'_>,
     name: &LocalName,
     trial: &Trial,
-    mesh: &Surroundings<P, H>,
+    mesh: &Surroundings<'_, P, H>,
     verdict: &mut UpdateVerdict,
 ) -> Health {
     let health = (mesh.health)(&ComponentId::new(app.name.clone(), name.clone()));
@@ -210,7 +302,7 @@ fn health<P, H: Fn(&ComponentId) -> Health>(
         }
         return health;
     }
-    if let Health::Failing(_) = health {
+    if let Health::Failing(_) | Health::Unfetched(_) = health {
         verdict.rejected.extend(app.component_version(name));
         return health;
     }
@@ -219,7 +311,7 @@ fn health<P, H: Fn(&ComponentId) -> Health>(
 
 /// The component and the node that make the [`FinalProbe`], if the update needs one.
 fn final_prober<'a>(
-    Declared { app, update }: Declared<'_>,
+    Declared { app, update, .. }: Declared<'_>,
     placed: &[Placed<'a>],
 ) -> Option<(&'a LocalName, NodeId)> {
     let route = update.policy.probed(&app.http).filter(|_| placed.len() > 1)?;
@@ -236,7 +328,10 @@ fn end(
     verdict: &mut UpdateVerdict,
     out: &mut Vec<Output>,
 ) {
-    let had_part = !trial.granted.is_empty() || !verdict.healthy.is_empty();
+    let had_part = match verdict.site {
+        Some(_) => !is_idle(verdict),
+        None => !trial.granted.is_empty() || !verdict.healthy.is_empty(),
+    };
     match &outcome {
         Outcome::UnderWay => return,
         Outcome::Done => verdict.is_done |= had_part,

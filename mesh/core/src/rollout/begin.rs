@@ -10,6 +10,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 
 use super::in_force::runs_alike;
+use super::pilots::confined;
 use super::trial::{Placed, first_wave};
 use super::{Outcome, Rollouts, before, needs_trial};
 
@@ -27,12 +28,11 @@ impl Rollouts {
         is_paused: bool,
         now: UnixMillis,
     ) -> Option<Update> {
-        let time = u64::try_from(policy.time().as_millis()).unwrap_or(u64::MAX);
-        let deadline = UnixMillis(now.0.saturating_add(time));
+        let deadline = deadline(policy, now);
         // A removed app rolls back to nothing, not to the version that an operator removed.
         let removed = App::new(app.name.clone());
         let declared = record.app().unwrap_or(&removed);
-        let known = declared.update.as_deref();
+        let known = declared.update.as_deref().filter(|update| update.sites.is_none());
         let known = known.map(|update| (update, self.outcome(&app.name, update)));
         let is_same = declared.alone() == *app;
         // A version that has not proven itself is nothing to roll back to.
@@ -65,15 +65,13 @@ impl Rollouts {
                     .cloned(),
             );
         }
-        let text = wire::encode(&(RecordBody::of_app(app.clone()), now)).unwrap_or_default();
-        let id = Digest::of(&text).hex().chars().take(ID_LENGTH).collect();
-        let update = Update::new(id, previous, since, policy.clone(), deadline);
+        let update = Update::new(new_id(app, now), previous, since, policy.clone(), deadline);
         Some(Update { is_paused, affected, ..update }).filter(|update| needs_trial(app, update))
     }
 
     /// Whether this version of a component has failed to start on any node.
     fn is_rejected(&self, app: &AppName, version: Option<String>) -> bool {
-        let mut verdicts = self.verdicts.values().filter_map(|report| report.apps.get(app));
+        let mut verdicts = self.verdicts.of_app(app).map(|(_, verdict)| verdict);
         version.is_some_and(|version| verdicts.any(|verdict| verdict.rejected.contains(&version)))
     }
 
@@ -86,7 +84,11 @@ impl Rollouts {
         update: &Update,
         placed: impl Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
     ) -> BTreeMap<LocalName, BTreeSet<NodeId>> {
-        let chosen = Placed::all(app, update, placed).map(|Placed { name, nodes, .. }| {
+        let placed = match self.confinement(app, update) {
+            Some(within) => confined(app, update, within, &placed),
+            None => Placed::all(app, update, placed).collect(),
+        };
+        let chosen = placed.into_iter().map(|Placed { name, nodes, .. }| {
             let mut canaries: BTreeSet<NodeId> = self.proven_on(&app.name, update, name).collect();
             if canaries.is_empty() {
                 canaries.extend(nodes.iter().take(first_wave(nodes.len(), &update.policy)));
@@ -97,9 +99,26 @@ impl Rollouts {
     }
 }
 
+/// The deadline of an update that begins `now`.
+pub(super) fn deadline(policy: &UpdatePolicy, now: UnixMillis) -> UnixMillis {
+    let time = u64::try_from(policy.time().as_millis()).unwrap_or(u64::MAX);
+    UnixMillis(now.0.saturating_add(time))
+}
+
+/// The id of an update to `app` that begins `now`.
+pub(super) fn new_id(app: &App, now: UnixMillis) -> String {
+    let text = wire::encode(&(RecordBody::of_app(app.clone()), now)).unwrap_or_default();
+    Digest::of(&text).hex().chars().take(ID_LENGTH).collect()
+}
+
 /// The components that go on trial although their code and configuration are unchanged. A new placement counts only if
 /// `is_strict`: without a policy there is nothing to check beyond the start, which a moved component awaits anyway.
-fn affected(old: &App, new: &App, policy: &UpdatePolicy, is_strict: bool) -> BTreeSet<LocalName> {
+pub(super) fn affected(
+    old: &App,
+    new: &App,
+    policy: &UpdatePolicy,
+    is_strict: bool,
+) -> BTreeSet<LocalName> {
     if without_homes(old) == without_homes(new) {
         return BTreeSet::new();
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::LocalName;
 use wattle_contracts::manifest::Process;
-use wattle_contracts::record::{App, ComponentSpec, ProviderKind, ProviderSpec, Update};
+use wattle_contracts::record::{App, ComponentSpec, Hlc, ProviderKind, ProviderSpec, Update};
 
 use super::{Outcome, StartupProbe};
 
@@ -29,6 +29,19 @@ pub struct InForce {
     pub pinned: BTreeSet<LocalName>,
     /// The check that each component must pass before a start of it serves.
     pub checks: BTreeMap<LocalName, StartupCheck>,
+    /// The versions of this node's unit, if the app has sites. All other fields then refer to these.
+    pub site: Option<SiteVersions>,
+}
+
+/// The versions of an app with sites that concern one node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SiteVersions {
+    /// The version that the node's unit tries or has tried last, with the update from the one that it ran before.
+    pub tried: App,
+    /// The time at which that version was declared.
+    pub at: Hlc,
+    /// The versions that other units run, each with only its links and routes to shared parts.
+    pub others: Vec<App>,
 }
 
 /// A probe that a start must pass.
@@ -66,7 +79,12 @@ pub(super) fn runs_alike(one: &ComponentSpec, other: &ComponentSpec) -> bool {
 
 /// The previous version, with its stores where they are now.
 pub fn before(app: &App, update: &Update) -> App {
-    let mut before = update.previous.alone();
+    with_homes(&update.previous, app)
+}
+
+/// Another `version` of `app`, with its stores where `app` has them.
+pub(super) fn with_homes(version: &App, app: &App) -> App {
+    let mut before = version.alone();
     for (name, provider) in &mut before.providers {
         let home = app.providers.get(name).and_then(|provider| provider.node);
         provider.node = home.or(provider.node);
@@ -102,6 +120,7 @@ impl InForce {
             fallbacks: BTreeSet::new(),
             pinned: BTreeSet::new(),
             checks: BTreeMap::new(),
+            site: None,
         }
     }
 
@@ -157,7 +176,7 @@ impl InForce {
             }
         }
         let is_scaled = app.components.get(name).is_some_and(|spec| spec.range.is_some());
-        if is_under_way && step.has_turn && (is_scaled || update.is_paused) {
+        if is_under_way && step.has_turn && (is_scaled || update.is_paused || update.is_staged()) {
             self.pinned.insert(name.clone());
         }
     }

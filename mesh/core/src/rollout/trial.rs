@@ -38,6 +38,8 @@ pub(super) struct Trial {
     pub(super) passed: BTreeSet<LocalName>,
     /// The components that ran here before the update.
     pub(super) held: BTreeSet<LocalName>,
+    /// The failures that cause no rollback at a site.
+    pub(super) obstacles: BTreeMap<LocalName, String>,
     pub(super) final_probe: FinalProbe,
     /// Whether no component on trial is placed here.
     pub(super) is_bystander: bool,
@@ -75,6 +77,7 @@ impl Trial {
             granted: BTreeSet::new(),
             passed: BTreeSet::new(),
             held: BTreeSet::new(),
+            obstacles: BTreeMap::new(),
             final_probe: FinalProbe::NotDue,
             is_bystander: false,
             is_watched: false,
@@ -87,6 +90,7 @@ impl Trial {
 
     /// The time by which the update must finish. A node that was unreachable or stopped until after
     /// the deadline grants the full time again, since it can't know yet what the others have seen.
+    /// So does one that has waited for pilots or for an operator.
     pub(super) fn expires(&mut self, now: Time, wall: UnixMillis, update: &Update) -> Time {
         if let Some((at, deadline)) = self.expires
             && deadline == update.deadline
@@ -95,7 +99,7 @@ impl Trial {
         }
         let left = Duration::from_millis(update.deadline.0.saturating_sub(wall.0));
         let time = update.policy.time();
-        let left = if left.is_zero() { time } else { left.min(time) };
+        let left = if left.is_zero() || update.is_staged() { time } else { left.min(time) };
         let at = now.plus(left);
         self.expires = Some((at, update.deadline));
         at
@@ -104,6 +108,11 @@ impl Trial {
     /// Gives the update its whole time from the next call of [`Trial::expires`], if its deadline has passed by then.
     pub(super) fn suspend_deadline(&mut self) {
         self.expires = None;
+    }
+
+    /// Gives the next failed start of a component the whole of [`START_PATIENCE`].
+    pub(super) fn forgive(&mut self, name: &LocalName) {
+        self.failing.remove(name);
     }
 
     /// Returns the time at which a local component will have proven itself if nothing changes, or
@@ -120,7 +129,7 @@ impl Trial {
                 self.running.remove(name);
                 Ok(Time::NEVER)
             }
-            Health::Failing(ref why) => {
+            Health::Failing(ref why) | Health::Unfetched(ref why) => {
                 self.running.remove(name);
                 let since = *self.failing.entry(name.clone()).or_insert(now);
                 if now.since(since) >= START_PATIENCE {

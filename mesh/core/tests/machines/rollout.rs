@@ -3,6 +3,7 @@
 
 mod guards;
 mod probe;
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -201,6 +202,7 @@ impl World {
                     Health::Starting
                 }
             },
+            labels: &|_| None,
             has_joined: seen.len() > 1 || now - machine.started > 5_000,
         };
         let local = Time::since_start(Duration::from_millis(now - machine.started));

@@ -1,7 +1,7 @@
 //! The declaration of an app.
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{AppName, Digest, PublisherKey};
+use wattle_contracts::id::{AppName, Digest, LabelSelector, PublisherKey};
 
 use crate::AppFiles;
 
@@ -30,6 +30,9 @@ pub struct ApplyRequest {
     /// Whether an update stops before its next wave.
     #[serde(default)]
     pub pause: bool,
+    /// The nodes or sites to which the update is confined; empty for no limit. Nodes before version 0.3 ignore it.
+    #[serde(default, skip_serializing_if = "LabelSelector::is_empty")]
+    pub only: LabelSelector,
     /// The expected current version of the app; 0 if it must not be declared.
     #[serde(default, rename = "if", skip_serializing_if = "Option::is_none")]
     pub if_version: Option<u64>,

@@ -73,6 +73,9 @@ pub struct UpdateInfo {
     pub proven: usize,
     /// The number of nodes that should run it.
     pub nodes: usize,
+    /// The state at each site, if the app has sites.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<crate::SitesUpdateInfo>,
 }
 
 impl UpdateInfo {

@@ -153,6 +153,32 @@ open_enum! {
         RolledBack = "went-back",
         /// The update has failed without a rollback, or waits for nodes.
         Stopped = "stopped",
+        /// All reachable sites have finished, but one has rolled back, is unreachable, or has no nodes yet.
+        Partial = "partial",
+    }
+}
+
+open_enum! {
+    /// The state of an app's newest version at one site.
+    SiteUpdateState {
+        /// The site waits until the pilots have proven it.
+        Waiting = "waiting",
+        /// It has failed at a pilot, so the site does not take it.
+        Withheld = "withheld",
+        /// The operator has confined it to other sites.
+        Excluded = "excluded",
+        /// The site may take it, but has reported nothing yet.
+        NotSeen = "not-seen",
+        /// It is on trial there.
+        Updating = "updating",
+        /// The site runs it.
+        Done = "done",
+        /// It has failed there, and the site runs its own previous version again.
+        RolledBack = "went-back",
+        /// It has failed there, without a rollback.
+        Stopped = "stopped",
+        /// It can't start there, and the site keeps trying.
+        Failing = "failing",
     }
 }
 

@@ -13,7 +13,7 @@ use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::from_manifest::is_of_manifest;
 use wattle_node_api::signing::Asked;
-use wattle_node_api::{AppFiles, ApplyReply, ApplyRequest, ArtifactReply, Client};
+use wattle_node_api::{AppFiles, ApplyReply, ApplyRequest, ArtifactReply, Client, NodesReply};
 use wattle_node_local::input::read_file;
 
 use super::Changes;
@@ -241,7 +241,13 @@ async fn declare(
     changes: Changes,
 ) -> Result<ApplyReply> {
     let (file, files, command) = (app.file.clone(), app.files.clone(), app.command.clone());
-    let Changes { if_version, take_over, new_stores, at_once, pause } = changes;
+    let Changes { if_version, take_over, new_stores, at_once, pause, only } = changes;
+    if !only.is_empty() {
+        let NodesReply { nodes, .. } = client.get("/v1/nodes").await?;
+        if !nodes.iter().any(|node| node.is_self && node.reads >= Some(wire::RELEASE_0_3)) {
+            bail!("--only needs Wattle 0.3 on the node, so nothing was changed");
+        }
+    }
     if if_version.is_some() && versions::of(client, &manifest.app).await?.version.is_none() {
         bail!("{NOT_COUNTED}, so nothing was changed");
     }
@@ -249,6 +255,11 @@ async fn declare(
     let is_unproven = former.is_none() && !at_once;
     if is_unproven && pause {
         bail!("this change can't be paused, so nothing was changed: {UNPROVEN}");
+    }
+    if is_unproven && !(only.is_empty() && manifest.update.first.is_empty()) {
+        bail!(
+            "this change can't go to some nodes first, so nothing was changed: {UNPROVEN}; to apply it anyway, use --at-once"
+        );
     }
     let at_once = at_once || is_unproven;
     let (manifest, former) = (Box::new(manifest), former.unwrap_or_default());
@@ -263,6 +274,7 @@ async fn declare(
         new_stores,
         at_once,
         pause,
+        only: only.into_iter().collect(),
         if_version,
         command,
     };

@@ -1,5 +1,7 @@
 //! Waiting until a declared version runs. This decides the exit status of `apply`, `deploy` and `revert`.
 
+mod sites;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -10,7 +12,7 @@ use wattle_node_api::{
     UpdateInfo, UpdateState,
 };
 
-use super::{SignedApp, State};
+use super::{Changes, SignedApp, State};
 use crate::output::{selector, shown};
 use crate::versions;
 
@@ -53,23 +55,32 @@ enum NotRunning {
          see: wattle apps"
     )]
     Timeout { app: AppName, components: String, seconds: u64 },
+    #[error("{app}: this version has failed{sites}\n{rest}; to try it again: {retry}")]
+    FailedAtSites { app: AppName, sites: String, rest: String, retry: String },
+    #[error("`{app}` is declared, but does not run at every site; see: wattle status {app}{sites}")]
+    NotAtSites { app: AppName, sites: String },
+    #[error("`{app}` is declared, but {text}; see: wattle status {app}")]
+    Held { app: AppName, text: String },
 }
 
-/// Waits until the version `app` runs, or with `pause` until its first nodes are healthy. Returns notes about the limits of
+/// Waits until the version `app` runs, or with `--pause` or `--only` until its first nodes are healthy. Returns notes about the limits of
 /// that result.
 pub(super) async fn until_running(
     client: &Client,
     app: &SignedApp,
     patience: Option<Duration>,
-    pause: bool,
+    changes: &Changes,
 ) -> Result<(State, Vec<String>)> {
+    let pause = changes.pause || !changes.only.is_empty();
     let (name, command) = (&app.manifest().app, app.command());
     let lost = || format!("`{name}` is declared, but it is unknown whether it runs");
     let deadline = app.manifest().update.time();
     let mut watch = Watch::new(name.clone(), command.clone(), patience, pause, deadline);
     let (begun, mut checked) = (Instant::now(), Instant::now());
     loop {
+        let asked = Instant::now();
         let reply: AppsReply = client.get("/v1/apps").await.with_context(lost)?;
+        let queried = asked.elapsed();
         let verdict = watch.step(begun.elapsed(), &reply);
         // After the status was read: a verdict about somebody else's version must not count.
         if verdict != Ok(None) || checked.elapsed() >= REPLACEMENT_CHECK_INTERVAL {
@@ -78,6 +89,10 @@ pub(super) async fn until_running(
         }
         let info = reply.apps.iter().find(|info| info.name == *name);
         if let (Some(state), Some(info)) = (verdict?, info) {
+            if let Some(all) = info.update.as_ref().and_then(|update| update.sites.as_ref()) {
+                let version = versions::of(client, name).await?.version;
+                return Ok((state, sites::notes(all, version, &command)));
+            }
             let nodes: NodesReply = client.get("/v1/nodes").await.with_context(lost)?;
             check_sleepers(info, &nodes.nodes)?;
             let mut notes: Vec<String> = unreachable_replicas(name, &nodes).into_iter().collect();
@@ -91,7 +106,8 @@ pub(super) async fn until_running(
             }
             return Ok((state, notes));
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        // With hundreds of sites, the queries must leave the node time for the update.
+        tokio::time::sleep(POLL_INTERVAL.max(queried * 2).min(REPLACEMENT_CHECK_INTERVAL)).await;
     }
 }
 
@@ -145,7 +161,7 @@ struct Watch {
     command: String,
     /// The operator's limit for the whole wait.
     patience: Option<Duration>,
-    /// Whether the operator has asked for a pause.
+    /// Whether the operator has asked for a pause, or confined the update.
     pause: bool,
     /// The time that the manifest allows for an update.
     deadline: Duration,
@@ -175,6 +191,9 @@ impl Watch {
         let app = app.ok_or_else(|| NotRunning::Removed(self.app.clone()))?;
         if reply.compiling.iter().any(|info| info.component.app == self.app) {
             self.compiling = now;
+        }
+        if let Some(update @ UpdateInfo { sites: Some(sites), .. }) = &app.update {
+            return self.step_sites(now, update, sites);
         }
         let Some(update) = app.update.as_ref().filter(|update| !update.is_done()) else {
             return self.step_components(now, app, reply);

@@ -1,10 +1,16 @@
 //! The URLs of an app, on every node that serves HTTP.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use wattle_contracts::id::{LabelCondition as _, NodeId};
+use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::HttpRoute;
+use wattle_mesh_core::sites::nodes_by_site;
 use wattle_node_api::{MemberStatus, NodeInfo};
+
+/// Maximum number of nodes whose URLs are listed, unless others serve further routes.
+const MAX_LISTED_NODES: usize = 6;
 
 /// A URL at which an app is served.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -31,6 +37,40 @@ pub(crate) fn urls(nodes: &[NodeInfo], routes: &[HttpRoute]) -> Vec<Url> {
             })
         })
         .collect()
+}
+
+/// The URLs of a manifest's routes. A gateway serves a per-site component only if its site has a node for it.
+pub(crate) fn of_manifest(nodes: &[NodeInfo], manifest: &Manifest) -> Vec<Url> {
+    let sites = manifest.http.iter().map(|route| {
+        let component = manifest.components.get(&route.component)?;
+        let (label, all) = (component.per.as_ref()?, nodes.iter().map(|node| ((), &node.labels)));
+        Some((label, nodes_by_site(label, &component.on, all)))
+    });
+    let sites: Vec<_> = sites.collect();
+    let of_node = |node: &NodeInfo| {
+        let served = manifest.http.iter().zip(&sites).filter(|(_, sites)| {
+            sites.as_ref().is_none_or(|(label, sites)| {
+                node.labels.get(*label).is_some_and(|site| sites.contains_key(site.as_str()))
+            })
+        });
+        let routes: Vec<HttpRoute> = served.map(|(route, _)| route.clone()).collect();
+        urls(std::slice::from_ref(node), &routes)
+    };
+    nodes.iter().flat_map(of_node).collect()
+}
+
+/// The URLs of the first few nodes and at least one of each route, and the number of nodes that are left out.
+pub(crate) fn shortened(mut urls: Vec<Url>) -> (Vec<Url>, usize) {
+    let all: BTreeSet<NodeId> = urls.iter().map(|url| url.node).collect();
+    let (mut nodes, mut routes) = (BTreeSet::new(), BTreeSet::new());
+    urls.retain(|url| {
+        let path = url.url.splitn(4, '/').nth(3).map(str::to_owned);
+        let is_new = routes.insert((url.host.clone(), path));
+        let is_listed = is_new || nodes.len() < MAX_LISTED_NODES || nodes.contains(&url.node);
+        nodes.extend(is_listed.then_some(url.node));
+        is_listed
+    });
+    (urls, all.len() - nodes.len())
 }
 
 /// The address of a node's HTTP server, as others reach it.
@@ -85,6 +125,22 @@ mod tests {
             component,
             on: Default::default(),
         }
+    }
+
+    #[test]
+    fn many_sites_are_listed_briefly_and_a_gateway_without_an_instance_not_at_all() {
+        let manifest = "app = 'chain'\n[component.till]\nwasm = 't.wasm'\nper = 'cell'\non = { role = 'till' }\n\
+            [component.office]\nwasm = 'o.wasm'\n[[http]]\ncomponent = 'till'\n\
+            [[http]]\ncomponent = 'office'\npath = '/office'\non = { role = 'office' }\n";
+        let nodes = (1..=100).map(|number| {
+            let role = if number == 100 { "office" } else { "till" };
+            let labels = [("cell".into(), number.to_string()), ("role".into(), role.into())].into();
+            NodeInfo { labels, ..node(number, Some(&format!("192.0.2.{number}:80")), &[]) }
+        });
+        let manifest = Manifest::parse("app.toml", manifest).unwrap();
+        let (urls, more) = shortened(of_manifest(&nodes.collect::<Vec<_>>(), &manifest));
+        assert_eq!((urls.len(), more), (MAX_LISTED_NODES + 1, 99 - MAX_LISTED_NODES));
+        assert_eq!(urls.last().unwrap().url, "http://192.0.2.100:80/office");
     }
 
     #[test]

@@ -291,6 +291,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         | ApplyError::Release(_)
         | ApplyError::Changed { .. }
         | ApplyError::Unguarded(_)
+        | ApplyError::NoSuchSite(_)
         | ApplyError::NotCounted(_) => StatusCode::CONFLICT,
         ApplyError::NoSuchApp(_) => StatusCode::NOT_FOUND,
         ApplyError::Node(_) => StatusCode::INTERNAL_SERVER_ERROR,

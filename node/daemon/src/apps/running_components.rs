@@ -1,6 +1,6 @@
 //! The components that run on this node, and the status of those that should.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime};
@@ -28,6 +28,8 @@ pub(crate) struct Running {
     /// Incremented whenever an actor is added or removed.
     changes: AtomicU64,
     statuses: RwLock<BTreeMap<ComponentId, Status>>,
+    /// The failed components that are being started again.
+    retried: Mutex<BTreeSet<ComponentId>>,
     /// Stopped components, and when each was stopped.
     ending: Mutex<Vec<(Instant, ComponentId, Entry)>>,
 }
@@ -84,11 +86,22 @@ impl Running {
         self.changes.fetch_add(1, Ordering::Release);
     }
 
+    /// Sets the status of a component that has failed for the reason `why`, and is being started again.
+    pub(crate) fn set_retrying(&self, id: ComponentId, why: String) {
+        self.retried.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());
+        self.statuses
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(id, Status::Failed(why));
+    }
+
     pub(crate) fn set_status(&self, id: ComponentId, status: Status) {
+        self.retried.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         self.statuses.write().unwrap_or_else(PoisonError::into_inner).insert(id, status);
     }
 
     pub(crate) fn clear_status(&self, id: &ComponentId) {
+        self.retried.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
         self.statuses.write().unwrap_or_else(PoisonError::into_inner).remove(id);
     }
 
@@ -105,9 +118,11 @@ impl Running {
     /// A snapshot of the replicas and their statuses, for the reconciler.
     pub(crate) fn table(&self) -> ReplicaTable {
         let serving = self.specs().into_iter().collect();
+        let retried = self.retried.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let statuses = self.statuses().into_iter().map(|(id, status)| match status {
             Status::Starting => (id, ReplicaStatus::Starting),
             Status::Running => (id, ReplicaStatus::Running),
+            Status::Failed(why) if retried.contains(&id) => (id, ReplicaStatus::Retrying(why)),
             Status::Failed(why) => (id, ReplicaStatus::Failed(why)),
         });
         ReplicaTable { serving, statuses: statuses.collect() }
@@ -120,6 +135,7 @@ impl Running {
         let ran = actors.remove(id).is_some();
         self.changes.fetch_add(1, Ordering::Release);
         drop(actors);
+        self.retried.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
         let status = Status::Failed(why.into());
         let mut statuses = self.statuses.write().unwrap_or_else(PoisonError::into_inner);
         let before = statuses.insert(id.clone(), status.clone());

@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{App, RecordKey, UpdateVerdicts, Version};
-use wattle_mesh_core::rollout::{InForce, Rollouts};
+use wattle_contracts::id::{AppName, ComponentId, Labels, NodeId};
+use wattle_contracts::record::{App, RecordKey, Version};
+use wattle_mesh_core::rollout::{InForce, KeptVersions, Rollouts};
 use wattle_mesh_net::RecordSnapshot;
 
-use super::Running;
+use super::{KeptFiles, Running};
 
 /// The updates of apps, as this node takes part in them.
 pub(crate) struct Updates {
     state: Mutex<State>,
     changed: Notify,
+    files: KeptFiles,
 }
 
 struct State {
@@ -25,34 +26,54 @@ struct State {
 }
 
 impl Updates {
-    pub(crate) fn new(me: NodeId) -> Self {
-        let state = State { rollouts: Rollouts::new(me), read: BTreeMap::new() };
-        Self { state: Mutex::new(state), changed: Notify::new() }
+    /// The updates of the node `me`, with the versions that it kept in `files` in an earlier run.
+    pub(crate) fn open(me: NodeId, files: KeptFiles) -> Self {
+        let mut rollouts = Rollouts::new(me);
+        files.load().into_iter().for_each(|(app, kept)| rollouts.handle_kept(&app, kept));
+        let state = State { rollouts, read: BTreeMap::new() };
+        Self { state: Mutex::new(state), changed: Notify::new(), files }
     }
 
     /// Reads the nodes' verdicts on new versions.
     pub(crate) fn read(&self, records: &RecordSnapshot) {
         let State { rollouts, read } = &mut *self.lock();
         for record in records.iter().filter(|record| matches!(record.key, RecordKey::Other(_))) {
-            if read.get(&record.key) == Some(&record.version) {
-                continue;
-            }
-            if let Some(report) = UpdateVerdicts::of(record) {
+            if read.get(&record.key) != Some(&record.version)
+                && rollouts.handle_report(record).is_some()
+            {
                 read.insert(record.key.clone(), record.version);
-                rollouts.handle_verdicts(record.version.writer, report);
             }
         }
-        read.retain(|key, _| records.get(key).is_some());
+        for (_, version) in read.extract_if(.., |key, _| records.get(key).is_none()) {
+            rollouts.handle_forgotten(version.writer);
+        }
     }
 
-    /// The parts of `app` that are in force here, if it has two versions. `running` still has what ran before this declaration.
-    pub(crate) fn in_force(&self, app: &App, running: &Running) -> Option<InForce> {
-        app.update.as_ref()?;
+    /// The parts of `app`, one of `records`, that are in force on this node with `labels`, if it has two versions or
+    /// sites. `running` still has what ran before this declaration.
+    pub(crate) fn in_force(
+        &self,
+        app: &App,
+        (records, labels): (&RecordSnapshot, &Labels),
+        running: &Running,
+    ) -> Option<InForce> {
         let rollouts = &mut self.lock().rollouts;
+        let record = records.get(&RecordKey::App(app.name.clone()))?;
+        rollouts.handle_record(record, labels, |key| records.get(key));
         rollouts.handle_declared(app, |name| {
             running.status(&ComponentId::new(app.name.clone(), name.clone())).is_some()
         });
         rollouts.in_force(app)
+    }
+
+    /// Stores the kept versions of `app`.
+    pub(crate) async fn keep(&self, app: AppName, kept: KeptVersions) {
+        let (files, name) = (self.files.clone(), app.clone());
+        let saved = tokio::task::spawn_blocking(move || files.save(&name, kept)).await;
+        if let Err(error) = saved.unwrap_or_else(|error| Err(error.into())) {
+            tracing::warn!(%app, error = format!("{error:#}"), "failed to save the versions that sites run");
+            self.with(|rollouts| rollouts.handle_keep_failed(&app));
+        }
     }
 
     /// Runs `act` on the state machine.

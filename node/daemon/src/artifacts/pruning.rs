@@ -13,6 +13,11 @@ use super::ArtifactLoader;
 const MAX_VERSION_BYTES: u64 = 1024 * 1024 * 1024;
 
 impl ArtifactLoader {
+    /// Whether this node has the file with this digest.
+    pub(crate) fn holds(&self, digest: Digest) -> bool {
+        self.artifacts.holds(digest)
+    }
+
     /// Deletes the files that no app or earlier version needs, and that were set aside at least `grace` ago.
     pub(crate) fn prune_artifacts(&self, grace: Duration) {
         let (needed, kept) = (self.state.desired().artifacts(), self.artifacts_of_versions());

@@ -76,6 +76,11 @@ pub(crate) enum ApplyError {
     /// Too many cells would have to connect to each other.
     #[error(transparent)]
     Hubs(#[from] TooManyHubs),
+    /// `--only` selects no node.
+    #[error(
+        "no node that this one knows has the labels {0}, so nothing was changed; see `wattle nodes` (a node of a leaf cell knows no other leaf)"
+    )]
+    NoSuchSite(wattle_contracts::id::LabelSelector),
     /// No app has this name.
     #[error("no app `{0}` is declared in this mesh")]
     NoSuchApp(AppName),

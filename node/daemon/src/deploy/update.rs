@@ -1,13 +1,15 @@
 //! Attaches the previous version to an app that is declared again, so that the new one goes on trial and can roll back.
 
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{LabelCondition as _, LabelSelector, NodeId};
 use wattle_contracts::record::{App, Record, RecordBody, RecordKey, Update, UpdatePolicy};
 use wattle_contracts::wire;
-use wattle_mesh_core::rollout::needs_trial;
-use wattle_mesh_net::WallClock;
+use wattle_mesh_core::app_versions::is_same_version;
+use wattle_mesh_core::rollout::{UpdateRequest, needs_trial};
+use wattle_mesh_net::{NodeStatus, WallClock};
 use wattle_node_api::ApplyRequest;
 
 use super::apply::{ApplyError, listed};
+use super::versions::members_behind;
 use super::{Deployer, counts_versions, drafts};
 use crate::updates::placed;
 
@@ -31,6 +33,12 @@ pub(crate) enum Unguarded {
     OldClient,
     #[error("both versions together take more than {} KiB", MAX_UPDATE_BYTES / 1024)]
     TooLarge,
+    #[error(
+        "it gives no component anything to prove, or it is the first version of an app without `per`"
+    )]
+    NothingOnTrial,
+    #[error("`first` and --only need Wattle 0.3 on every node, and these are not known to run it: {}", listed(.0))]
+    NoStages(Vec<NodeId>),
 }
 
 impl Deployer {
@@ -44,16 +52,37 @@ impl Deployer {
         let Some(mesh) = self.state.mesh().filter(|_| !request.at_once) else {
             return Ok((app, None));
         };
-        let (records, now) = (mesh.records(), WallClock::default().now());
+        let only = &request.only;
+        if !only.is_empty() || !policy.first.is_empty() {
+            let behind = members_behind(mesh, wire::RELEASE_0_3).await;
+            if !behind.is_empty() {
+                return Err(ApplyError::Unguarded(Unguarded::NoStages(behind)));
+            }
+        }
+        let (records, view, now) = (mesh.records(), mesh.view(), WallClock::default().now());
+        let nodes = view.nodes.values();
+        let nodes: Vec<_> =
+            nodes.map(|one| (&one.about.labels, one.status == NodeStatus::Alive)).collect();
+        let is_known = |one: &LabelSelector| nodes.iter().any(|(labels, _)| one.matches(labels));
+        if let Some((_, _, unknown)) = only.alternatives().find(|(_, _, one)| !is_known(one)) {
+            return Err(ApplyError::NoSuchSite(unknown));
+        }
         let record = records.get(&RecordKey::App(app.name.clone()));
-        let update = record.and_then(|record| {
-            self.updates.with(|rollouts| rollouts.begin(record, &app, policy, request.pause, now))
-        });
-        let Some(mut update) = update else { return Ok((app, None)) };
+        let asked = UpdateRequest { policy, is_paused: request.pause, only, nodes: &nodes, now };
+        let update = self.updates.with(|rollouts| rollouts.plan(record, &app, &asked));
+        let Some(mut update) = update else {
+            let is_same =
+                record.and_then(Record::app).is_some_and(|old| is_same_version(old, &app));
+            if only.is_empty() || is_same {
+                return Ok((app, None));
+            }
+            return Err(ApplyError::Unguarded(Unguarded::NothingOnTrial));
+        };
+        let is_staged = update.is_staged();
         let at_once = |app: App, why: Unguarded| {
             // A mesh with older members stays operable. Otherwise, a guard that was asked for is never dropped.
             let is_asked = matches!(why, Unguarded::TooLarge) && *policy != UpdatePolicy::default();
-            if request.pause || is_asked {
+            if request.pause || is_asked || is_staged {
                 return Err(ApplyError::Unguarded(why));
             }
             let note =
@@ -81,7 +110,6 @@ impl Deployer {
             ));
         }
         if update.is_paused {
-            let view = mesh.view();
             update.canaries = self.updates.with(|rollouts| {
                 rollouts.canaries(&app, &update, |id, spec| {
                     placed(&self.state, &self.replicas, &view, id, spec)

@@ -44,6 +44,11 @@ impl Deployer {
     /// merely be unreachable.
     pub(crate) fn health_of(&self, app: &AppName) -> Option<VersionHealth> {
         let (desired, view) = (self.refresher.fresh_desired_state(), self.state.mesh()?.view());
+        let declared = desired.update(app).map(|update| &update.declared);
+        if let Some(health) = declared.and_then(|app| self.updates.with(|all| all.site_health(app)))
+        {
+            return Some(health);
+        }
         let cannot_start = |(name, spec): (&LocalName, &ComponentSpec)| {
             let id = ComponentId::new(app.clone(), name.clone());
             let nodes = || view.nodes.values().filter(|node| carries(&node.about.labels, &spec.on));
@@ -58,7 +63,8 @@ impl Deployer {
             spec.migrations.is_some()
                 && self.state.mesh().is_some_and(|mesh| !evidence(mesh).may_be_applied())
         };
-        Some(match desired.update(app).map(|update| &update.outcome) {
+        let update = desired.update(app).filter(|update| update.declared.update.is_some());
+        Some(match update.map(|update| &update.outcome) {
             Some(Outcome::Done) | None
                 if desired.app(app)?.providers.iter().any(cannot_migrate) =>
             {

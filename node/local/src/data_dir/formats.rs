@@ -20,7 +20,7 @@ const CHECKSUMS: &str = "checksums";
 const SQL_CHECKSUMS: &str = "checksums";
 
 /// The formats that this release writes, which are also the newest that it reads.
-const OWN: [(&str, u32); 14] = [
+const OWN: [(&str, u32); 15] = [
     (CHECKSUMS, 1),
     ("artifacts", 1),
     ("audit", 1),
@@ -33,6 +33,7 @@ const OWN: [(&str, u32); 14] = [
     ("peers", 1),
     ("providers", 1),
     ("records", 1),
+    ("rollouts", 1),
     ("settings", 1),
     ("versions", 1),
 ];

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use wattle_contracts::id::{LabelCondition as _, LabelSelector};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
     Hlc, HttpRoute, LinkOptions, LinkSpec, Record, RecordBody, RecordKey, ReplicaRange,
@@ -90,8 +91,17 @@ impl Node {
         self.seconds += seconds;
         let mut rollouts = std::mem::replace(&mut self.rollouts, Rollouts::new(id(99)));
         let mesh = Surroundings {
-            placed: |component: &ComponentId, _: &ComponentSpec| self.nodes(component),
+            placed: |component: &ComponentId, spec: &ComponentSpec| {
+                // Each node is in the cell of its number.
+                let labels =
+                    |node: &NodeId| [("cell".into(), node.as_bytes()[0].to_string())].into();
+                self.nodes(component)
+                    .into_iter()
+                    .filter(|node| spec.on.matches(&labels(node)))
+                    .collect()
+            },
             health: |_: &ComponentId| self.health.clone(),
+            labels: &|_| None,
             has_joined: true,
         };
         let now = Time::since_start(Duration::from_secs(self.seconds));
@@ -203,6 +213,36 @@ fn a_pause_stays_with_its_canary_whichever_node_is_unreachable() {
     assert_eq!(canary.step(&app, 9_000).outcome, Outcome::UnderWay);
     let resumed = canary.update(app, shop(2, "a"));
     assert_eq!(canary.step(&resumed, 0).outcome, Outcome::Done);
+}
+
+#[test]
+fn pilots_go_first_in_an_app_without_sites_and_only_confines_it() {
+    let cell = |name: &str| LabelSelector::from([("cell".to_owned(), name.to_owned())]);
+    let declare = |node: &Node, old: App, only: &LabelSelector| {
+        let (key, about) =
+            (SigningKey::from_seed([1; 32]).unwrap(), RecordKey::App(old.name.clone()));
+        let record = Record::sign(&key, about, Hlc::default(), RecordBody::of_app(old)).unwrap();
+        let policy = &UpdatePolicy { first: cell("2"), ..probing() };
+        let request =
+            UpdateRequest { policy, is_paused: false, only, nodes: &[], now: UnixMillis(WALL) };
+        let update = node.rollouts.plan(Some(&record), &shop(2, "a"), &request);
+        App { update: update.map(Box::new), ..shop(2, "a") }
+    };
+    let (mut first, mut second, mut pilot) = (Node::new(0), Node::new(1), Node::new(2));
+    let confined = declare(&first, shop(1, "a"), &cell("1"));
+    assert_eq!(second.prove(&confined, "web").outcome, Outcome::UnderWay);
+    first.hear(&second);
+    assert_eq!(first.step(&confined, 9_000).former, [name("web")].into());
+    assert_eq!(second.step(&confined, 9_000).outcome, Outcome::UnderWay, "there is no deadline");
+
+    let app = declare(&first, confined, &LabelSelector::new());
+    assert_eq!(first.step(&app, 9_000).former, [name("web")].into(), "the pilot is unreachable");
+    let placed = |_: &ComponentId, _: &ComponentSpec| Vec::new();
+    assert_eq!(first.rollouts.confined_progress(&app, placed).unwrap().unplaced, 1);
+    pilot.placed.insert(name("web"), vec![0, 1, 2]);
+    pilot.prove(&app, "web");
+    first.hear(&pilot);
+    assert_eq!(first.prove(&app, "web").outcome, Outcome::Done);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use crate::memory::resident_memory;
 use crate::snapshot::{MeshSnapshot, SnapshotSources};
 use crate::state::NodeState;
 use crate::timers::{LastRun, last_runs};
-use crate::updates::progress;
+use crate::updates::{NodeNamer, describe_sites, placed, progress};
 
 pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
     let mesh = state.mesh()?;
@@ -222,14 +222,40 @@ fn describe_update(
     view: &View,
     caller: &Caller,
 ) -> Option<UpdateInfo> {
+    let (app, with_reasons) = (&update.declared, caller.covers(&update.declared.name));
+    let at = state.desired().version(&app.name)?.at;
+    if let Some(info) = describe_sites(updates, view, (app, at), with_reasons) {
+        return Some(info);
+    }
     let (declared, mut outcome) = (update.update()?, update.outcome.clone());
     if let Outcome::WentBack(failure) | Outcome::Stopped(failure) = &mut outcome
-        && !caller.covers(&update.declared.name)
+        && !with_reasons
     {
         failure.why = "the new version has failed".into();
     }
     let progress = progress(state, replicas, updates, view, &update.declared);
+    let confined = updates.with(|rollouts| {
+        let within =
+            rollouts.confinement(app, declared).filter(|_| outcome == Outcome::UnderWay)?;
+        let placed = |id: &_, spec: &_| placed(state, replicas, view, id, spec);
+        Some((within, rollouts.confined_progress(app, placed)?))
+    });
+    let mut text = in_words(declared, &outcome, progress);
     let state = match &outcome {
+        Outcome::UnderWay if confined.is_some_and(|(_, there)| there.unplaced > 0) => {
+            let within = confined.map(|(within, _)| within.to_string()).unwrap_or_default();
+            text = format!(
+                "the update waits for a reachable node with {within} that can run the new version"
+            );
+            UpdateState::Stopped
+        }
+        Outcome::UnderWay
+            if !declared.only.is_empty()
+                && confined.is_some_and(|(_, there)| there.proven == there.nodes) =>
+        {
+            text = format!("the update is confined to {}, {progress}", declared.only);
+            UpdateState::Paused
+        }
         Outcome::UnderWay if progress.waits_for_nodes() => UpdateState::Stopped,
         Outcome::UnderWay if declared.is_paused => UpdateState::Paused,
         Outcome::UnderWay => UpdateState::Updating,
@@ -239,16 +265,11 @@ fn describe_update(
     };
     Some(UpdateInfo {
         state,
-        text: with_names(in_words(declared, &outcome, progress), view),
+        text: NodeNamer::new(view).in_text(&text),
+        sites: None,
         proven: progress.proven,
         nodes: progress.nodes,
     })
-}
-
-/// Prefixes the short node ids in `text` with the nodes' names.
-fn with_names(text: String, view: &View) -> String {
-    let named = view.nodes.values().filter_map(|node| Some((node.id.short(), node.name.as_ref()?)));
-    named.fold(text, |text, (short, name)| text.replace(&short, &format!("{name} {short}")))
 }
 
 fn describe_timer(app: &App, spec: &TimerSpec, runs: &BTreeMap<TimerId, LastRun>) -> TimerInfo {

@@ -1,0 +1,387 @@
+//! The state of an update with sites, for operators: at one site, and over all of them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use wattle_contracts::id::{ComponentId, LabelCondition as _, Labels, LocalName, NodeId};
+use wattle_contracts::record::{App, Hlc, RolloutUnit, SitePlan, Update};
+use wattle_contracts::trust::UnixMillis;
+
+use super::Rollouts;
+use super::gate::SiteGate;
+use super::kept::version_id;
+use super::unit::{can_run, is_host, site_label, unit_of};
+use crate::statement::Runs;
+
+/// Maximum number of sites that a summary names.
+const MAX_NAMED: usize = 3;
+
+/// The state of the newest version in one unit, worst first.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SiteUpdate {
+    /// It has failed there for this reason, and the unit runs its own previous version again.
+    RolledBack(String),
+    /// It has failed there for this reason, and the app leaves the rollback to the operators.
+    Stopped(String),
+    /// It can't start there for this reason, and the unit keeps trying.
+    Obstructed(String),
+    /// It is on trial there.
+    Updating,
+    /// The unit may take it, but no verdict has arrived from there.
+    Unseen,
+    /// It has failed at a pilot, so the unit does not take it.
+    Withheld,
+    /// The unit waits until the pilots have proven it.
+    AwaitsPilots,
+    /// The operator has confined it to other units.
+    Excluded,
+    /// The unit runs it.
+    Done,
+}
+
+impl SiteUpdate {
+    /// The error, which only the app's deployers may read.
+    pub fn reason(&self) -> Option<&str> {
+        match self {
+            Self::RolledBack(why) | Self::Stopped(why) | Self::Obstructed(why) => Some(why),
+            _ => None,
+        }
+    }
+}
+
+/// Describes the state without its [reason](SiteUpdate::reason).
+impl fmt::Display for SiteUpdate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::RolledBack(_) => "rolled back",
+            Self::Stopped(_) => "the update has stopped",
+            Self::Obstructed(_) => "the new version can't start",
+            Self::Updating => "updating",
+            Self::Unseen => "has not seen the update yet",
+            Self::Withheld => "keeps its version, because the update has failed at a pilot",
+            Self::AwaitsPilots => "waits for the pilots",
+            Self::Excluded => "keeps its version, because the update is confined to other sites",
+            Self::Done => "updated",
+        })
+    }
+}
+
+/// A known node, with its last statements.
+#[derive(Debug, Clone, Copy)]
+pub struct UnitNode<'a> {
+    /// The node.
+    pub id: NodeId,
+    /// Its labels.
+    pub labels: &'a Labels,
+    /// Whether it responds.
+    pub is_alive: bool,
+    /// Its report of what it runs.
+    pub runs: &'a Runs,
+    /// The time of the last contact, if it is not alive and that is known.
+    pub last_contact: Option<UnixMillis>,
+}
+
+/// One unit in a [`SitesOverview`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnitStatus {
+    /// The unit.
+    pub unit: RolloutUnit,
+    /// The state of the newest version there.
+    pub update: SiteUpdate,
+    /// The number of its nodes that may run a component.
+    pub nodes: usize,
+    /// Whether any of those is alive.
+    pub is_reachable: bool,
+    /// The time of the last contact, if it is unreachable and that is known.
+    pub last_contact: Option<UnixMillis>,
+    /// Whether the operator's last command was meant for it.
+    pub is_selected: bool,
+    /// Whether its live nodes announce all their replicas, and only the newest version.
+    pub serves: bool,
+    /// A failure of the newest version that one of its live nodes announces.
+    pub failure: Option<String>,
+}
+
+/// The state of an update over all units.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SitesPhase {
+    /// A reachable unit has yet to finish its trial.
+    Updating,
+    /// The selected units have finished, and the others wait for the operator.
+    Confined,
+    /// A pilot can't prove the version, or it has failed at one.
+    Blocked,
+    /// The version has failed wherever it was tried, and no unit runs it.
+    RolledBack,
+    /// All reachable units have finished, but some unit does not run the version, or has no nodes.
+    Partial,
+    /// Every unit runs the version.
+    Done,
+}
+
+/// The state of an update in each unit that has a node for a component.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SitesOverview {
+    /// The overall state.
+    pub phase: SitesPhase,
+    /// The units, by name.
+    pub units: Vec<UnitStatus>,
+    /// The components that no known node can run, each with the labels that it waits for.
+    pub unplaced: BTreeMap<LocalName, String>,
+    gate: SiteGate,
+    /// The selector of `--only`, or else of the pilots, as text.
+    selector: String,
+}
+
+/// The update of an app with sites, as this node knows it.
+pub struct SiteReport<'a> {
+    rollouts: &'a Rollouts,
+    app: &'a App,
+    at: Hlc,
+    id: String,
+    label: &'a str,
+    staged: Option<(&'a Update, &'a SitePlan)>,
+    gate: SiteGate,
+}
+
+impl Rollouts {
+    /// The report on `app`, as its record from the time `at` declares it; `None` if it has no sites.
+    pub fn site_report<'a>(&'a self, app: &'a App, at: Hlc) -> Option<SiteReport<'a>> {
+        let label = site_label(app)?;
+        let staged =
+            app.update.as_deref().and_then(|update| Some((update, update.sites.as_ref()?)));
+        let gate = staged.map_or(SiteGate::Open, |(update, plan)| {
+            SiteGate::of(&self.verdicts, &app.name, update, plan)
+        });
+        Some(SiteReport { rollouts: self, app, at, id: version_id(app, at), label, staged, gate })
+    }
+}
+
+impl SiteReport<'_> {
+    /// The label whose values are the sites.
+    pub fn label(&self) -> &str {
+        self.label
+    }
+
+    /// The state at a site with these nodes, reachable or not; `None` if none of them may run a component. It takes
+    /// time in proportion to the site alone.
+    pub fn at<'n>(
+        &self,
+        nodes: impl IntoIterator<Item = (NodeId, &'n Labels)>,
+    ) -> Option<SiteUpdate> {
+        let mut units = BTreeMap::<_, Vec<_>>::new();
+        for (node, labels) in nodes.into_iter().filter(|(_, labels)| is_host(self.app, labels)) {
+            units.entry(unit_of(self.app, self.label, labels)).or_default().push((node, labels));
+        }
+        units.iter().map(|(unit, hosts)| self.of_unit(unit, hosts)).min()
+    }
+
+    /// The state over all known `nodes`. In a leaf cell, which knows no other leaf, that view `is_partial`.
+    pub fn overview(&self, nodes: &[UnitNode<'_>], is_partial: bool) -> SitesOverview {
+        let mut units = BTreeMap::<_, Vec<_>>::new();
+        for node in nodes.iter().filter(|node| is_host(self.app, node.labels)) {
+            units.entry(unit_of(self.app, self.label, node.labels)).or_default().push(*node);
+        }
+        let shared = self.lacking(nodes, false);
+        let units = units.into_iter().map(|(unit, hosts)| self.status(unit, &hosts, &shared));
+        let units: Vec<UnitStatus> = units.collect();
+        let unplaced = self.app.components.iter().filter(|(_, spec)| {
+            spec.max_replicas() > 0 && !nodes.iter().any(|node| can_run(spec, node.labels))
+        });
+        let unplaced = unplaced.map(|(name, spec)| {
+            let on = (!spec.on.is_empty()).then(|| spec.on.to_string());
+            let per = spec.per.as_ref().map(|label| format!("the label `{label}`"));
+            (name.clone(), on.into_iter().chain(per).collect::<Vec<_>>().join(" and "))
+        });
+        let selector = self.staged.map(|(update, _)| {
+            if update.only.is_empty() { &update.policy.first } else { &update.only }.to_string()
+        });
+        let mut overview = SitesOverview {
+            phase: SitesPhase::Done,
+            units,
+            unplaced: unplaced.collect(),
+            gate: self.gate.clone(),
+            selector: selector.unwrap_or_default(),
+        };
+        overview.phase = overview.phase(is_partial);
+        overview
+    }
+
+    fn of_unit(&self, unit: &RolloutUnit, hosts: &[(NodeId, &Labels)]) -> SiteUpdate {
+        let plan = self.staged.map(|(_, plan)| plan);
+        let removed = plan.map(|plan| plan.removed).unwrap_or_default();
+        let verdicts = self.rollouts.verdicts.unit(&self.app.name, unit, removed);
+        let trial = unit.trial(&self.id, plan.map_or(0, |plan| plan.retries_at(unit)));
+        if let Some(failure) = verdicts.failure(&trial) {
+            let is_manual = self.staged.is_some_and(|(update, _)| update.policy.is_manual);
+            let state = if is_manual { SiteUpdate::Stopped } else { SiteUpdate::RolledBack };
+            return state(failure.why.clone());
+        }
+        let begun = verdicts.on(&trial).filter(|(of, ..)| hosts.iter().any(|(node, _)| node == of));
+        let begun: Vec<_> = begun.map(|(_, _, site)| site).collect();
+        if verdicts.is_proven(&trial) || (!begun.is_empty() && begun.iter().all(|one| one.is_idle))
+        {
+            return SiteUpdate::Done;
+        }
+        if let Some(why) = begun.iter().find_map(|site| site.obstacle.clone()) {
+            return SiteUpdate::Obstructed(why);
+        }
+        let is_pilot = self.staged.is_some_and(|(update, plan)| {
+            plan.pilots.as_ref().is_some_and(|pilots| pilots.contains(unit))
+                || hosts.iter().any(|(_, labels)| update.policy.first.matches(labels))
+        });
+        match self.gate {
+            _ if !begun.is_empty() => SiteUpdate::Updating,
+            SiteGate::Confined if !self.is_selected(hosts) => SiteUpdate::Excluded,
+            SiteGate::Waiting(_) if !is_pilot => SiteUpdate::AwaitsPilots,
+            SiteGate::Closed(..) if !is_pilot => SiteUpdate::Withheld,
+            _ => SiteUpdate::Unseen,
+        }
+    }
+
+    fn is_selected(&self, hosts: &[(NodeId, &Labels)]) -> bool {
+        let only = self.staged.map(|(update, _)| &update.only);
+        only.is_none_or(|only| hosts.iter().any(|(_, labels)| only.matches(labels)))
+    }
+
+    /// `shared` are the shared components that lack replicas.
+    fn status(
+        &self,
+        unit: RolloutUnit,
+        hosts: &[UnitNode<'_>],
+        shared: &[&LocalName],
+    ) -> UnitStatus {
+        let labelled: Vec<_> = hosts.iter().map(|node| (node.id, node.labels)).collect();
+        let alive = || hosts.iter().filter(|node| node.is_alive);
+        let id = |name: &LocalName| ComponentId::new(self.app.name.clone(), name.clone());
+        let (mut serves, mut failure) = (self.lacking(hosts, true).is_empty(), None);
+        for (name, spec) in &self.app.components {
+            let id = id(name);
+            for node in alive() {
+                let announced = node.runs.components.get(&id);
+                serves &= announced.is_none_or(|declaration| declaration.app == self.at);
+                serves &= !(shared.contains(&name) && can_run(spec, node.labels));
+                let failed =
+                    node.runs.failing.get(&id).filter(|one| one.declaration.app == self.at);
+                let text = |why: &str| format!("{name} on {}: {why}", node.id.short());
+                failure = failure.or_else(|| failed.map(|failed| text(&failed.why)));
+            }
+        }
+        let is_reachable = alive().next().is_some();
+        let last_contact = hosts.iter().filter_map(|node| node.last_contact).max();
+        UnitStatus {
+            update: self.of_unit(&unit, &labelled),
+            nodes: hosts.len(),
+            is_reachable,
+            last_contact: last_contact.filter(|_| !is_reachable),
+            is_selected: self.is_selected(&labelled),
+            serves,
+            failure,
+            unit,
+        }
+    }
+
+    /// The per-site components, or the shared ones, that run on fewer of `nodes` than they could and should.
+    fn lacking(&self, nodes: &[UnitNode<'_>], is_per_site: bool) -> Vec<&LocalName> {
+        let lacking = self.app.components.iter().filter(|(name, spec)| {
+            let id = ComponentId::new(self.app.name.clone(), (*name).clone());
+            let hosts = || nodes.iter().filter(|node| node.is_alive && can_run(spec, node.labels));
+            let wanted = spec.range.as_ref().map_or(spec.replicas, |range| range.min);
+            let wanted = hosts().count().min(usize::try_from(wanted).unwrap_or(usize::MAX));
+            spec.per.is_some() == is_per_site
+                && hosts().filter(|node| node.runs.components.contains_key(&id)).count() < wanted
+        });
+        lacking.map(|(name, _)| name).collect()
+    }
+}
+
+impl SitesOverview {
+    /// The number of units that run the newest version.
+    pub fn done(&self) -> usize {
+        self.units.iter().filter(|one| one.update == SiteUpdate::Done).count()
+    }
+
+    /// Describes the state for operators. The reasons of failures appear only `with_reasons`.
+    pub fn describe(&self, with_reasons: bool) -> String {
+        let reason = |why: &str| if with_reasons { format!(": {why}") } else { String::new() };
+        let (done, all) = (self.done(), self.units.len());
+        let count = format!("{done} of {all} {}", if all == 1 { "site" } else { "sites" });
+        let mut parts = vec![match (self.phase, &self.gate) {
+            (SitesPhase::Done, _) => return "updated".into(),
+            (_, SiteGate::Closed(pilot, why)) => {
+                let head =
+                    if self.phase == SitesPhase::RolledBack { "rolled back" } else { "stopped" };
+                return format!(
+                    "{head} at the pilot {pilot}, so no other site takes it{}",
+                    reason(why)
+                );
+            }
+            (SitesPhase::Updating, SiteGate::Waiting(_)) => {
+                format!("updating, the pilots first, {count}")
+            }
+            (SitesPhase::Updating, _) => format!("updating, {count}"),
+            (_, SiteGate::Waiting(pending)) => {
+                let absent = pending.iter().map(|pilot| {
+                    match self.units.iter().find(|one| one.unit == *pilot) {
+                        None => format!("{pilot} has no node yet"),
+                        Some(one) if !one.is_reachable => format!("no contact with {pilot}"),
+                        Some(_) => format!("{pilot} has not proven it"),
+                    }
+                });
+                let absent = named(absent.collect()).unwrap_or_else(|| "there is none yet".into());
+                format!("the update waits for the pilots with {}: {absent}", self.selector)
+            }
+            (SitesPhase::Confined, _) => format!("confined to {}, {count}", self.selector),
+            (SitesPhase::RolledBack, _) => String::new(),
+            _ if all == 0 => String::new(),
+            _ => format!("runs at {count}"),
+        }];
+        let failed: Vec<_> =
+            self.units.iter().filter(|one| one.update.reason().is_some()).collect();
+        if let Some(first) = failed.first() {
+            let alike =
+                failed.iter().filter(|one| one.update.to_string() == first.update.to_string());
+            let sites = named(alike.map(|one| one.unit.to_string()).collect()).unwrap_or_default();
+            let why = first.update.reason().map(reason).unwrap_or_default();
+            parts.push(format!("{} at {sites}{why}", first.update));
+        }
+        let silent = self.units.iter().filter(|one| {
+            !one.is_reachable && matches!(one.update, SiteUpdate::Unseen | SiteUpdate::Updating)
+        });
+        let silent = named(silent.map(|one| one.unit.to_string()).collect());
+        let is_named = matches!(self.gate, SiteGate::Waiting(_));
+        parts.extend(silent.filter(|_| !is_named).map(|sites| format!("no contact with {sites}")));
+        let waits = |(name, labels)| format!("{name} waits for nodes with {labels}");
+        parts.extend(self.unplaced.iter().map(waits));
+        parts.retain(|part| !part.is_empty());
+        parts.join("; ")
+    }
+
+    fn phase(&self, is_partial: bool) -> SitesPhase {
+        let any = |is_it: fn(&UnitStatus) -> bool| self.units.iter().any(is_it);
+        let is_busy = any(|one| {
+            one.is_reachable && matches!(one.update, SiteUpdate::Updating | SiteUpdate::Unseen)
+        });
+        let is_rolled_back = any(|one| matches!(one.update, SiteUpdate::RolledBack(_)))
+            && !any(|one| matches!(one.update, SiteUpdate::Done | SiteUpdate::Stopped(_)));
+        let is_unknown = |pilot: &RolloutUnit| self.units.iter().all(|one| one.unit != *pilot);
+        match &self.gate {
+            _ if is_busy => SitesPhase::Updating,
+            SiteGate::Waiting(pending) if is_partial && pending.iter().all(is_unknown) => {
+                SitesPhase::Updating
+            }
+            _ if is_rolled_back => SitesPhase::RolledBack,
+            SiteGate::Confined => SitesPhase::Confined,
+            _ if self.done() == self.units.len() && self.unplaced.is_empty() => SitesPhase::Done,
+            SiteGate::Waiting(_) | SiteGate::Closed(..) => SitesPhase::Blocked,
+            SiteGate::Open => SitesPhase::Partial,
+        }
+    }
+}
+
+/// The first few of `all`, and the number of the others.
+fn named(mut all: Vec<String>) -> Option<String> {
+    let more = all.split_off(all.len().min(MAX_NAMED)).len();
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    (!all.is_empty()).then(|| all.join(", ") + &more)
+}

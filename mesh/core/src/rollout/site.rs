@@ -1,0 +1,315 @@
+//! The update of an app with sites, as it applies in one node's unit.
+//!
+//! The node rewrites the declared update into one of its own unit: from the version that the unit ran to the one that
+//! it may take, under an id that only this unit uses. Waves, probes and rollback then work as in an app without sites.
+
+use wattle_contracts::id::{AppName, LabelCondition as _, LabelSelector, Labels, NodeId};
+use wattle_contracts::record::{
+    App, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
+    Update, UpdatePolicy, UpdateVerdict,
+};
+use wattle_contracts::trust::UnixMillis;
+
+use super::begin::affected;
+use super::gate::SiteGate;
+use super::in_force::with_homes;
+use super::kept::{KnownVersion, Shelf, version_id};
+use super::unit::{UnitVerdicts, is_host, site_label, unit_of};
+use super::verdicts::{Fact, Verdicts};
+use super::{Declared, Outcome, Rollouts, on_trial};
+
+/// Number of failed trials that a verdict remembers.
+const MAX_FAILED_TRIALS: usize = 8;
+
+/// The trial in this node's unit.
+#[derive(Debug)]
+pub(super) struct SiteTrial {
+    /// The version on trial, with the unit's own update.
+    pub(super) app: App,
+    /// The time of its declaration.
+    pub(super) at: Hlc,
+    pub(super) unit: RolloutUnit,
+    /// The labels of this node.
+    pub(super) labels: Labels,
+    /// The versions that other units may run, each with whether it is the newest.
+    pub(super) others: Vec<(App, bool)>,
+    /// The newest version, which defines the units.
+    newest: App,
+    label: String,
+    target: SiteVersion,
+    base: Option<SiteVersion>,
+    /// Whether this node ran an earlier version, and has no verdict on this trial yet.
+    is_behind: bool,
+    /// If this node reports the trial to all sites: whether the record names its unit as a pilot.
+    pilot: Option<bool>,
+    abandoned: Option<String>,
+}
+
+/// The inputs of the choice of a unit's version.
+struct Situation<'a> {
+    app: &'a App,
+    /// The time of its declaration.
+    at: Hlc,
+    labels: &'a Labels,
+    verdicts: &'a Verdicts,
+    unit: UnitVerdicts<'a>,
+    /// The versions that the unit has run, each with whether this node ran it.
+    held: Vec<(bool, SiteVersion)>,
+    /// The update with its plan and gate; `None` if all nodes take the version at once.
+    staged: Option<(&'a Update, &'a SitePlan, SiteGate)>,
+}
+
+impl Rollouts {
+    /// Registers the current record of an app, for a node with `labels`. Call it before
+    /// [`Rollouts::handle_declared`], and again when verdicts have changed. `get` looks up any other record.
+    pub fn handle_record<'a>(
+        &mut self,
+        record: &Record,
+        labels: &Labels,
+        get: impl Fn(&RecordKey) -> Option<&'a Record>,
+    ) {
+        let Some(app) = record.app() else { return };
+        let Some(label) = site_label(app) else {
+            let update = app.update.as_deref();
+            let open = update.filter(|update| self.outcome(&app.name, update) != Outcome::Done);
+            self.undivided
+                .insert(app.name.clone(), open.map_or(record.version.at, |one| one.since));
+            self.sites.remove(&app.name);
+            return;
+        };
+        let unit = unit_of(app, label, labels);
+        let undivided = self.undivided.get(&app.name).copied();
+        let at = record.version.at;
+        let situation = Situation::new(self.me, (app, at), labels, unit, &self.verdicts, undivided);
+        let (target, is_own_base) = situation.target();
+        let held = situation.held.iter().map(|(_, version)| version.id.as_str());
+        let in_use = self.verdicts.marked(&app.name, Fact::InUse);
+        let wanted: Vec<&str> =
+            [target.id.as_str()].into_iter().chain(held).chain(in_use).collect();
+        let shelf = self.shelves.entry(app.name.clone()).or_default();
+        shelf.stock(&app.name, record, &wanted, get);
+        let base = if is_own_base { Some(target.clone()) } else { situation.base(&target, shelf) };
+        let trial = situation.trial(self.me, label, (target, base), shelf);
+        self.sites.insert(app.name.clone(), trial);
+    }
+}
+
+impl<'a> Situation<'a> {
+    /// `undivided` is the time of the declaration that the node `me` ran before the app had sites.
+    fn new(
+        me: NodeId,
+        (app, at): (&'a App, Hlc),
+        labels: &'a Labels,
+        unit: RolloutUnit,
+        verdicts: &'a Verdicts,
+        undivided: Option<Hlc>,
+    ) -> Self {
+        let staged = app.update.as_deref().and_then(|update| {
+            let plan = update.sites.as_ref()?;
+            Some((update, plan, SiteGate::of(verdicts, &app.name, update, plan)))
+        });
+        let removed = staged.as_ref().map(|(_, plan, _)| plan.removed).unwrap_or_default();
+        let of_unit = verdicts.unit(&app.name, &unit, removed);
+        let mut held = of_unit.held();
+        if held.is_empty() {
+            // The node may have been in another unit.
+            let own = verdicts.get(me, &app.name).map(|verdict| (me, verdict));
+            held = UnitVerdicts::new(unit, own, removed).held();
+        }
+        let undivided = undivided.filter(|since| *since >= removed);
+        held.extend(undivided.map(|at| (me, SiteVersion::new(SiteVersion::id_at(at), at))));
+        let held = held.into_iter().map(|(node, version)| (node == me, version)).collect();
+        Self { app, at, labels, verdicts, unit: of_unit, held, staged }
+    }
+
+    /// The version that the unit is to try, and whether it takes that without a trial.
+    fn target(&self) -> (SiteVersion, bool) {
+        let newest = SiteVersion::new(version_id(self.app, self.at), self.at);
+        let Some((update, plan, gate)) = &self.staged else { return (newest, true) };
+        let newest = SiteVersion { retries: plan.retries_at(self.unit.unit()), ..newest };
+        let previous = SiteVersion::new(plan.previous_id.clone(), update.since);
+        let is_admitted = self.unit.on(&newest.trial(self.unit.unit())).next().is_some()
+            || match gate {
+                SiteGate::Open => true,
+                SiteGate::Confined => update.only.matches(self.labels),
+                SiteGate::Waiting(_) | SiteGate::Closed(..) => self.is_pilot(),
+            };
+        let held = self.held.iter().map(|(_, version)| version);
+        let Some(running) = held.max_by_key(|version| (version.proven, version.since)) else {
+            // With nothing to roll back to, the unit takes the version that the others run.
+            let is_marked = |fact| self.verdicts.is_marked(&self.app.name, fact, &newest.id);
+            let is_abandoned =
+                (is_marked(Fact::Failed) || is_marked(Fact::Abandoned)) && !is_marked(Fact::Proven);
+            let takes_newest = if update.previous.components.is_empty() {
+                is_admitted || *gate != SiteGate::Confined
+            } else {
+                is_admitted && !is_abandoned
+            };
+            return (if takes_newest { newest } else { previous }, false);
+        };
+        if is_admitted {
+            return (newest, false);
+        }
+        let catches_up = !matches!(gate, SiteGate::Waiting(_))
+            && !plan.is_previous_withdrawn
+            && running.id != previous.id
+            && running.since < previous.since
+            && !self.unit.has_rejected(&previous.id);
+        // Otherwise the unit goes on as if it had not heard of the update.
+        match self.unit.latest().filter(|latest| latest.since >= running.since) {
+            Some(latest) if !catches_up || latest.id == previous.id => (latest.clone(), false),
+            _ if catches_up => (previous, false),
+            _ => (running.clone(), true),
+        }
+    }
+
+    /// The version to which a failure of `target` rolls the unit back.
+    fn base(&self, target: &SiteVersion, shelf: &Shelf) -> Option<SiteVersion> {
+        let trial = target.trial(self.unit.unit());
+        let mut bases = self.unit.on(&trial).filter_map(|(_, _, site)| site.base.as_ref());
+        if let Some(itself) = bases.find(|base| base.id == target.id) {
+            return Some(itself.clone());
+        }
+        let earlier = self
+            .held
+            .iter()
+            .filter(|(_, version)| version.id != target.id && version.since < target.since);
+        // A node that had nothing to prove may be ahead of those that run the components.
+        let best = earlier.max_by_key(|(is_own, version)| {
+            (shelf.find(&version.id).is_some(), version.proven, *is_own, version.since)
+        });
+        best.map(|(_, version)| version.clone())
+    }
+
+    fn is_pilot(&self) -> bool {
+        let Some((update, SitePlan { pilots: Some(pilots), .. }, _)) = &self.staged else {
+            return false;
+        };
+        pilots.contains(self.unit.unit())
+            || (update.policy.first.matches(self.labels) && is_host(self.app, self.labels))
+    }
+
+    fn trial(
+        &self,
+        me: NodeId,
+        label: &str,
+        (target, base): (SiteVersion, Option<SiteVersion>),
+        shelf: &Shelf,
+    ) -> SiteTrial {
+        let (name, unit) = (&self.app.name, self.unit.unit().clone());
+        // A node that has no record of a version leaves it to the others of its unit.
+        let nothing = App::new(name.clone());
+        let find = |version: Option<&SiteVersion>| {
+            let at = version.map(|version| version.since).unwrap_or_default();
+            let known = version.and_then(|version| shelf.find(&version.id));
+            known.unwrap_or(KnownVersion { app: &nothing, at, policy: None })
+        };
+        let (new, old) = (find(Some(&target)), find(base.as_ref()));
+        let (app, previous) = (with_homes(new.app, self.app), with_homes(old.app, self.app));
+        let newest = version_id(self.app, self.at);
+        let is_pilot = target.id == newest && self.is_pilot() && is_host(self.app, self.labels);
+        let mut policy = new.policy.cloned().unwrap_or_default();
+        let affected = affected(&previous, &app, &policy, policy != UpdatePolicy::default());
+        policy.first = LabelSelector::new();
+        if base.is_none() && !is_pilot {
+            // Nothing could follow from a failure after the probe.
+            policy.healthy_after_millis = 0;
+        }
+        // The time counts from when the unit begins, and no failure in it is too late.
+        let (id, deadline) = (target.trial(&unit), UnixMillis(u64::MAX));
+        let is_behind = self.held.iter().any(|(is_own, _)| *is_own)
+            && self.verdicts.get(me, name).is_none_or(|own| own.update != id);
+        let update = Update { affected, ..Update::new(id, previous, old.at, policy, deadline) };
+        let planned = self.staged.as_ref().and_then(|(_, plan, _)| plan.pilots.as_ref());
+        let is_marked = |fact| self.verdicts.is_marked(name, fact, &newest);
+        SiteTrial {
+            app: App { update: Some(Box::new(update)), ..app },
+            at: new.at,
+            labels: self.labels.clone(),
+            others: self.others(&newest, shelf),
+            newest: self.app.alone(),
+            label: label.into(),
+            is_behind,
+            pilot: planned.filter(|_| is_pilot).map(|pilots| pilots.contains(&unit)),
+            abandoned: (is_marked(Fact::Failed) && !is_marked(Fact::Proven))
+                .then(|| newest.clone()),
+            unit,
+            target,
+            base,
+        }
+    }
+
+    /// The versions that any unit runs or is about to try.
+    fn others(&self, newest: &str, shelf: &Shelf) -> Vec<(App, bool)> {
+        let Some((_, _, gate)) = &self.staged else { return Vec::new() };
+        let in_use = |id: &str| self.verdicts.is_marked(&self.app.name, Fact::InUse, id);
+        let is_expected = matches!(gate, SiteGate::Waiting(_) | SiteGate::Confined);
+        let earlier = self.verdicts.marked(&self.app.name, Fact::InUse).filter(|id| *id != newest);
+        let ids = (is_expected || in_use(newest)).then_some(newest).into_iter().chain(earlier);
+        let other = |id: &str| Some((with_homes(shelf.find(id)?.app, self.app), id == newest));
+        ids.filter_map(other).collect()
+    }
+}
+
+impl SiteTrial {
+    pub(super) fn declared(&self) -> Option<Declared<'_>> {
+        Some(Declared { app: &self.app, update: self.app.update.as_deref()?, site: Some(self) })
+    }
+
+    /// Whether a node with `labels` belongs to the unit.
+    pub(super) fn includes(&self, labels: &Labels) -> bool {
+        unit_of(&self.newest, &self.label, labels) == self.unit
+    }
+
+    /// Whether the unit has nothing to roll back to.
+    pub(super) fn is_first(&self) -> bool {
+        self.base.is_none()
+    }
+
+    /// Whether this node is about to leave an earlier version.
+    pub(super) fn is_behind(&self) -> bool {
+        self.is_behind
+    }
+
+    /// The site part of this node's verdict, which follows its `last` verdict on any trial of the app.
+    pub(super) fn verdict(&self, last: Option<&UpdateVerdict>) -> SiteVerdict {
+        let (base, abandoned) = (self.base.clone(), self.abandoned.clone());
+        let known = last.and_then(|last| Some((last, last.site.as_deref()?)));
+        let mut failed = Vec::new();
+        if let Some((last, known)) = known {
+            if last.update == self.target.trial(&self.unit) {
+                return SiteVerdict { base, abandoned, ..known.clone() };
+            }
+            failed.clone_from(&known.failed);
+            if last.failure.is_some() && !failed.contains(&last.update) {
+                failed.push(last.update.clone());
+            }
+            failed.drain(..failed.len().saturating_sub(MAX_FAILED_TRIALS));
+        }
+        let target = self.target.clone();
+        SiteVerdict { target, base, is_idle: false, obstacle: None, failed, abandoned }
+    }
+
+    /// The report of a pilot to all sites, if there is anything to report.
+    pub(super) fn pilot_verdict(&self, rollouts: &Rollouts, app: &AppName) -> Option<PilotVerdict> {
+        let (is_planned, update) = (self.pilot?, self.app.update.as_deref()?);
+        let mut report = PilotVerdict { trial: update.id.clone(), is_proven: false, failure: None };
+        match rollouts.outcome(app, update) {
+            Outcome::UnderWay if is_planned => return None,
+            Outcome::UnderWay => {}
+            Outcome::WentBack(failure) | Outcome::Stopped(failure) => {
+                report.failure = Some(failure.why);
+            }
+            Outcome::Done => {
+                // A pilot without a reachable node for the changed components has proven nothing.
+                let is_site = self.unit.site().is_some();
+                let mut changed = on_trial(&self.app, update).map(|(_, spec)| spec);
+                report.is_proven =
+                    rollouts.verdicts.on(app, &update.id).any(|(_, one)| one.is_done)
+                        || !changed
+                            .any(|spec| spec.max_replicas() > 0 && spec.per.is_some() == is_site);
+            }
+        }
+        Some(report)
+    }
+}

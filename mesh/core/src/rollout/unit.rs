@@ -1,0 +1,135 @@
+//! The units of an app with sites, and the history of one unit as its nodes' verdicts tell it.
+
+use wattle_contracts::id::{CellName, LabelCondition as _, Labels, NodeId};
+use wattle_contracts::record::{
+    App, ComponentSpec, Hlc, RolloutUnit, SiteVerdict, SiteVersion, UpdateFailure, UpdateVerdict,
+};
+
+/// The label whose values are the sites that update `app` one by one; `None` if all its nodes update together.
+pub fn site_label(app: &App) -> Option<&str> {
+    let planned = app.update.as_ref().and_then(|update| update.sites.as_ref());
+    planned.map(|plan| plan.label.as_str()).or_else(|| per_label(app))
+}
+
+/// The label of the app's `per`. Of several it is `cell`, or else that of the first component.
+pub(super) fn per_label(app: &App) -> Option<&str> {
+    let components = app.components.values().map(|spec| &spec.per);
+    let providers = app.providers.values().map(|spec| &spec.per);
+    let labels = components.chain(providers).filter_map(Option::as_deref);
+    labels.min_by_key(|label| *label != CellName::LABEL)
+}
+
+/// Whether a node with `labels` may run a component.
+pub(super) fn can_run(spec: &ComponentSpec, labels: &Labels) -> bool {
+    spec.on.matches(labels) && spec.per.as_ref().is_none_or(|per| labels.contains_key(per))
+}
+
+/// Whether a node with `labels` may run any component of `app`.
+pub(super) fn is_host(app: &App, labels: &Labels) -> bool {
+    app.components.values().any(|spec| can_run(spec, labels))
+}
+
+/// The unit of a node with `labels`: its site, unless it has none or may run only shared components. A node runs
+/// one version of an app, so shared components on a node of a site follow that site.
+pub(super) fn unit_of(app: &App, label: &str, labels: &Labels) -> RolloutUnit {
+    let runs = |is_shared: bool| {
+        app.components.values().any(|spec| spec.per.is_none() == is_shared && can_run(spec, labels))
+    };
+    match labels.get(label) {
+        Some(site) if runs(false) || !runs(true) => RolloutUnit::of_site(site),
+        _ => RolloutUnit::SHARED,
+    }
+}
+
+/// The verdicts of the nodes of one unit.
+pub(super) struct UnitVerdicts<'a> {
+    unit: RolloutUnit,
+    all: Vec<(NodeId, &'a UpdateVerdict, &'a SiteVerdict)>,
+    removed: Hlc,
+}
+
+impl<'a> UnitVerdicts<'a> {
+    /// Those of `verdicts` that concern versions since the app was last `removed`.
+    pub(super) fn new(
+        unit: RolloutUnit,
+        verdicts: impl IntoIterator<Item = (NodeId, &'a UpdateVerdict)>,
+        removed: Hlc,
+    ) -> Self {
+        let all = verdicts.into_iter();
+        let all = all.filter_map(|(node, verdict)| Some((node, verdict, verdict.site.as_deref()?)));
+        let all = all.filter(|(_, _, site)| site.target.since >= removed).collect();
+        Self { unit, all, removed }
+    }
+
+    pub(super) fn unit(&self) -> &RolloutUnit {
+        &self.unit
+    }
+
+    /// The verdicts on one trial.
+    pub(super) fn on(
+        &self,
+        trial: &str,
+    ) -> impl Iterator<Item = (NodeId, &'a UpdateVerdict, &'a SiteVerdict)> {
+        self.all.iter().copied().filter(move |(_, verdict, _)| verdict.update == trial)
+    }
+
+    /// The first failure of a trial.
+    pub(super) fn failure(&self, trial: &str) -> Option<&'a UpdateFailure> {
+        self.on(trial).filter_map(|(_, verdict, _)| verdict.failure.as_ref()).min()
+    }
+
+    /// Whether a trial has failed on any node, also if that has begun another since.
+    pub(super) fn has_failed(&self, trial: &str) -> bool {
+        self.failure(trial).is_some() || self.failed_earlier().any(|failed| failed == trial)
+    }
+
+    /// Whether any trial of the version `id` has failed.
+    pub(super) fn has_rejected(&self, id: &str) -> bool {
+        let is_of_it = |trial: &str| trial.split_once('.').is_some_and(|(of, _)| of == id);
+        self.failed_earlier().any(is_of_it)
+            || self.all.iter().any(|(_, one, site)| one.failure.is_some() && site.target.id == id)
+    }
+
+    /// Whether a node has seen a trial succeed.
+    pub(super) fn is_proven(&self, trial: &str) -> bool {
+        self.on(trial).any(|(_, verdict, _)| verdict.is_done)
+    }
+
+    /// The newest version that the unit has begun to try.
+    pub(super) fn latest(&self) -> Option<&'a SiteVersion> {
+        let targets = self.all.iter().map(|(_, _, site)| &site.target);
+        targets.max_by_key(|target| (target.since, target.retries))
+    }
+
+    /// The versions that each node has seen the unit run, except those that have failed in it.
+    pub(super) fn held(&self) -> Vec<(NodeId, SiteVersion)> {
+        let mut held = Vec::new();
+        for (node, verdict, site) in &self.all {
+            held.extend(site.base.clone().map(|base| (*node, base)));
+            if verdict.failure.is_none() && (verdict.is_done || site.is_idle) {
+                let unchanged = site.base.as_ref().filter(|_| !verdict.is_done);
+                let proven = unchanged.map_or(site.target.since, |base| base.proven);
+                held.push((*node, SiteVersion { proven, ..site.target.clone() }));
+            }
+        }
+        held.retain(|(_, version)| {
+            version.since >= self.removed && !self.has_failed(&version.trial(&self.unit))
+        });
+        held
+    }
+
+    /// The version that the unit runs, unless it is trying another.
+    pub(super) fn running(&self) -> Option<SiteVersion> {
+        let held = self.held().into_iter().map(|(_, version)| version);
+        held.max_by_key(|version| (version.proven, version.since))
+    }
+
+    /// The ids of the versions that its nodes report as [abandoned](SiteVerdict::abandoned).
+    pub(super) fn abandoned(&self) -> impl Iterator<Item = &'a str> {
+        self.all.iter().filter_map(|(_, _, site)| site.abandoned.as_deref())
+    }
+
+    fn failed_earlier(&self) -> impl Iterator<Item = &'a str> {
+        self.all.iter().flat_map(|(_, _, site)| &site.failed).map(String::as_str)
+    }
+}

@@ -1,0 +1,290 @@
+//! An office and three shops of two tills, in virtual time. A shop hears only itself, the office and the pilots, and
+//! no node has the app's history.
+
+use std::sync::Arc;
+
+use wattle_contracts::id::{LabelCondition as _, LabelSelector, Labels};
+use wattle_contracts::record::PilotVerdicts;
+
+use super::*;
+
+pub(super) const CELLS: [&str; 7] = ["hq", "north", "north", "south", "south", "east", "east"];
+const STEP: u64 = 500;
+
+pub(super) fn cell(name: &str) -> LabelSelector {
+    [("cell".into(), name.into())].into()
+}
+
+/// The app with a till of this version in each shop, and an office.
+pub(super) fn chain(till: u64, office: u64) -> App {
+    let role = |role: &str| [("role".into(), role.into())].into();
+    let mut app = App::new("chain".parse().unwrap());
+    let till = ComponentSpec { on: role("till"), per: Some("cell".into()), ..spec(till, 2) };
+    app.components.insert("till".parse().unwrap(), till);
+    app.components
+        .insert("office".parse().unwrap(), ComponentSpec { on: role("office"), ..spec(office, 1) });
+    app
+}
+
+fn version_of(digest: Digest) -> u64 {
+    (0..100).find(|version| spec(*version, 1).digest == digest).unwrap()
+}
+
+#[derive(Clone)]
+enum Report {
+    Verdicts(UpdateVerdicts),
+    Pilot(PilotVerdicts),
+}
+
+/// A node with its one component, and its disk.
+#[derive(Default)]
+pub(super) struct ChainNode {
+    pub(super) rollouts: Option<Rollouts>,
+    pub(super) labels: Labels,
+    pub(super) record: Option<Arc<Record>>,
+    /// The reports by their writer and by whether they are a pilot's, each with its time.
+    reports: BTreeMap<(usize, bool), (u64, Arc<Report>)>,
+    kept: Option<KeptVersions>,
+    pub(super) in_force: Option<InForce>,
+    started: u64,
+    pub(super) serving: Option<u64>,
+    /// The start in progress: its end, its version, and the trial that waits for it.
+    starting: Option<(u64, u64, Option<String>)>,
+    failing: Option<u64>,
+    /// The versions that can't start here.
+    pub(super) refuses: BTreeSet<u64>,
+    /// Whether it lacks the files of the versions that it refuses.
+    pub(super) lacks_files: bool,
+    /// Every version that it has tried to start.
+    pub(super) tried: BTreeSet<u64>,
+    /// The nodes that it saw at its last step; empty after any other news.
+    seen: Vec<usize>,
+}
+
+pub(super) struct Chain {
+    pub(super) rng: SmallRng,
+    now: u64,
+    writes: u64,
+    pub(super) nodes: Vec<ChainNode>,
+    pub(super) policy: UpdatePolicy,
+    /// The cells whose line is down.
+    pub(super) cut: BTreeSet<&'static str>,
+    /// A node that reaches no other.
+    pub(super) isolated: Option<usize>,
+    /// The versions that a node has reported as failed, with its cell.
+    pub(super) failures: BTreeSet<(&'static str, u64)>,
+}
+
+impl Chain {
+    /// A chain whose nodes all run, with these pilots.
+    pub(super) fn new(seed: u64, first: LabelSelector) -> Self {
+        let node = |cell: &str| {
+            let role = if cell == "hq" { "office" } else { "till" };
+            let labels = [("cell".into(), cell.into()), ("role".into(), role.into())].into();
+            ChainNode { labels, ..ChainNode::default() }
+        };
+        let mut chain = Self {
+            rng: SmallRng::seed_from_u64(seed),
+            now: 0,
+            writes: 0,
+            nodes: CELLS.map(node).into(),
+            policy: UpdatePolicy { deadline_millis: DEADLINE, first, ..UpdatePolicy::default() },
+            cut: BTreeSet::new(),
+            isolated: None,
+            failures: BTreeSet::new(),
+        };
+        (0..CELLS.len()).for_each(|number| chain.start(number));
+        chain
+    }
+
+    /// Declares `app` at the office, and lets `seconds` pass.
+    pub(super) fn deploy(&mut self, app: App, only: &LabelSelector, seconds: u64) {
+        self.now += STEP;
+        let (office, now) = (&self.nodes[0], UnixMillis(BEGINNING + self.now));
+        let nodes = self.nodes.iter().enumerate();
+        let nodes: Vec<_> =
+            nodes.map(|(number, node)| (&node.labels, self.sees(0, number))).collect();
+        let request =
+            UpdateRequest { policy: &self.policy, is_paused: false, only, nodes: &nodes, now };
+        let update =
+            office.rollouts.as_ref().unwrap().plan(office.record.as_deref(), &app, &request);
+        let (key, about) =
+            (SigningKey::from_seed([1; 32]).unwrap(), RecordKey::App(app.name.clone()));
+        let body = RecordBody::of_app(App { update: update.map(Box::new), ..app });
+        let record = Record::sign(&key, about, Hlc { millis: now.0, counter: 0 }, body).unwrap();
+        self.nodes[0].record = Some(Arc::new(record));
+        self.nodes[0].seen.clear();
+        self.run(seconds);
+    }
+
+    pub(super) fn stop(&mut self, number: usize) {
+        let node = &mut self.nodes[number];
+        (node.rollouts, node.serving, node.starting, node.failing) = (None, None, None, None);
+    }
+
+    pub(super) fn start(&mut self, number: usize) {
+        self.stop(number);
+        let (node, mut rollouts) = (&mut self.nodes[number], Rollouts::new(id(number)));
+        if let Some(kept) = node.kept.clone() {
+            rollouts.handle_kept(&"chain".parse().unwrap(), kept);
+        }
+        (node.rollouts, node.started, node.seen) = (Some(rollouts), self.now, Vec::new());
+        for (key, report) in node.reports.clone() {
+            node.store(key, report);
+        }
+    }
+
+    pub(super) fn run(&mut self, seconds: u64) {
+        for _ in 0..seconds * 1000 / STEP {
+            self.now += STEP;
+            (0..CELLS.len()).for_each(|number| self.step(number));
+            for (from, to) in
+                (0..CELLS.len()).flat_map(|from| (0..CELLS.len()).map(move |to| (from, to)))
+            {
+                if from != to && self.sees(to, from) && self.rng.random_bool(0.8) {
+                    self.replicate(from, to);
+                }
+            }
+        }
+    }
+
+    /// The version that each node serves; 0 for none.
+    pub(super) fn versions(&self) -> Vec<u64> {
+        self.nodes.iter().map(|node| node.serving.unwrap_or(0)).collect()
+    }
+
+    /// The state of the update at a cell, as the office reports it.
+    pub(super) fn state(&self, cell: &str) -> SiteUpdate {
+        let (office, nodes) = (&self.nodes[0], self.nodes.iter().enumerate());
+        let record = office.record.as_ref().unwrap();
+        let report =
+            office.rollouts.as_ref().unwrap().site_report(record.app().unwrap(), record.version.at);
+        let nodes = nodes.filter(|(number, _)| CELLS[*number] == cell);
+        report.unwrap().at(nodes.map(|(number, node)| (id(number), &node.labels))).unwrap()
+    }
+
+    fn sees(&self, one: usize, other: usize) -> bool {
+        let is_up = |number: usize| self.nodes[number].rollouts.is_some();
+        let is_linked = CELLS[one] == CELLS[other]
+            || ((one == 0 || other == 0) && !self.cut.contains(CELLS[one.max(other)]));
+        let is_isolated = one != other && [Some(one), Some(other)].contains(&self.isolated);
+        is_up(one) && is_up(other) && is_linked && !is_isolated
+    }
+
+    fn replicate(&mut self, from: usize, to: usize) {
+        let [from, node] = self.nodes.get_disjoint_mut([from, to]).unwrap();
+        let version = |node: &ChainNode| node.record.as_ref().map(|record| record.version);
+        if version(from) > version(node) {
+            node.record.clone_from(&from.record);
+            node.seen.clear();
+        }
+        for (key @ (by, is_pilot), report) in &from.reports {
+            let reaches = *is_pilot || *by == 0 || to == 0 || CELLS[*by] == CELLS[to];
+            if reaches && node.reports.get(key).is_none_or(|known| known.0 < report.0) {
+                node.store(*key, report.clone());
+            }
+        }
+    }
+
+    fn step(&mut self, number: usize) {
+        let seen: Vec<usize> = (0..CELLS.len()).filter(|other| self.sees(number, *other)).collect();
+        let (now, node) = (self.now, &self.nodes[number]);
+        let local = Time::since_start(Duration::from_millis(now - node.started));
+        let (Some(record), Some(rollouts)) = (node.record.clone(), &node.rollouts) else { return };
+        if node.seen == seen && node.starting.is_none() && local < rollouts.next_deadline() {
+            return;
+        }
+        let labels: Vec<Labels> = self.nodes.iter().map(|node| node.labels.clone()).collect();
+        let ready = now + self.rng.random_range(0..2_000);
+        let (node, app) = (&mut self.nodes[number], record.app().unwrap());
+        let name: LocalName = labels[number]["role"].parse().unwrap();
+        let rollouts = node.rollouts.as_mut().unwrap();
+        rollouts.handle_record(&record, &labels[number], |_| None);
+        rollouts.handle_declared(app, |_| node.serving.is_some());
+        let in_force = rollouts.in_force(app).unwrap();
+        let version_in = |app: &App| app.components.get(&name).map(|spec| version_of(spec.digest));
+        let tried = &in_force.site.as_ref().unwrap().tried;
+        let (wanted, target) = (version_in(&in_force.app), version_in(tried));
+        let check = in_force.checks.get(&name).and_then(|check| check.update.clone());
+        let mut is_settled = false;
+        match (wanted, &node.starting) {
+            (None, _) => (node.serving, node.starting, is_settled) = (None, None, true),
+            _ if wanted == node.serving && check.is_none() => {
+                (node.starting, is_settled) = (None, true)
+            }
+            (Some(wanted), Some((at, version, trial))) if (*version, trial) == (wanted, &check) => {
+                if *at <= now && node.refuses.contains(&wanted) {
+                    node.failing = Some(wanted);
+                    let previous = version_in(&tried.update.as_ref().unwrap().previous);
+                    let previous = previous.filter(|version| !node.refuses.contains(version));
+                    node.serving =
+                        node.serving.or(previous.filter(|_| in_force.fallbacks.contains(&name)));
+                    node.starting = Some((now + 1_000, wanted, check.clone()));
+                } else if *at <= now {
+                    (node.serving, node.starting, node.failing) = (Some(wanted), None, None);
+                    let component = ComponentId::new(app.name.clone(), name.clone());
+                    check.iter().for_each(|trial| rollouts.handle_passed(&component, trial));
+                }
+            }
+            (Some(wanted), _) => {
+                node.tried.insert(wanted);
+                (node.starting, node.failing) = (Some((ready, wanted, check.clone())), None);
+            }
+        }
+        let health = match wanted {
+            _ if in_force.former.contains(&name) => Health::Starting,
+            _ if is_settled => Health::Running { calls: 0, failures: 0 },
+            _ if wanted != node.failing => Health::Starting,
+            _ if node.lacks_files => Health::Unfetched("no node holds it".into()),
+            _ => Health::Failing("no room".into()),
+        };
+        let mesh = Surroundings {
+            placed: |_: &ComponentId, spec: &ComponentSpec| {
+                seen.iter()
+                    .filter(|other| spec.on.matches(&labels[**other]))
+                    .map(|other| id(*other))
+                    .collect()
+            },
+            health: |of: &ComponentId| {
+                if of.name == name { health.clone() } else { Health::Starting }
+            },
+            labels: &|node| labels.get(usize::from(node.as_bytes()[0])),
+            has_joined: seen.len() > 1 || now - node.started > 5_000,
+        };
+        let mut out = Vec::new();
+        rollouts.handle_timeout(local, UnixMillis(BEGINNING + now), [app], &mesh, &mut out);
+        node.seen = if is_settled && out.is_empty() { seen.clone() } else { Vec::new() };
+        node.in_force = Some(in_force);
+        for output in out {
+            self.writes += 1;
+            match output {
+                Output::Write(report) => {
+                    let has_failed = report.apps.values().any(|verdict| verdict.failure.is_some());
+                    self.failures.extend(
+                        target.filter(|_| has_failed).map(|version| (CELLS[number], version)),
+                    );
+                    node.store((number, false), (self.writes, Arc::new(Report::Verdicts(report))));
+                }
+                Output::WritePilot(report) => {
+                    node.store((number, true), (self.writes, Arc::new(Report::Pilot(report))));
+                }
+                Output::Keep(_, kept) => node.kept = Some(kept),
+                Output::Changed(_) | Output::Ended { .. } => {}
+            }
+        }
+    }
+}
+
+impl ChainNode {
+    fn store(&mut self, key: (usize, bool), report: (u64, Arc<Report>)) {
+        let rollouts = self.rollouts.as_mut().unwrap();
+        let matters = match &*report.1 {
+            Report::Verdicts(report) => rollouts.handle_verdicts(id(key.0), report.clone()),
+            Report::Pilot(report) => rollouts.handle_pilot(id(key.0), report.clone()),
+        };
+        if matters {
+            self.seen.clear();
+        }
+        self.reports.insert(key, report);
+    }
+}

@@ -1,0 +1,51 @@
+//! The progress of an update that goes site by site.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use wattle_contracts::id::LocalName;
+
+use crate::SiteUpdateState;
+
+/// The state of an app's newest version at each site.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SitesUpdateInfo {
+    /// The label whose values are the sites.
+    pub label: String,
+    /// The sites that have a node for any component, by name.
+    pub sites: Vec<SiteUpdateInfo>,
+    /// Whether the responding node is in a leaf cell, and so knows only its own site and the hubs.
+    #[serde(default)]
+    pub partial: bool,
+    /// The components that no known node can run, each with the labels that it waits for.
+    #[serde(default)]
+    pub unplaced: BTreeMap<LocalName, String>,
+}
+
+/// The state of an app's newest version at one site.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteUpdateInfo {
+    /// The name of the site; `None` for the nodes of the shared components.
+    pub name: Option<String>,
+    /// The last known state there.
+    pub state: SiteUpdateState,
+    /// The failure of the version there, if there is one. Its text is only for those who may call the app.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// Whether any of its nodes responds.
+    pub reachable: bool,
+    /// The time of the last contact, in milliseconds since the Unix epoch, if it is unreachable and that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_contact: Option<u64>,
+    /// Whether the last declaration was meant for it; false for the other sites after `--only`.
+    pub selected: bool,
+    /// Whether its live nodes announce all their replicas, and only this version.
+    pub serves: bool,
+}
+
+impl SiteUpdateInfo {
+    /// Its name in messages.
+    pub fn title(&self) -> &str {
+        self.name.as_deref().unwrap_or("the shared components")
+    }
+}

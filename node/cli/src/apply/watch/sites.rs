@@ -1,0 +1,245 @@
+//! Waiting for an update that goes site by site. Sites without contact are named, and not waited for.
+
+use std::time::Duration;
+
+use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
+
+use super::{MAX_START_TIMEOUT, NotRunning, SETTLE_TIME, START_TIMEOUT, State, Watch};
+use crate::output::{rfc3339, shown};
+
+/// Time for which a site may fail to start a version without rolling it back. At the first declaration, the parts
+/// that it needs start at the same moment.
+const OBSTACLE_PATIENCE: Duration = Duration::from_secs(15);
+
+/// Minimum interval between two reports of progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Maximum number of sites that get a line each.
+const MAX_LINES: usize = 5;
+
+impl Watch {
+    /// The verdict on the report of an app with sites; `None` to keep waiting.
+    pub(super) fn step_sites(
+        &mut self,
+        now: Duration,
+        update: &UpdateInfo,
+        all: &SitesUpdateInfo,
+    ) -> Result<Option<State>, NotRunning> {
+        let (app, text) = (self.app.clone(), shown(&update.text));
+        let is_over = |limit: bool| self.patience.map_or(limit, |patience| now >= patience);
+        if matches!(update.state, UpdateState::Updating | UpdateState::Other(_)) {
+            // The pilots and the others each have the whole time.
+            let is_late = is_over(now >= self.deadline.saturating_mul(2) + START_TIMEOUT);
+            let (reported, at) = self.progress;
+            if update.proven != reported && (reported == 0 || now >= at + PROGRESS_INTERVAL) {
+                self.progress = (update.proven, now);
+                eprintln!("wattle: {app}: {text}");
+            }
+            self.updating = now;
+            let seconds = now.as_secs();
+            return if is_late {
+                Err(NotRunning::StillUpdating { app, text, seconds })
+            } else {
+                Ok(None)
+            };
+        }
+        let waited = now.saturating_sub(self.updating);
+        let sites = || all.sites.iter().filter(|site| site.selected && site.reachable);
+        let failed: Vec<_> = sites().filter(|site| has_failed(site)).collect();
+        if let Some(first) = failed.first() {
+            let only = first.name.as_ref().filter(|_| failed.len() == 1 && !is_held(all));
+            let only =
+                only.map(|site| format!(" --only {}", word(&format!("{}={site}", all.label))));
+            let retry = format!("{}{}", self.command, only.unwrap_or_default());
+            return Err(NotRunning::FailedAtSites {
+                app,
+                sites: lines(&failed),
+                rest: rest(all),
+                retry,
+            });
+        }
+        let lacking = sites().filter(|site| match site.state {
+            SiteUpdateState::Done => !site.serves,
+            _ => site.state == SiteUpdateState::Failing,
+        });
+        let lacking: Vec<_> = lacking.collect();
+        if !lacking.is_empty() {
+            let idle = waited.min(now.saturating_sub(self.compiling));
+            let is_hopeless =
+                waited > OBSTACLE_PATIENCE && lacking.iter().any(|one| one.why.is_some());
+            if is_hopeless || is_over(idle > START_TIMEOUT || waited > MAX_START_TIMEOUT) {
+                return Err(NotRunning::NotAtSites { app, sites: lines(&lacking) });
+            }
+            return Ok(None);
+        }
+        let runs =
+            all.unplaced.is_empty() && sites().any(|site| site.state == SiteUpdateState::Done);
+        match update.state {
+            UpdateState::Stopped | UpdateState::RolledBack if is_over(waited > SETTLE_TIME) => {
+                Err(NotRunning::Held { app, text })
+            }
+            UpdateState::Stopped | UpdateState::RolledBack => Ok(None),
+            UpdateState::Paused if !self.pause => {
+                Err(NotRunning::Paused { app, text, command: self.command.clone() })
+            }
+            _ if !runs => Ok(Some(State::Declared)),
+            UpdateState::Paused => Ok(Some(State::Paused)),
+            _ => Ok(Some(State::Running)),
+        }
+    }
+}
+
+/// Notes about the sites that do not run `version`, and the components without nodes. `command` continues an update.
+pub(super) fn notes(all: &SitesUpdateInfo, version: Option<u64>, command: &str) -> Vec<String> {
+    let version = version.map_or("this version".into(), |number| format!("version {number}"));
+    let silent = all.sites.iter().filter(|site| site.selected && !site.reachable);
+    let silent: Vec<_> = silent.filter(|site| site.state != SiteUpdateState::Done).collect();
+    let note = |site: &&SiteUpdateInfo| {
+        let since = site.last_contact.map(|at| format!(" since {}", rfc3339(at)));
+        let then = match &site.why {
+            Some(why) if has_failed(site) => format!("{version} has failed there: {}", shown(why)),
+            _ => format!("it takes {version} when it returns"),
+        };
+        format!("{}: no contact{}; {then}", shown(site.title()), since.unwrap_or_default())
+    };
+    let mut notes: Vec<String> = silent.iter().take(MAX_LINES).map(note).collect();
+    if silent.len() > MAX_LINES {
+        notes.push(format!("no contact with {} more sites", silent.len() - MAX_LINES));
+    }
+    notes.extend(all.unplaced.iter().map(|(name, labels)| {
+        format!("`{name}` does not run yet: it waits for nodes with {}", shown(labels))
+    }));
+    if all.partial {
+        notes.push("this node knows only its own site and the hubs; for the other sites, run `wattle status` on a hub".into());
+    }
+    let excluded = all.sites.iter().filter(|site| site.state == SiteUpdateState::Excluded).count();
+    if excluded > 0 {
+        let sites = all.sites.len();
+        notes.push(format!(
+            "{excluded} of {sites} sites keep their version; to update them: {command}"
+        ));
+    }
+    notes
+}
+
+fn has_failed(site: &SiteUpdateInfo) -> bool {
+    matches!(site.state, SiteUpdateState::RolledBack | SiteUpdateState::Stopped)
+}
+
+/// Whether a pilot keeps the version from any site.
+fn is_held(all: &SitesUpdateInfo) -> bool {
+    let is_held = |state: &SiteUpdateState| {
+        matches!(state, SiteUpdateState::Withheld | SiteUpdateState::Waiting)
+    };
+    all.sites.iter().any(|site| is_held(&site.state))
+}
+
+/// The effect of a failure on the other sites, as a line.
+fn rest(all: &SitesUpdateInfo) -> String {
+    let done = all.sites.iter().filter(|site| site.state == SiteUpdateState::Done).count();
+    let held = if is_held(all) {
+        "it failed at a pilot, so the other sites keep their version; "
+    } else {
+        ""
+    };
+    format!("{held}it runs at {done} of {} sites", all.sites.len())
+}
+
+/// A line for each of the first sites, with its state and the reason.
+fn lines(sites: &[&SiteUpdateInfo]) -> String {
+    let line = |site: &&SiteUpdateInfo| {
+        let state = match site.state {
+            SiteUpdateState::RolledBack => "rolled back",
+            SiteUpdateState::Stopped => "stopped without a rollback",
+            _ if site.why.is_some() => "can't start, and keeps trying",
+            _ => "its nodes do not report this version yet",
+        };
+        let why = site.why.as_ref().map(|why| format!(": {}", shown(why))).unwrap_or_default();
+        format!("\n  {}: {state}{why}", shown(site.title()))
+    };
+    let mut lines: String = sites.iter().take(MAX_LINES).map(line).collect();
+    if sites.len() > MAX_LINES {
+        lines += &format!("\n  and {} more sites", sites.len() - MAX_LINES);
+    }
+    lines
+}
+
+/// An argument as an operator types it.
+fn word(text: &str) -> String {
+    super::super::shell_word(&shown(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The verdict on an update in `state` after `seconds`, and its notes. A site is its name, its state, and
+    /// whether it is reachable.
+    fn verdict(
+        state: &str,
+        sites: &[(&str, &str, bool)],
+        seconds: u64,
+    ) -> (Result<Option<State>, String>, String) {
+        let unplaced = if sites.is_empty() { json!({ "till": "role=till" }) } else { json!({}) };
+        let sites = sites.iter().map(|(name, state, reachable)| {
+            let why = ["went-back", "failing"].contains(state).then_some("503");
+            json!({
+                "name": name, "state": state, "why": why, "reachable": reachable, "last_contact": 0,
+                "selected": *state != "excluded", "serves": *state == "done",
+            })
+        });
+        let sites =
+            json!({ "label": "cell", "sites": sites.collect::<Vec<_>>(), "unplaced": unplaced });
+        let update =
+            json!({ "state": state, "text": state, "proven": 0, "nodes": 2, "sites": sites });
+        let update: UpdateInfo = serde_json::from_value(update).unwrap();
+        let (all, deadline) = (update.sites.as_ref().unwrap(), Duration::from_secs(600));
+        let mut watch =
+            Watch::new("chain".parse().unwrap(), "again".into(), None, state == "paused", deadline);
+        let verdict = watch.step_sites(Duration::from_secs(seconds), &update, all);
+        (verdict.map_err(|error| error.to_string()), notes(all, Some(3), "again").join("\n"))
+    }
+
+    #[test]
+    fn sites_without_contact_are_named_and_not_waited_for() {
+        let (state, notes) =
+            verdict("partial", &[("north", "done", true), ("south", "not-seen", false)], 0);
+        assert_eq!(state, Ok(Some(State::Running)));
+        assert!(notes.starts_with("south: no contact since 1970"), "{notes}");
+        assert!(notes.ends_with("; it takes version 3 when it returns"), "{notes}");
+        let (state, _) = verdict("partial", &[("south", "not-seen", false)], 0);
+        assert_eq!(state, Ok(Some(State::Declared)), "no site is known to run it");
+    }
+
+    #[test]
+    fn a_failure_at_a_reachable_site_is_an_error_with_the_site_and_the_reason() {
+        let sites = [("north", "done", true), ("south", "went-back", true)];
+        assert_eq!(verdict("updating", &sites, 5).0, Ok(None));
+        let error = verdict("partial", &sites, 0).0.unwrap_err();
+        assert!(error.contains("south: rolled back: 503"), "{error}");
+        assert!(error.ends_with("again --only cell=south"), "{error}");
+        let sites = [("north", "went-back", true), ("south", "withheld", true)];
+        let error = verdict("went-back", &sites, 0).0.unwrap_err();
+        assert!(error.contains("at a pilot") && error.ends_with(": again"), "{error}");
+        let sites = [("north", "failing", true)];
+        assert_eq!(verdict("partial", &sites, 5).0, Ok(None));
+        assert!(verdict("partial", &sites, 16).0.unwrap_err().contains("north: can't start"));
+    }
+
+    #[test]
+    fn an_update_that_waits_is_no_success_unless_that_was_asked_for() {
+        let sites = [("north", "not-seen", false), ("south", "waiting", true)];
+        assert_eq!(verdict("stopped", &sites, 1).0, Ok(None));
+        verdict("stopped", &sites, 4).0.unwrap_err();
+        verdict("updating", &sites, 1300).0.unwrap_err();
+        let (state, notes) =
+            verdict("paused", &[("north", "done", true), ("south", "excluded", true)], 0);
+        assert_eq!(state, Ok(Some(State::Paused)));
+        assert_eq!(notes, "1 of 2 sites keep their version; to update them: again");
+        let (state, notes) = verdict("partial", &[], 0);
+        assert_eq!(state, Ok(Some(State::Declared)));
+        assert_eq!(notes, "`till` does not run yet: it waits for nodes with role=till");
+    }
+}

@@ -1,0 +1,107 @@
+//! Describes the update of an app with sites.
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
+use wattle_contracts::record::{App, Hlc};
+use wattle_mesh_core::rollout::{SiteUpdate, SitesPhase, UnitNode, UnitStatus};
+use wattle_mesh_net::{NodeStatus, View};
+use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
+
+use crate::apps::Updates;
+
+/// The update of `app`, which was declared at `at`; `None` if it has no sites. Without `with_reasons`, the text of
+/// failures is left out.
+pub(crate) fn describe_sites(
+    updates: &Updates,
+    view: &View,
+    (app, at): (&App, Hlc),
+    with_reasons: bool,
+) -> Option<UpdateInfo> {
+    let (label, overview) = updates.with(|rollouts| {
+        let report = rollouts.site_report(app, at)?;
+        let known = view.nodes.values().map(|node| UnitNode {
+            id: node.id,
+            labels: &node.about.labels,
+            is_alive: node.status == NodeStatus::Alive,
+            runs: &node.runs,
+            last_contact: node.last_contact,
+        });
+        Some((
+            report.label().to_owned(),
+            report.overview(&known.collect::<Vec<_>>(), view.is_partial),
+        ))
+    })?;
+    let names = NodeNamer::new(view);
+    let site = |status: &UnitStatus| SiteUpdateInfo {
+        name: status.unit.site().map(Into::into),
+        state: state_of(&status.update),
+        why: status.update.reason().or(status.failure.as_deref()).map(|why| {
+            if with_reasons { names.in_text(why) } else { "the new version has failed".into() }
+        }),
+        reachable: status.is_reachable,
+        last_contact: status.last_contact.map(|at| at.0),
+        selected: status.is_selected,
+        serves: status.serves,
+    };
+    let done = overview.units.iter().filter(|status| status.update == SiteUpdate::Done);
+    Some(UpdateInfo {
+        state: match overview.phase {
+            SitesPhase::Updating => UpdateState::Updating,
+            SitesPhase::Confined => UpdateState::Paused,
+            SitesPhase::Blocked => UpdateState::Stopped,
+            SitesPhase::RolledBack => UpdateState::RolledBack,
+            SitesPhase::Partial => UpdateState::Partial,
+            SitesPhase::Done => UpdateState::Done,
+        },
+        text: names.in_text(&overview.describe(with_reasons)),
+        proven: done.map(|status| status.nodes).sum(),
+        nodes: overview.units.iter().map(|status| status.nodes).sum(),
+        sites: Some(SitesUpdateInfo {
+            label,
+            partial: view.is_partial,
+            sites: overview.units.iter().map(site).collect(),
+            unplaced: overview.unplaced.clone(),
+        }),
+    })
+}
+
+fn state_of(update: &SiteUpdate) -> SiteUpdateState {
+    match update {
+        SiteUpdate::RolledBack(_) => SiteUpdateState::RolledBack,
+        SiteUpdate::Stopped(_) => SiteUpdateState::Stopped,
+        SiteUpdate::Obstructed(_) => SiteUpdateState::Failing,
+        SiteUpdate::Updating => SiteUpdateState::Updating,
+        SiteUpdate::Unseen => SiteUpdateState::NotSeen,
+        SiteUpdate::Withheld => SiteUpdateState::Withheld,
+        SiteUpdate::AwaitsPilots => SiteUpdateState::Waiting,
+        SiteUpdate::Excluded => SiteUpdateState::Excluded,
+        SiteUpdate::Done => SiteUpdateState::Done,
+    }
+}
+
+type NamesByShortId<'a> = BTreeMap<String, &'a str>;
+
+/// Adds the names of nodes to texts that have their short ids.
+pub(crate) struct NodeNamer<'a>(
+    LazyCell<NamesByShortId<'a>, Box<dyn FnOnce() -> NamesByShortId<'a> + 'a>>,
+);
+
+impl<'a> NodeNamer<'a> {
+    pub(crate) fn new(view: &'a View) -> Self {
+        Self(LazyCell::new(Box::new(move || {
+            let nodes = view.nodes.values();
+            nodes.filter_map(|node| Some((node.id.short(), node.name.as_deref()?))).collect()
+        })))
+    }
+
+    /// Prefixes the short node ids in `text` with the nodes' names.
+    pub(crate) fn in_text(&self, text: &str) -> String {
+        let named = |word: &str| match self.0.get(word.trim_end_matches([' ', ':', ',', ';', ')']))
+        {
+            Some(name) => format!("{name} {word}"),
+            None => word.into(),
+        };
+        text.split_inclusive(' ').map(named).collect()
+    }
+}
