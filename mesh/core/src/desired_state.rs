@@ -173,7 +173,7 @@ impl DesiredState {
         let homes = Arc::new(if is_needed { claims.build() } else { HomeDirectory::default() });
         let elected = apps.iter_mut().map(|(name, (app, _))| {
             let update = updates.get(name).filter(|update| update.outcome.is_mixed());
-            let declared = update.map(|update| &update.declared);
+            let declared = update.map(AppUpdate::tried);
             (name.clone(), elected::set_homes(app, declared, (me, labels), &homes))
         });
         let elected = elected.filter(|(_, stores)| !stores.is_empty()).collect();

@@ -73,7 +73,7 @@ impl<'a> Schema<'a> {
             return Some(in_force);
         };
         // A node may take a provider's new declaration before its site has its turn.
-        if Self::in_app(&update.declared, &provider.name) != Some(in_force) {
+        if Self::in_app(update.tried(), &provider.name) != Some(in_force) {
             return Some(in_force);
         }
         let previous = Self::in_app(&update.update()?.previous, &provider.name);
@@ -92,6 +92,7 @@ impl<'a> Schema<'a> {
         let others = declared
             .into_iter()
             .chain(previous)
+            .chain(desired.update(&provider.app).map(|update| update.tried()))
             .filter_map(|app| app.providers.get(&provider.name));
         [in_force].into_iter().chain(others).find_map(|spec| {
             let schema = Self::of(spec).filter(|schema| schema.id() == id)?;
@@ -124,7 +125,7 @@ impl SchemaNeed {
         let linked = import.into_iter().flat_map(|import| import.targets());
         let mut providers: Vec<_> = linked.map(|link| (link.to.clone(), true)).collect();
         let update = desired.update(&component.app).filter(|_| is_on_trial);
-        if let Some(app) = update.map(|update| &update.declared) {
+        if let Some(app) = update.map(|update| update.tried()) {
             // No other start would ask for these, and their failure has to fail the update too.
             let unused = app.providers.keys().filter(|name| !is_used(app, name));
             providers.extend(
@@ -136,7 +137,7 @@ impl SchemaNeed {
                 let schema = Schema::due(desired, &provider)?.id();
                 return Some(Self { provider, schema, is_required: false });
             };
-            let schema = Schema::in_app(&update.declared, &provider.name)?;
+            let schema = Schema::in_app(update.tried(), &provider.name)?;
             let previous = Schema::in_app(&update.update()?.previous, &provider.name);
             let is_required = is_linked && update.outcome.is_mixed() && previous != Some(schema);
             Some(Self { provider, schema: schema.id(), is_required })

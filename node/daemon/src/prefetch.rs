@@ -126,7 +126,7 @@ fn spares(prefetcher: &Prefetcher, mesh: &Mesh, desired: &DesiredState) -> Vec<W
         .collect();
     for app in desired.apps() {
         let next = desired.update(&app.name).filter(|update| update.outcome.is_mixed());
-        let next = next.into_iter().flat_map(|update| &update.declared.components);
+        let next = next.into_iter().flat_map(|update| &update.tried().components);
         let next = next.filter(|(_, spec)| spec.per.is_some()).map(|one| (one, false));
         for ((name, spec), is_in_force) in app.components.iter().map(|one| (one, true)).chain(next)
         {

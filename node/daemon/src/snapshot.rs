@@ -6,6 +6,7 @@ mod homes;
 mod parts;
 mod survival;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
@@ -15,7 +16,7 @@ use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::deployment::{Deployment, ObservedNode, SiteRef, StoreLocations};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::health::HealthFinding;
-use wattle_mesh_core::rollout::Outcome;
+use wattle_mesh_core::rollout::{Outcome, site_label};
 use wattle_mesh_net::{NodeView, View, WallClock};
 use wattle_node_api::Names;
 
@@ -23,6 +24,7 @@ pub(crate) use self::parts::serving;
 pub use self::survival::SurvivalError;
 use crate::apps::{Replicas, Updates};
 use crate::state::NodeState;
+use crate::updates::site_findings;
 
 /// The view and the records of one node.
 pub struct MeshSnapshot<'a> {
@@ -70,20 +72,28 @@ pub(crate) struct SnapshotSources {
 impl SnapshotSources {
     /// Calls `read` with the current snapshot.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&MeshSnapshot<'_>) -> T) -> T {
-        let Self { state, replicas, .. } = self;
+        let Self { state, replicas, updates } = self;
         let (desired, mesh) = (state.desired(), state.mesh());
         let view = mesh.map(|mesh| mesh.view()).unwrap_or_default();
         let records = mesh.map(|mesh| mesh.records()).unwrap_or_default();
         let now = WallClock::default().now();
         let are_counted = mesh.is_some_and(|mesh| mesh.behind(OPEN_RECORDS, now).is_empty());
         let declared = |app: &App| match desired.update(&app.name) {
-            Some(update) if !matches!(update.outcome, Outcome::WentBack(_)) => {
+            Some(update)
+                if site_label(&update.declared).is_some()
+                    || !matches!(update.outcome, Outcome::WentBack(_)) =>
+            {
                 update.declared.clone()
             }
             _ => desired.unlocalized(&app.name).unwrap_or(app).clone(),
         };
         let apps: Vec<App> = desired.apps().map(declared).collect();
         let homes = homes::locate(state, desired.homes(), &apps);
+        let at_sites = |app: &App| {
+            let at = desired.version(&app.name)?.at;
+            Some((app.name.clone(), site_findings(updates, &view, (app, at))?))
+        };
+        let at_sites: BTreeMap<_, _> = apps.iter().filter_map(at_sites).collect();
         read(&MeshSnapshot {
             me: state.id(),
             view: &view,
@@ -91,7 +101,12 @@ impl SnapshotSources {
             apps: &apps,
             homes: &homes::by_store(&homes, &view),
             versions: &|app| are_counted.then(|| records.versions(app)),
-            update: &|app, _| health::failed_update(&desired.update(app)?.outcome),
+            update: &|app, site| match at_sites.get(app) {
+                Some(findings) => {
+                    findings.get(&(site.label.to_owned(), site.name.to_owned())).cloned()
+                }
+                None => health::failed_update(&desired.update(app)?.outcome),
+            },
             replicas: &|id, spec| replicas.scaled(id, spec).replicas,
         })
     }

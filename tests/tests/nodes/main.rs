@@ -74,6 +74,7 @@ mod scaling;
 mod secrets;
 mod shop;
 mod site_health;
+mod site_updates;
 mod stores;
 mod streaming;
 mod telemetry;

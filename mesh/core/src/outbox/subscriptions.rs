@@ -84,7 +84,8 @@ impl Subscriptions {
         let verdicts: LazyCell<Vec<_>, _> =
             LazyCell::new(|| records().filter_map(UpdateVerdicts::of).collect());
         Self::new(records().filter_map(Record::app).map(|app| {
-            let Some(update) = app.update.as_deref() else { return app };
+            let update = app.update.as_deref().filter(|update| update.sites.is_none());
+            let Some(update) = update else { return app };
             let previous = &*update.previous;
             let is_same = app.subscriptions == previous.subscriptions
                 && app.bridges == previous.bridges

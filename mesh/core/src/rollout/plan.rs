@@ -103,9 +103,9 @@ impl Rollouts {
         let is_only_version = declared.is_none() || repeated.is_some();
         let (update, plan) = repeated.unwrap_or_else(|| self.succeed(record, app, label, request));
         // Nothing needs protection from the first version, or from the one that was released last.
-        let needs_pilots = !policy.first.is_empty()
-            && !is_same_version(&update.previous, app)
-            && !(is_only_version && update.previous.components.is_empty());
+        let is_harmless = is_same_version(&update.previous, app)
+            || (is_only_version && update.previous.components.is_empty());
+        let needs_pilots = !is_harmless && !policy.first.is_empty();
         let pilots = needs_pilots.then(|| pilot_units(app, label, &policy.first, nodes));
         Update {
             affected: affected(&update.previous, app, policy, *policy != UpdatePolicy::default()),

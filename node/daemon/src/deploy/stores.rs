@@ -191,7 +191,9 @@ impl Deployer {
         change.check_overrides(|from| desired.target(from).is_ok())?;
         self.check_switches(&desired, &change).await?;
         // Continuing or aborting an update decides nothing new.
-        let update = desired.update(&app.name).filter(|update| update.outcome.is_mixed());
+        let update = desired.update(&app.name);
+        let update = update
+            .filter(|one| one.outcome.is_mixed() || !is_same_version(one.tried(), &one.declared));
         let is_known = update.is_some_and(|update| {
             is_same_version(&update.declared, app)
                 || update.update().is_some_and(|update| is_same_version(&update.previous, app))

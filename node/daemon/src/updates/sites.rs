@@ -3,9 +3,11 @@
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
+use wattle_contracts::id::CellName;
 use wattle_contracts::record::{App, Hlc};
+use wattle_mesh_core::health::{FindingLevel, HealthFinding};
 use wattle_mesh_core::rollout::{SiteUpdate, SitesPhase, UnitNode, UnitStatus};
-use wattle_mesh_net::{NodeStatus, View};
+use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
 
 use crate::apps::Updates;
@@ -63,6 +65,39 @@ pub(crate) fn describe_sites(
             sites: overview.units.iter().map(site).collect(),
             unplaced: overview.unplaced.clone(),
         }),
+    })
+}
+
+/// The findings about the update of `app`, which was declared at `at`, by the label and the name of each site and
+/// cell that does not run that version; `None` if the app has no sites.
+pub(crate) fn site_findings(
+    updates: &Updates,
+    view: &View,
+    (app, at): (&App, Hlc),
+) -> Option<BTreeMap<(String, String), HealthFinding>> {
+    updates.with(|rollouts| {
+        let (report, names) = (rollouts.site_report(app, at)?, NodeNamer::new(view));
+        let mut sites = BTreeMap::<(&str, &str), Vec<&NodeView>>::new();
+        for node in view.nodes.values() {
+            sites.entry((CellName::LABEL, node.cell.as_str())).or_default().push(node);
+            if report.label() != CellName::LABEL
+                && let Some(site) = node.about.labels.get(report.label())
+            {
+                sites.entry((report.label(), site.as_str())).or_default().push(node);
+            }
+        }
+        let mut findings = BTreeMap::new();
+        for ((label, site), nodes) in sites {
+            let state = report.at(nodes.iter().map(|node| (node.id, &node.about.labels)));
+            let Some(state) = state.filter(|state| *state != SiteUpdate::Done) else { continue };
+            let finding = match state.reason() {
+                Some(why) => HealthFinding::new(FindingLevel::Warning, state.to_string())
+                    .with_error(names.in_text(why)),
+                None => HealthFinding::new(FindingLevel::Info, state.to_string()),
+            };
+            findings.insert((label.to_owned(), site.to_owned()), finding);
+        }
+        Some(findings)
     })
 }
 

@@ -1,0 +1,80 @@
+//! Updates site by site: a pilot, `--only`, a site without contact, and a rollback at one site.
+
+use std::ffi::OsStr;
+
+use wattle_tests::http::served;
+use wattle_tests::manifest::ManifestText;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, TestNode, Up};
+
+/// The counter in each shop. It may only use the bucket `visits`, and responds with 503 otherwise.
+fn counter(version: u32, bucket: &str) -> ManifestText {
+    let per = "on = { role = \"till\" }\nper = \"cell\"";
+    ManifestText::of_example("counter")
+        .with(
+            "{ bucket = \"visits\" }",
+            &format!("{{ bucket = {bucket}, version = \"{version}\" }}"),
+        )
+        .with("[component.counter]", &format!("[component.counter]\n{per}"))
+        .with("[provider.counts]", &format!("[provider.counts]\n{per}"))
+        .with("to = \"counts\"", "to = \"counts\"\nbuckets = [\"visits\"]")
+        .and("\n[update]\nprobe = \"/peek\"\nfirst = { cell = \"north\" }\n")
+}
+
+/// Waits until the update has these states at the sites, which are sorted by name. A site without contact has a `?`.
+async fn reaches(office: &TestNode, states: &str) {
+    eventually(&format!("the sites are {states}"), PATIENCE, async || {
+        let apps = office.api("/v1/apps").await;
+        let sites = apps["apps"][0]["update"]["sites"]["sites"].as_array().cloned();
+        let state = |site: &serde_json::Value| {
+            let mark = if site["reachable"] == true { "" } else { "?" };
+            format!("{}{mark}", site["state"].as_str().unwrap())
+        };
+        let seen = sites.iter().flatten().map(state).collect::<Vec<_>>().join(" ");
+        holds(seen == states, apps["apps"][0]["update"].to_string())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_site_proves_a_version_after_the_pilot_and_rolls_back_to_its_own() {
+    let mesh = TestMesh::new().await;
+    let office = mesh.node("office").label("cell", "hq").start().await;
+    let first = counter(1, "\"visits\"").write(&mesh, "1.toml").await;
+    let said = office.apply(&first).await.ok();
+    assert!(
+        said.starts_with("declared") && said.contains("waits for nodes with role=till"),
+        "{said}"
+    );
+
+    let till = |cell, bucket| {
+        mesh.node(cell).label("cell", cell).label("role", "till").label("bucket", bucket).http()
+    };
+    let [_north, mut south] =
+        Up::start_all([till("north", "visits"), till("south", "others")]).await;
+    reaches(&office, "done done").await;
+
+    assert!(south.stop(PATIENCE).await.success());
+    reaches(&office, "done done?").await;
+    let second = counter(2, "\"visits\"").write(&mesh, "2.toml").await;
+    let only =
+        |site| [OsStr::new("apply"), second.as_os_str(), OsStr::new("--only"), OsStr::new(site)];
+    assert!(office.verb(only("cell=west")).await.refused().contains("cell=west"));
+    let said = office.verb(only("cell=north")).await.ok();
+    assert!(said.contains("1 of 2 sites keep their version"), "{said}");
+    let said = office.apply(&second).await.ok();
+    assert!(said.contains("south: no contact") && said.contains("takes version 2 when"), "{said}");
+
+    // The third version works only where the label names the granted bucket.
+    let third = counter(3, "{ from_label = \"bucket\" }").write(&mesh, "3.toml").await;
+    office.apply(&third).await.ok();
+    south.restart().await;
+    reaches(&office, "done went-back").await;
+    south.kill();
+    south.restart().await;
+    served(south.http().await, "a", "/tea").await;
+    let status = office.verb(["history", "counter"]).await.ok();
+    assert!(status.contains("version 3, current at some sites only"), "{status}");
+    let apps = south.api("/v1/apps").await;
+    assert_eq!(apps["apps"][0]["health"]["sites"][0]["versions"], serde_json::json!([1]), "{apps}");
+}
