@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::CellName;
 use wattle_mesh_core::cells::ranked;
+use wattle_mesh_core::membership::NodeStatus;
 use wattle_sim::simulated_mesh::event::SimEvent;
 use wattle_sim::simulated_mesh::fabric::Quality;
 use wattle_sim::simulated_mesh::nodes::NodeSet;
@@ -137,6 +138,35 @@ fn a_partitioned_cell_with_changes_converges_soon_after_the_heal() {
     assert!(healed <= 15 * SECOND);
     // One connection brings all records. The others follow as their backoff ends.
     assert!(mesh.wait_for(STEP, 17 * SECOND - healed, |mesh| reaches_all(mesh)).is_some());
+}
+
+#[test]
+fn a_silent_cell_stays_known_with_its_last_contact_and_is_back_within_seconds() {
+    for seed in 0..3 {
+        let mut mesh = formed(seed, 2, 2);
+        mesh.run_for(30 * SECOND);
+        let far = mesh.id_of(2).unwrap();
+        let is = |mesh: &SimulatedMesh, status| {
+            (0..2).all(|number| mesh.mesh_state(number).unwrap().status(far) == Some(status))
+        };
+        let (office, shop) = (NodeSet::of(0..2), NodeSet::of(2..4));
+        let blocks = [mesh.block(office.clone(), shop.clone()), mesh.block(shop, office)];
+        let noticed = mesh.wait_for(STEP, 10 * SECOND, |mesh| is(mesh, NodeStatus::Unreachable));
+        assert!(noticed.is_some(), "seed {seed}");
+        let lost = mesh.mesh_state(0).unwrap().last_contact(far);
+        assert!(lost.is_some());
+        // Longer than a summary is trusted.
+        mesh.run_for(32 * 60 * SECOND);
+        let here = mesh.mesh_state(0).unwrap();
+        assert!(is(&mesh, NodeStatus::Unreachable) && !here.is_reachable(far));
+        assert_eq!(here.last_contact(far), lost);
+        assert!(here.labels(far).contains_key("rank"));
+        blocks.into_iter().for_each(|block| mesh.undo(block));
+        let back = mesh.wait_for(STEP, 10 * SECOND, |mesh| is(mesh, NodeStatus::Alive));
+        println!("noticed after {noticed:?}, back after {back:?}");
+        assert!(back.is_some(), "seed {seed}");
+        assert_eq!(mesh.mesh_state(0).unwrap().last_contact(far), None);
+    }
 }
 
 /// Two cells of three nodes that gossip with chitchat and start in the order of their ranks, as in `mesh/net/tests/net/cells.rs`.
