@@ -145,7 +145,8 @@ impl Node {
         let id = data_dir::node_id(key);
         let state = Arc::new(NodeState::new(id, labels));
         let artifacts = ArtifactStore::open(data_dir.artifacts())?;
-        let keyvalue = KeyValueTables::new(database.clone());
+        let keyvalue = KeyValueTables::new(database.clone())
+            .with_files(ProviderFiles::new(data_dir.providers()));
         let http_client = HttpClient::new()?;
         let processes =
             Arc::new(Processes::new(process_publishers, data_dir.processes(as_own_users())));

@@ -4,6 +4,7 @@ mod backend_health;
 mod backends;
 pub(crate) mod brokers;
 mod migrations;
+mod moving_stores;
 mod outage;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,6 +25,7 @@ pub(crate) use self::backend_health::check_backends;
 use self::brokers::Brokers;
 use self::migrations::MigrationJobs;
 pub(crate) use self::migrations::follow_migrations;
+pub(crate) use self::moving_stores::StoreEntry;
 use crate::apps::{Running, home_in};
 use crate::artifacts::ArtifactLoader;
 use crate::peers::not_running;

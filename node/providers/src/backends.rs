@@ -8,6 +8,7 @@ pub mod authorities;
 pub(crate) mod broker_settings;
 pub(crate) mod catalog;
 pub(crate) mod embedded;
+mod file_sender;
 #[cfg(any(feature = "openai", feature = "s3"))]
 pub(crate) mod http_pool;
 #[cfg(feature = "nats")]
@@ -46,6 +47,7 @@ use self::embedded::FileFormat;
 pub use self::embedded::{
     DatabaseFormat, FileSnapshot, StoreFile, check_files, count_entries, repair_files,
 };
+pub use self::file_sender::FileSender;
 use self::processes::client::Client;
 pub use self::shared_data::{can_share_data, shared_data_warnings};
 use super::blobstore::{self, Containers};

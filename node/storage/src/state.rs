@@ -5,6 +5,7 @@ mod checking;
 mod copy;
 mod damage;
 mod database;
+mod gate;
 mod keyvalue;
 mod messages;
 mod provider_files;
@@ -17,12 +18,13 @@ pub use copy::{DatabaseSnapshot, check_database_copy};
 pub use damage::{ARTIFACTS, DATABASE, IsCancelled, KnownDamage, damage_seen, note_damage};
 pub use database::Database;
 pub(crate) use database::{DamagedPage, catch_damage};
+pub use gate::{GatePass, GateSeal, StoreGate, StoreSealed};
 pub use keyvalue::Access;
 pub use keyvalue::{
     Departure, Handoff, KeyOf, KeyValueTables, Outside, Row, Sender, StoreAway, StoreReadError,
 };
 pub use messages::MessageTables;
-pub use provider_files::{PLAIN_FILES, ProviderFiles};
+pub use provider_files::{CHECKSUM_ATTRIBUTE, FilePiece, PLAIN_FILES, ProviderFiles};
 pub use records::RecordTable;
 pub use reserve::Reserve;
-pub use snapshot::{BlobSnapshot, StoreWrite};
+pub use snapshot::{BlobSnapshot, FileChanges, StoreWrite};

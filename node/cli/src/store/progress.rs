@@ -28,6 +28,10 @@ impl Progress {
         let millis = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
         let rate = bytes(done.bytes.saturating_mul(1000) / millis);
         self.tell(|| match of {
+            // The entries in files are not counted.
+            Some(of) if of.entries == 0 => {
+                format!("{} of {}, {rate}/s", bytes(done.bytes), bytes(of.bytes))
+            }
             Some(of) => format!(
                 "{} of {} entries, {} of {}, {rate}/s",
                 done.entries,

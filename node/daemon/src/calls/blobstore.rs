@@ -67,6 +67,7 @@ impl CallRouter {
         {
             self.check_home(link, self.state.mesh().map_or(home, |mesh| mesh.present(home)))?;
         }
+        let (route, _pass) = self.enter(provider, route).await?;
         let to = match route {
             Route::Local(server) => {
                 return serve(&*self.providers, (provider, server), request, data).await;
@@ -167,6 +168,7 @@ impl CallRouter {
                     let asked = AccessRequest::Containers(request.containers());
                     self.authorizer.authorize_request_ingress(authorized, route, &asked, 0)?
                 };
+                let _pass = self.providers.enter_served_store(provider, &server).await?;
                 let data = body.map(|body| limited(data_of(body), &link.options.grant));
                 serve(&*self.providers, (provider, server), request, data).await?
             }

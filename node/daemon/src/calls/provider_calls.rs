@@ -22,6 +22,7 @@ use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::{self, in_parts, whole};
 use wattle_node_providers::sql;
+use wattle_node_storage::state::GatePass;
 use wattle_runtime::{Actor, CallContext};
 
 use super::CallRouter;
@@ -30,7 +31,7 @@ use super::inbound_calls::context_of;
 use super::messaging::PRODUCER;
 use super::retry::RetryableCall;
 use crate::peers::not_running;
-use crate::providers::too_old;
+use crate::providers::{StoreEntry, too_old};
 
 /// The route of one call.
 pub(super) enum Route<'a> {
@@ -142,6 +143,19 @@ impl CallRouter {
                 Err(CallError::new(ErrorKind::Unreachable, not_running(provider, self.state.id())))
             }
         }
+    }
+
+    /// Admits a new request along `route`, and redirects it if its store has moved away. A move waits for the pass.
+    pub(super) async fn enter<'d>(
+        &self,
+        provider: &ComponentId,
+        route: Route<'d>,
+    ) -> Result<(Route<'d>, Option<GatePass>), CallError> {
+        let Route::Local(server) = &route else { return Ok((route, None)) };
+        Ok(match self.providers.enter_store(provider, server).await? {
+            StoreEntry::Served(pass) => (route, pass),
+            StoreEntry::Left => (Route::Remote(RemoteNode::Any), None),
+        })
     }
 
     /// The component that `link` leads to, if this node serves the call.

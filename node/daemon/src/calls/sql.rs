@@ -128,7 +128,11 @@ impl LinkedDatabase {
                 )?
             }
         };
-        match router.route_along(&desired, link, context, at, "provider of SQL databases")? {
+        let route = router.route_along(&desired, link, context, at, "provider of SQL databases")?;
+        // A move waits for the open transactions, so their statements go on.
+        let (route, _pass) =
+            if at.is_some() { (route, None) } else { router.enter(provider, route).await? };
+        match route {
             Route::Local(server) => {
                 let caller = (router.state.id(), &self.source);
                 Ok(router
@@ -198,6 +202,12 @@ impl CallRouter {
                 let Source::Component(component) = &route.source else {
                     let message = format!("{} may not call a provider", route.source);
                     return Err(CallError::new(ErrorKind::NotAllowed, message));
+                };
+                let _pass = match request.operation {
+                    Op::Run(_) | Op::Begin => {
+                        self.providers.enter_served_store(provider, &server).await?
+                    }
+                    Op::RunIn(..) | Op::Commit(_) | Op::RollBack(_) => None,
                 };
                 let caller = (authorized.origin, component);
                 self.execute_sql(&authorized.desired, caller, (provider, server), request, until)

@@ -11,7 +11,7 @@ use wattle_node_api::{Base64Wire, HOME_IS_GONE, MovePlan, with_home};
 use super::Deployer;
 use super::drafts::is_drafting;
 use crate::apps::ChangeError;
-use crate::stores::{check_takes_part, keeps_date, no_move};
+use crate::stores::{check_moves_files, check_takes_part, keeps_date};
 
 impl Deployer {
     /// Checks that a store can move, and drafts the record that makes `to` its home.
@@ -27,9 +27,6 @@ impl Deployer {
             Ok(_) => return Err(unknown(format!("`{store}` is not a store"))),
             Err(error) => return Err(unknown(error.message)),
         };
-        if !spec.kind.is_key_value() {
-            return Err(unknown(no_move(store)));
-        }
         let view = self.state.view().map_err(|error| ChangeError::Node(error.message))?;
         let key = RecordKey::App(store.app.clone());
         let record = self.state.mesh().and_then(|mesh| mesh.records().get(&key).cloned());
@@ -53,7 +50,9 @@ impl Deployer {
         }
         for (id, what) in [(home, "its home"), (to, "the new home")] {
             let node = view.node(id);
-            check_takes_part(node).map_err(|why| {
+            let moves_files =
+                if spec.kind.is_key_value() { Ok(()) } else { check_moves_files(node) };
+            check_takes_part(node).and(moves_files).map_err(|why| {
                 unknown(format!("`{store}` can't move: {what}, node {}, {why}", id.short()))
             })?;
         }

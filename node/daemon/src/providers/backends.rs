@@ -58,6 +58,8 @@ impl ProviderHost {
         backend: &Backend,
         records: Arc<RecordSnapshot>,
     ) -> Result<Service, BackendError> {
+        let _pass =
+            if backend.is_embedded() { Some(self.open_store(provider).await?) } else { None };
         let is_process = backend.name == Process::BACKEND;
         let secrets: BTreeMap<String, Version> = if is_process {
             self.secrets.secret_versions(provider)

@@ -59,6 +59,12 @@ impl StoreAdmin {
         let files = &self.provider_files;
         for store in files.providers()?.into_iter().filter(&wanted) {
             let (state, site) = (self.state_of(&desired, &store), self.site_of(&desired, &store));
+            // The state of its move was listed above.
+            let earlier = stores
+                .iter()
+                .position(|listed: &StoreInfo| listed.store == store && listed.size.bytes == 0);
+            let earlier = earlier.map(|at| stores.remove(at).state);
+            let state = earlier.unwrap_or(state);
             let (mut size, folder) = (files.size(&store)?, files.of(&store));
             let damaged = known_damage.contains_key(&store);
             let entries = tokio::task::spawn_blocking(move || count_entries(&folder)).await?;

@@ -12,8 +12,9 @@ use wattle_contracts::record::{HomeRole, Record, RecordKey, Version};
 use wattle_mesh_net::PutError;
 use wattle_node_api::{Base64Wire, MoveStatus};
 use wattle_node_local::store_report::StoreSize;
-use wattle_node_storage::state::{Departure, KeyOf, Row};
+use wattle_node_storage::state::{Departure, FilePiece, KeyOf, Row};
 
+use super::file_departure::FileDeparture;
 use super::move_steps::{End, Event, Mover, Step};
 use super::transfer_protocol::{Answer, Transfer};
 use super::{StoreAdmin, move_recovery};
@@ -26,6 +27,10 @@ pub(super) const MAX_HOLD: Duration = Duration::from_secs(8);
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 const CLAIM_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Number of attempts to find the files of a store unused, and the time for which requests run between them.
+const MAX_SEAL_ATTEMPTS: u32 = 10;
+const SEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+
 /// Maximum number of changed keys that are looked up at once.
 const CHANGES_AT_ONCE: usize = 4096;
 
@@ -33,7 +38,7 @@ const CHANGES_AT_ONCE: usize = 4096;
 const MESSAGE_BYTES: u64 = 512 << 10;
 
 /// Maximum number of messages in flight. Pipelining lets them share the other node's disk syncs.
-const MESSAGES_AT_ONCE: usize = 4;
+pub(super) const MESSAGES_AT_ONCE: usize = 4;
 
 /// One move.
 pub(super) struct Move {
@@ -46,6 +51,8 @@ pub(super) struct Move {
     /// The version of the app's record when the move began.
     base: Option<Version>,
     departure: Option<Departure>,
+    /// `None` for a store without files.
+    files: Option<FileDeparture>,
     held_until: Option<Instant>,
     sent: StoreSize,
     of: StoreSize,
@@ -74,6 +81,7 @@ impl Move {
             record,
             base,
             departure,
+            files: None,
             held_until,
             sent,
             of,
@@ -104,7 +112,7 @@ impl Move {
             });
             mover.handle(event);
         };
-        self.departure = None;
+        self.release();
         let (store, to) = (&self.store, self.to);
         let why = self.why.take().unwrap_or_default();
         tracing::info!(%store, %to, ?end, why, "the move of a store has ended");
@@ -141,6 +149,12 @@ impl Move {
             Step::Prepare => {
                 self.departure = Some(tables.depart(&name)?);
                 self.of = tables.size(&name).await?;
+                if self.stores.has_files(&self.stores.state.desired(), &self.store) {
+                    let (files, store) = (self.stores.provider_files.clone(), self.store.clone());
+                    self.files = Some(FileDeparture::begin(&files, &store).await?);
+                    self.of.bytes +=
+                        tokio::task::spawn_blocking(move || files.size(&store)).await??.bytes;
+                }
                 self.ask(&self.preparation()?).await?;
             }
             Step::CopyAll => {
@@ -151,18 +165,21 @@ impl Move {
                     last = Some((row.bucket.clone(), row.key.clone()));
                     self.send(part).await?;
                 }
+                self.send_files().await?;
             }
             Step::CopyChanges => {
                 let changes = self.departure()?.changes().await?;
                 rows = changes.len();
                 self.send_changes(&name, changes).await?;
+                rows += self.send_files().await?;
             }
             Step::CopyRest => {
-                let until = Instant::now() + MAX_HOLD;
+                let until = self.seal_files().await? + MAX_HOLD;
                 self.held_until = Some(until);
                 let copy = async {
                     let changes = self.departure()?.hold().await?;
-                    self.send_changes(&name, changes).await
+                    self.send_changes(&name, changes).await?;
+                    self.send_files().await
                 };
                 timeout_at(until, copy).await.with_context(too_slow)??;
             }
@@ -177,11 +194,15 @@ impl Move {
                 let record = self.record.as_ref().map(Base64Wire::of).transpose()?;
                 let record = record.map(|Base64Wire(text)| text).unwrap_or_default();
                 self.departure()?.leave(self.to, attempt, record).await?;
+                if let Some(files) = &mut self.files {
+                    files.leave();
+                    self.stores.close_backend(&self.store);
+                }
             }
             Step::Publish => return self.publish(&name).await,
             Step::Discard => {
                 // The store is free again before the other node answers.
-                self.departure = None;
+                self.release();
                 self.ask(&Transfer::GiveBack { attempt }).await?;
             }
             Step::TakeBack => {
@@ -234,7 +255,7 @@ impl Move {
         let Some(record) = self.record.clone() else {
             self.pass_claim().await?;
             self.stores.keyvalue.published(name).await?;
-            self.departure = None;
+            self.release();
             return Ok(Event::Done { rows: 0 });
         };
         let mesh = self.stores.state.mesh_started()?;
@@ -252,8 +273,44 @@ impl Move {
         let is_moved = is_moved();
         self.stores.keyvalue.published(name).await?;
         // Callers that have waited are told to ask the new home.
-        self.departure = None;
+        self.release();
         Ok(if is_moved { Event::Done { rows: 0 } } else { Event::Superseded })
+    }
+
+    /// Lets waiting requests go on: here, or at the new home.
+    fn release(&mut self) {
+        (self.departure, self.files) = (None, None);
+    }
+
+    /// Stops all use of the store's files, at a moment without an open transaction or an upload. Returns the time since
+    /// which requests wait.
+    async fn seal_files(&mut self) -> Result<Instant> {
+        for _ in 0..MAX_SEAL_ATTEMPTS {
+            let begun = Instant::now();
+            let Some(files) = &mut self.files else { return Ok(begun) };
+            if files.seal().await {
+                return Ok(begun);
+            }
+            tokio::time::sleep(SEAL_RETRY_DELAY).await;
+            self.send_files().await?;
+        }
+        bail!(
+            "a transaction, a migration or an upload was in progress at each of {MAX_SEAL_ATTEMPTS} attempts; try again later"
+        )
+    }
+
+    /// Sends the changes to the store's files since the last call. Returns their size in rows.
+    async fn send_files(&mut self) -> Result<usize> {
+        let Some(mut files) = self.files.take() else { return Ok(0) };
+        let (this, mut sent) = (&*self, self.sent);
+        let send = |pieces: Vec<FilePiece>| {
+            sent.bytes += pieces.iter().map(|piece| piece.bytes.len() as u64).sum::<u64>();
+            let _ = this.status.try_send(MoveStatus::Copying { sent, of: this.of });
+            async move { this.ask(&Transfer::Files { attempt: this.attempt, pieces }).await }
+        };
+        let rows = files.round(send).await?;
+        (self.files, self.sent) = (Some(files), sent);
+        Ok(rows)
     }
 
     fn departure(&self) -> Result<&Departure> {

@@ -37,11 +37,15 @@ impl StoreAdmin {
             self.home_of(&desired, store) == Some(self.state.id()),
             "`{store}` is not on this node"
         );
-        let is_key_value =
-            |target| matches!(target, Target::Provider(spec) if spec.kind.is_key_value());
-        ensure!(desired.target(store).is_ok_and(is_key_value), no_move(store));
-        check_takes_part(self.state.view()?.node(to))
-            .map_err(|why| anyhow::anyhow!("node {} {why}", to.short()))?;
+        let view = self.state.view()?;
+        let unfit = |why| anyhow::anyhow!("node {} {why}", to.short());
+        check_takes_part(view.node(to)).map_err(unfit)?;
+        if self.has_files(&desired, store) {
+            check_moves_files(view.node(to)).map_err(unfit)?;
+            if let Some(why) = self.known_damage.stores().get(store) {
+                bail!("`{store}` is not moved as it is: {why}");
+            }
+        }
         let (mover, attempt) = match self.keyvalue.handoff(&name)? {
             None | Some(Handoff::Received { .. }) => {
                 (Mover::new(), SmallRng::from_os_rng().random())
@@ -70,6 +74,17 @@ impl StoreAdmin {
         let going = Move::new(Arc::clone(self), store.clone(), (to, attempt), record, status);
         tokio::spawn(going.run(mover));
         Ok(lines)
+    }
+
+    /// Whether a move of `store` includes files: it has SQL databases or blobs, or had them under the same name.
+    pub(super) fn has_files(&self, desired: &DesiredState, store: &ComponentId) -> bool {
+        matches!(desired.target(store), Ok(Target::Provider(spec)) if !spec.kind.is_key_value())
+            || self.provider_files.of(store).exists()
+    }
+
+    /// Closes the backend of `store`, whose files are replaced or deleted.
+    pub(super) fn close_backend(&self, store: &ComponentId) {
+        self.providers.backends().retain(|provider| provider != store);
     }
 
     /// The record that makes `to` the home of `store`, signed by this node.
@@ -137,10 +152,13 @@ impl StoreAdmin {
         }
         ensure!(!tables.is_leaving(&name), "`{store}` is being moved");
         let size = tables.size(&name).await?;
-        tables.forget(&name).await?;
         let files = &self.provider_files;
         let also = files.size(store)?;
+        if files.of(store).exists() {
+            self.close_backend(store);
+        }
         files.delete(store).with_context(|| format!("can't delete all files of `{store}`"))?;
+        tables.forget(&name).await?;
         self.release_claim(store).await?;
         self.election_due.notify_one();
         Ok(StoreSize { entries: size.entries + also.entries, bytes: size.bytes + also.bytes })
@@ -157,12 +175,6 @@ pub(crate) fn keeps_date(mesh: &Mesh) -> bool {
     mesh.behind(wire::RELEASE_0_3, WallClock::default().now()).is_empty()
 }
 
-pub(crate) fn no_move(store: &ComponentId) -> String {
-    format!(
-        "only key-value stores move: `{store}` has blobs or SQL databases, which stay on their node"
-    )
-}
-
 /// The reason why a node can't take part in moving or copying a store. It follows the node's name.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NodeUnfit {
@@ -172,6 +184,10 @@ pub(crate) enum NodeUnfit {
     Unreachable(NodeStatus),
     #[error("runs Wattle 0.1, which neither moves nor copies stores: update it first")]
     TooOld,
+    #[error(
+        "runs a version before Wattle 0.3, which moves neither SQL databases nor blobs: update it first"
+    )]
+    MovesNoFiles,
 }
 
 /// Checks that a node can take part in moving or copying a store.
@@ -183,5 +199,15 @@ pub(crate) fn check_takes_part(node: Option<&NodeView>) -> Result<(), NodeUnfit>
         }
         Some(node) if !node.is_self && node.reads <= wire::VERSION => Err(NodeUnfit::TooOld),
         Some(_) => Ok(()),
+    }
+}
+
+/// Checks that a node can take part in moving SQL databases or blobs.
+pub(crate) fn check_moves_files(node: Option<&NodeView>) -> Result<(), NodeUnfit> {
+    match node {
+        Some(node) if !node.is_self && node.reads < wire::RELEASE_0_3 => {
+            Err(NodeUnfit::MovesNoFiles)
+        }
+        _ => Ok(()),
     }
 }

@@ -17,8 +17,9 @@ use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_local::store_report::StoreSize;
+use wattle_node_providers::backends::StoreFile;
 use wattle_node_providers::keyvalue::{self, KeyPage};
-use wattle_node_storage::state::{Handoff, Row, Sender};
+use wattle_node_storage::state::{FilePiece, Handoff, Row, Sender};
 use wattle_runtime::CallContext;
 
 use super::StoreAdmin;
@@ -71,6 +72,8 @@ pub(super) enum Transfer {
     Holds,
     /// Whether the receiver has any data of the store.
     HasData,
+    /// Write a part of the copy's files.
+    Files { attempt: u64, pieces: Vec<FilePiece> },
 }
 
 /// A response of the transfer protocol.
@@ -165,7 +168,19 @@ impl StoreAdmin {
             Transfer::Rows { attempt, rows } => {
                 tables.receive_rows(&name, sender(attempt), rows).await?;
             }
-            Transfer::Finish { attempt } => tables.received(&name, sender(attempt)).await?,
+            Transfer::Files { attempt, pieces } => {
+                let is_of_store = |piece: &FilePiece| {
+                    let names: Vec<&str> = piece.names.iter().skip(1).map(String::as_str).collect();
+                    StoreFile::of(&names).is_some()
+                };
+                anyhow::ensure!(pieces.iter().all(is_of_store), "a file is of no known kind");
+                tables.receive_files(&name, sender(attempt), pieces).await?;
+            }
+            Transfer::Finish { attempt } => {
+                tables.received(&name, sender(attempt)).await?;
+                // One that is open from an earlier time would lead to deleted files.
+                self.close_backend(store);
+            }
             Transfer::GiveBack { attempt } => tables.give_back(&name, sender(attempt)).await?,
             Transfer::Serves => {
                 if home == Some(self.state.id()) {

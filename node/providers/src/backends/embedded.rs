@@ -39,10 +39,15 @@ pub enum StoreFile {
     Immutable(fn(File, &Path) -> io::Result<()>),
 }
 
-/// The backup of a file that changes in place.
+/// The backup and the move of a file that changes in place.
 pub struct DatabaseFormat {
     /// The name of the file.
     pub file: &'static str,
+    /// The name of the file beside it with an XXH3 checksum of each of its pages.
+    pub(crate) checksums: &'static str,
+    /// Moves committed changes from the log into the file at this path: all of them if the flag is set, or else those that
+    /// no reader holds back.
+    pub(crate) checkpoint: fn(&Path, bool) -> Result<()>,
     /// Takes a snapshot of the file at this path.
     pub snapshot: fn(&Path) -> Result<FileSnapshot>,
     pub(crate) check_copy: fn(&Path) -> Result<()>,

@@ -24,7 +24,7 @@ use tokio::runtime::Handle;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_contracts::record::Backend;
 use wattle_node_local::data_dir::make_private_folder;
-use wattle_node_storage::state::Reserve;
+use wattle_node_storage::state::{Reserve, StoreGate};
 use wattle_runtime::BlobData;
 
 pub(crate) use self::check::{check, count_objects, repair};
@@ -56,6 +56,7 @@ const SYNC_INTERVAL: usize = 64 << 20;
 struct Files {
     root: PathBuf,
     reserve: Arc<Reserve>,
+    gate: Arc<StoreGate>,
 }
 
 impl Files {
@@ -65,7 +66,11 @@ impl Files {
         if let (Ok(left), Ok(runtime)) = (names_in(&drafts), Handle::try_current()) {
             runtime.spawn_blocking(move || draft::delete_abandoned(&drafts, left));
         }
-        Self { root: root.to_owned(), reserve: Arc::new(Reserve::of(root)) }
+        Self {
+            root: root.to_owned(),
+            reserve: Arc::new(Reserve::of(root)),
+            gate: StoreGate::of(root),
+        }
     }
 
     /// Runs `work` with a container, on a thread that may block.
@@ -75,7 +80,12 @@ impl Files {
         work: impl FnOnce(Container) -> Result<T, BackendError> + Send + 'static,
     ) -> Result<T, BackendError> {
         let container = Container::of(&self.root, container);
-        let done = tokio::task::spawn_blocking(move || work(container)).await;
+        let pass = self.gate.pass().map_err(BackendError::other)?;
+        let work = move || {
+            let _pass = pass;
+            work(container)
+        };
+        let done = tokio::task::spawn_blocking(work).await;
         done.unwrap_or_else(|error| Err(BackendError::Other(error.into()).context("internal")))
     }
 }
@@ -158,6 +168,8 @@ impl Containers for Files {
     ) -> BoxFuture<'a, Result<(), BackendError>> {
         let name = object.to_owned();
         Box::pin(async move {
+            // A move waits for the whole upload.
+            let _pass = self.gate.pass().map_err(BackendError::other)?;
             let draft = move |container: Container| container.draft(&name);
             let (file, mut draft) = self.with(container, draft).await?;
             let failed = |error: io::Error| container::failed("write", object, &error);
@@ -223,6 +235,7 @@ impl Containers for Files {
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(async move {
+            let _pass = self.gate.pass().map_err(BackendError::other)?;
             make_private_folder(&self.root).map_err(|error| {
                 BackendError::Other(error.into())
                     .context(format!("failed to create the folder {}", self.root.display()))

@@ -31,6 +31,8 @@ pub(super) const FORMAT: FileFormat = FileFormat {
 #[cfg(feature = "sqlite")]
 const DATABASE: DatabaseFormat = DatabaseFormat {
     file: FILE,
+    checksums: CHECKSUMS,
+    checkpoint: sqlite::checkpoint,
     snapshot: |file| {
         let snapshot = sqlite::SqlSnapshot::begin(file)?;
         Ok(Box::new(move |to, on_step| snapshot.copy_to(to, on_step)))
@@ -43,6 +45,8 @@ const DATABASE: DatabaseFormat = {
     const MISSING: &str = "this build of Wattle has no SQLite: use one that has";
     DatabaseFormat {
         file: FILE,
+        checksums: CHECKSUMS,
+        checkpoint: |_, _| anyhow::bail!(MISSING),
         snapshot: |_| anyhow::bail!(MISSING),
         check_copy: |_| anyhow::bail!(MISSING),
     }

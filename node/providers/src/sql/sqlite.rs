@@ -24,9 +24,10 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_contracts::record::Backend;
+use wattle_node_storage::state::StoreGate;
 
 pub(super) use self::check::{check, count_rows, is_database, repair};
-pub(super) use self::copy::{SqlSnapshot, check_sql_copy};
+pub(super) use self::copy::{SqlSnapshot, check_sql_copy, checkpoint};
 pub use self::memory::{MemoryDatabases, SqlEnvironment};
 use self::pool::{InUse, Pool};
 use crate::backends::{Kind, Service};
@@ -52,13 +53,14 @@ fn too_many_databases() -> SqlError {
 /// The databases of one provider.
 struct SqliteDatabases {
     files: PathBuf,
+    gate: Arc<StoreGate>,
     /// The databases that were used since the node started, by name.
     open: Mutex<HashMap<String, Arc<Pool>>>,
 }
 
 impl SqliteDatabases {
     fn new(files: &Path) -> Self {
-        Self { files: files.to_owned(), open: Mutex::default() }
+        Self { files: files.to_owned(), gate: StoreGate::of(files), open: Mutex::default() }
     }
 
     fn pool(&self, database: &str) -> Result<Arc<Pool>, SqlError> {
@@ -74,7 +76,7 @@ impl SqliteDatabases {
         {
             return Err(too_many_databases());
         }
-        let pool = Pool::new(folder.join(FILE));
+        let pool = Pool::new(folder.join(FILE), Arc::clone(&self.gate));
         open.insert(database.to_owned(), Arc::clone(&pool));
         Ok(pool)
     }

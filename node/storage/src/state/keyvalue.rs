@@ -22,7 +22,7 @@ use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueReque
 use self::guard::{Guard, Held};
 use self::list::Marks;
 use super::database::SharedLosses;
-use super::{Database, catch_damage};
+use super::{Database, ProviderFiles, catch_damage};
 
 pub use self::departure::Departure;
 pub use self::error::StoreReadError;
@@ -58,6 +58,8 @@ pub struct KeyValueTables {
     handoffs: Arc<Mutex<()>>,
     /// Held while a copy is begun or deleted.
     copies: Arc<Mutex<()>>,
+    /// The files of stores, which take part in their handoffs.
+    files: Option<ProviderFiles>,
 }
 
 impl KeyValueTables {
@@ -70,7 +72,13 @@ impl KeyValueTables {
             guard: Arc::new(Guard::new()),
             handoffs: Arc::default(),
             copies: Arc::default(),
+            files: None,
         }
+    }
+
+    /// Makes the handoff of a store cover its SQL databases and blobs in `files`, besides its keys.
+    pub fn with_files(self, files: ProviderFiles) -> Self {
+        Self { files: Some(files), ..self }
     }
 
     /// Executes `request` in the store of `provider`, whose home is this node. A change is on disk when this returns.
@@ -108,8 +116,8 @@ impl KeyValueTables {
         }
     }
 
-    /// Checks that the handoff state of a store allows this node to serve it.
-    async fn admit(&self, store: &str) -> Result<()> {
+    /// Checks that the handoff state of a store allows this node, its home, to serve it. A refusal is a [`StoreAway`].
+    pub async fn admit(&self, store: &str) -> Result<()> {
         self.guard.load(&self.database)?;
         let access = || Handoff::access(self.guard.handoff(store).as_ref());
         if access() == Access::Adopt {

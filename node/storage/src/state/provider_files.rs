@@ -1,6 +1,8 @@
 //! The files that backends keep on this node: a folder for each provider, with a subfolder for each of its databases
 //! or blob containers.
 
+mod arrival;
+
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,6 +10,7 @@ use std::path::{Path, PathBuf};
 use wattle_contracts::id::ComponentId;
 use wattle_node_local::store_report::StoreSize;
 
+pub use self::arrival::{CHECKSUM_ATTRIBUTE, FilePiece};
 use super::StoreWrite;
 
 /// A marker file: each file in its folder is complete, and immutable once it has its name. Such folders are copied as
@@ -15,6 +18,7 @@ use super::StoreWrite;
 pub const PLAIN_FILES: &str = "container";
 
 /// The folders of all providers.
+#[derive(Clone)]
 pub struct ProviderFiles {
     root: PathBuf,
 }
@@ -58,6 +62,7 @@ impl ProviderFiles {
 
     /// Deletes all files of `provider`. Succeeds if it has none.
     pub fn delete(&self, provider: &ComponentId) -> io::Result<()> {
+        self.delete_arriving(provider)?;
         let folder = self.of(provider);
         if !folder.exists() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! One moment across all stores of a node, for backups.
+//! One moment across all stores of a node, for backups; and the changes to the blobs of one store, for its move.
 //!
 //! A change of a backend's files becomes visible while a [`StoreWrite`] is held. [`BlobSnapshot::take`] pauses
 //! those changes while the caller begins its read transactions. Blobs have no transactions, so from then on a writer
@@ -23,6 +23,12 @@ pub struct StoreWrite(RwLockReadGuard<'static, Vec<Arc<Originals>>>);
 /// The files below a folder as they were at one moment.
 pub struct BlobSnapshot(Arc<Originals>);
 
+/// The names of the blobs below a folder that were written or deleted.
+pub struct FileChanges(BlobSnapshot);
+
+/// Maximum number of changed blobs that are tracked between two rounds of a move.
+const MAX_CHANGES: usize = 200_000;
+
 struct Originals {
     root: PathBuf,
     state: Mutex<State>,
@@ -34,6 +40,8 @@ struct State {
     changed: BTreeMap<PathBuf, Option<TempPath>>,
     /// The reason why the snapshot is no longer complete.
     failure: Option<String>,
+    /// Whether only the names of the changed files are needed.
+    is_tracking: bool,
 }
 
 impl StoreWrite {
@@ -52,6 +60,14 @@ impl StoreWrite {
     pub fn preserve(&self, file: &Path, drafts: &Path) {
         for mut state in self.snapshots_of(file) {
             if state.changed.contains_key(file) {
+                continue;
+            }
+            if state.is_tracking {
+                if state.changed.len() < MAX_CHANGES {
+                    state.changed.insert(file.to_owned(), None);
+                } else {
+                    state.failure = Some("it is written to faster than it can be copied".into());
+                }
                 continue;
             }
             match link_into(drafts, file) {
@@ -127,6 +143,26 @@ impl BlobSnapshot {
             return Err(io::Error::other(format!("{why} during the backup; run it again")));
         }
         Ok(state)
+    }
+}
+
+impl FileChanges {
+    /// Starts tracking the blobs below `root`.
+    pub fn track(root: &Path) -> Self {
+        let (snapshot, ()) = BlobSnapshot::take(root, || ());
+        snapshot.0.state().is_tracking = true;
+        Self(snapshot)
+    }
+
+    /// The files that have changed since the last call. Later reads include those changes.
+    pub fn take(&self) -> io::Result<Vec<PathBuf>> {
+        // A writer names a file before it changes it.
+        let _no_writer = SNAPSHOTS.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.0.state();
+        match &state.failure {
+            Some(why) => Err(io::Error::other(why.clone())),
+            None => Ok(std::mem::take(&mut state.changed).into_keys().collect()),
+        }
     }
 }
 

@@ -11,12 +11,11 @@ use std::sync::Once;
 use bytes::Bytes;
 use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 use rustix::io::Errno;
+use wattle_node_storage::state::CHECKSUM_ATTRIBUTE as ATTRIBUTE;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::PART;
 use super::header::Header;
-
-const ATTRIBUTE: &str = "user.wattle.xxh3";
 
 /// ext4 has one block for a file's attributes, so the parts of a large object share checksums.
 const MAX_CHECKSUMS: usize = 200;

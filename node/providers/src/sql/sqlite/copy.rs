@@ -56,6 +56,24 @@ impl SqlSnapshot {
     }
 }
 
+/// Copies the commits in the log of the database `file` into that file. If it `must_complete`, no writer is active, and it
+/// fails if a reader holds any commit back.
+pub(crate) fn checkpoint(file: &Path, must_complete: bool) -> Result<()> {
+    let connection = super::vfs::connect(file)?;
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    // The first read opens the log.
+    connection.query_row("PRAGMA schema_version", [], |_| Ok(())).map_err(explain)?;
+    let pragma =
+        format!("PRAGMA wal_checkpoint({})", if must_complete { "FULL" } else { "PASSIVE" });
+    let (busy, logged, copied): (i64, i64, i64) =
+        connection.query_row(&pragma, [], |row| row.try_into()).map_err(explain)?;
+    ensure!(
+        !must_complete || (busy == 0 && logged == copied),
+        "a backup or a check is reading it; try again when that has ended"
+    );
+    Ok(())
+}
+
 /// Runs SQLite's integrity check on a database that is not in use.
 pub(crate) fn check_sql_copy(file: &Path) -> Result<()> {
     // SQLite takes an empty file for an empty database. A copy has at least its first page.

@@ -11,6 +11,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::timeout;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
+use wattle_node_storage::state::{GatePass, StoreGate};
 
 use super::check::{damaged, is_damage};
 use super::connection::Guarded;
@@ -26,6 +27,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The connections to one database.
 pub(super) struct Pool {
     path: PathBuf,
+    gate: Arc<StoreGate>,
     idle: Mutex<Vec<Guarded>>,
     permits: Arc<Semaphore>,
     quota: Arc<Quota>,
@@ -41,13 +43,15 @@ pub(super) struct InUse {
     connection: Option<Guarded>,
     pool: Arc<Pool>,
     _permit: OwnedSemaphorePermit,
+    _pass: GatePass,
 }
 
 impl Pool {
-    pub(super) fn new(path: PathBuf) -> Arc<Self> {
+    pub(super) fn new(path: PathBuf, gate: Arc<StoreGate>) -> Arc<Self> {
         let pool = Arc::new(Self {
             quota: Quota::new(&path),
             path,
+            gate,
             idle: Mutex::default(),
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             written: Arc::default(),
@@ -68,6 +72,10 @@ impl Pool {
     }
 
     pub(super) async fn take(self: Arc<Self>) -> Result<InUse, SqlError> {
+        let pass = self
+            .gate
+            .pass()
+            .map_err(|why| SqlError::new(SqlErrorKind::Unavailable, why.to_string()))?;
         let permit = timeout(WAIT_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
         let Ok(Ok(permit)) = permit else {
             let why =
@@ -75,7 +83,7 @@ impl Pool {
             return Err(SqlError::new(SqlErrorKind::Busy, why));
         };
         let connection = self.idle().pop();
-        Ok(InUse { connection, pool: self, _permit: permit })
+        Ok(InUse { connection, pool: self, _permit: permit, _pass: pass })
     }
 
     fn open(&self) -> anyhow::Result<Guarded> {

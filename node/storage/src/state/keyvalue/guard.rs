@@ -153,6 +153,12 @@ impl Guard {
         Arc::clone(self.state.lock().outside.entry(store.into()).or_default())
     }
 
+    /// Whether any store is leaving or has a handoff state, or that is unknown.
+    pub(super) fn has_moves(&self) -> bool {
+        let state = self.state.lock();
+        !state.leaving.is_empty() || state.handoffs.as_ref().is_none_or(|all| !all.is_empty())
+    }
+
     pub(super) fn is_leaving(&self, store: &str) -> bool {
         self.state.lock().leaving.contains_key(store)
     }

@@ -41,7 +41,8 @@ pub enum Handoff {
         to: NodeId,
         /// The [attempt](Sender) that ended so.
         attempt: u64,
-        /// The record that makes the other node the home, until it was published.
+        /// The record that makes the other node the home, until it was published. It is empty for an elected store,
+        /// whose homes write claims instead.
         record: Option<String>,
     },
     /// Another provider has the data. Any remaining values are stale.

@@ -1,15 +1,18 @@
 //! Receives stores from other nodes, and persists the state of each move.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use redb::{ReadableTable as _, WriteTransaction};
+use wattle_contracts::id::ComponentId;
 use wattle_node_local::store_report::StoreSize;
 
 use super::guard::HANDOFFS;
 use super::handoff::{Handoff, HandoffError, Sender};
 use super::transfer::Row;
 use super::{KeyValueTables, VALUES, spacer};
+use crate::state::{FilePiece, ProviderFiles};
 
 impl KeyValueTables {
     /// Prepares to receive a copy of `store`, of about `size`, from its home.
@@ -22,8 +25,10 @@ impl KeyValueTables {
     ) -> Result<()> {
         self.database.losses().get().check(store)?;
         let _one = self.copies.lock().await;
-        let begin = move |this: Option<&Handoff>, has_values| {
-            Handoff::begin(this, has_values, is_home, from).map(Some)
+        let has_files =
+            self.files_of(store).is_some_and(|(files, store)| files.of(&store).exists());
+        let begin = move |this: Option<&Handoff>, has_values: bool| {
+            Handoff::begin(this, has_values || has_files, is_home, from).map(Some)
         };
         self.change_handoff(store, begin).await?;
         self.clear(store).await?;
@@ -50,8 +55,50 @@ impl KeyValueTables {
         self.database.write_with_room(bytes, write).await
     }
 
+    /// Writes a part of the copy's files.
+    pub async fn receive_files(
+        &self,
+        store: &str,
+        from: Sender,
+        pieces: Vec<FilePiece>,
+    ) -> Result<()> {
+        self.change_files(store, from, move |files, store| files.write_arriving(store, &pieces))
+            .await
+    }
+
+    /// Changes the files that `from` is sending. No other attempt begins meanwhile, even if the caller is gone.
+    async fn change_files(
+        &self,
+        store: &str,
+        from: Sender,
+        change: impl FnOnce(&ProviderFiles, &ComponentId) -> Result<()> + Send + 'static,
+    ) -> Result<()> {
+        let one = Arc::clone(&self.copies).lock_owned().await;
+        Handoff::takes(self.handoff(store)?.as_ref(), from)?;
+        let (files, store) = self.files_of(store).context("this node keeps no files of stores")?;
+        let change = move || {
+            let _one = one;
+            change(&files, &store)
+        };
+        tokio::task::spawn_blocking(change).await?
+    }
+
+    /// The folders with the files of `store`, and its id.
+    pub(super) fn files_of(&self, store: &str) -> Option<(ProviderFiles, ComponentId)> {
+        self.files.clone().zip(store.parse().ok())
+    }
+
+    /// Whether any store of this node may be moving, or has moved. If not, every request is admitted.
+    pub fn has_moves(&self) -> bool {
+        self.guard.has_moves()
+    }
+
     /// Records that the copy is complete.
     pub async fn received(&self, store: &str, from: Sender) -> Result<()> {
+        if self.files.is_some() {
+            self.change_files(store, from, |files, store| Ok(files.complete_arrival(store)?))
+                .await?;
+        }
         let finish = move |this: Option<&Handoff>, _| Handoff::finish(this, from).map(Some);
         self.change_handoff(store, finish).await.map(drop)
     }
@@ -95,10 +142,10 @@ impl KeyValueTables {
         self.change_handoff(store, |_, _| Ok(None)).await.map(drop)
     }
 
-    /// Deletes what is here of a store, and forgets that it has moved.
+    /// Deletes the values of a store, and forgets that it has moved.
     pub async fn forget(&self, store: &str) -> Result<()> {
         let _one = self.copies.lock().await;
-        self.clear(store).await?;
+        self.clear_values(store).await?;
         self.change_handoff(store, |_, _| Ok(None)).await.map(drop)
     }
 

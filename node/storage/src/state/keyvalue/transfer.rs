@@ -157,8 +157,16 @@ impl KeyValueTables {
         .await
     }
 
-    /// Deletes the values of a store, a part at a time.
+    /// Deletes the values and the files of a store.
     pub async fn clear(&self, store: &str) -> Result<()> {
+        if let Some((files, store)) = self.files_of(store) {
+            tokio::task::spawn_blocking(move || files.delete(&store)).await??;
+        }
+        self.clear_values(store).await
+    }
+
+    /// Deletes the values of a store, a part at a time.
+    pub(super) async fn clear_values(&self, store: &str) -> Result<()> {
         loop {
             let of = store.to_owned();
             let remove = move |transaction: &WriteTransaction| {
