@@ -50,7 +50,7 @@ async fn a_component_has_its_database_on_another_node_or_on_a_server() {
     compute.apply(&manifest(&mesh, "").await).await.ok();
     signs(&compute).await;
 
-    // It is listed and stays with its node, as a store does.
+    // It is listed and keeps to its labels, as a store does.
     let stores: Vec<Value> = compute.verb(["store", "ls", "--json"]).await.json();
     let [guests] = &*stores else { panic!("{stores:?}") };
     assert_eq!(
@@ -59,7 +59,7 @@ async fn a_component_has_its_database_on_another_node_or_on_a_server() {
     );
     assert!(guests["bytes"].as_u64().unwrap() > 0, "{guests}");
     let why = store.verb(["store", "mv", "guestbook/guests", "--to", compute.id()]).await.refused();
-    assert!(why.contains("SQL databases, which stay on their node"), "{why}");
+    assert!(why.contains("does not carry the labels"), "{why}");
     store.restart().await;
     let log = store.process().log() + &compute.process().log();
     assert!(

@@ -44,6 +44,11 @@ impl MigrationJobs {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Forgets the jobs of a provider whose databases are replaced or deleted.
+    pub(super) fn forget(&self, provider: &ComponentId) {
+        self.lock().remove(provider);
+    }
+
     /// The providers that are being migrated or have failed to, each with the text for this node's statement.
     pub(super) fn reports(&self) -> Vec<(ComponentId, String)> {
         let all = self.lock();

@@ -48,6 +48,12 @@ impl ProviderHost {
         }
     }
 
+    /// Closes the backend of a store whose files are replaced or deleted.
+    pub(crate) fn close_store(&self, store: &ComponentId) {
+        self.backends.retain(|provider| provider != store);
+        self.migrations.forget(store);
+    }
+
     /// Checks that this node may open the files of `provider`. No move begins its last phase until the pass is dropped.
     pub(super) async fn open_store(
         &self,

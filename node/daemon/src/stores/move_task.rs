@@ -196,7 +196,7 @@ impl Move {
                 self.departure()?.leave(self.to, attempt, record).await?;
                 if let Some(files) = &mut self.files {
                     files.leave();
-                    self.stores.close_backend(&self.store);
+                    self.stores.providers.close_store(&self.store);
                 }
             }
             Step::Publish => return self.publish(&name).await,

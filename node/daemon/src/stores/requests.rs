@@ -82,11 +82,6 @@ impl StoreAdmin {
             || self.provider_files.of(store).exists()
     }
 
-    /// Closes the backend of `store`, whose files are replaced or deleted.
-    pub(super) fn close_backend(&self, store: &ComponentId) {
-        self.providers.backends().retain(|provider| provider != store);
-    }
-
     /// The record that makes `to` the home of `store`, signed by this node.
     async fn sign_home(&self, store: &ComponentId, to: NodeId) -> Result<Record> {
         let mesh = self.state.mesh_started()?;
@@ -155,7 +150,7 @@ impl StoreAdmin {
         let files = &self.provider_files;
         let also = files.size(store)?;
         if files.of(store).exists() {
-            self.close_backend(store);
+            self.providers.close_store(store);
         }
         files.delete(store).with_context(|| format!("can't delete all files of `{store}`"))?;
         tables.forget(&name).await?;

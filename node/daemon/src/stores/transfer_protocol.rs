@@ -179,7 +179,7 @@ impl StoreAdmin {
             Transfer::Finish { attempt } => {
                 tables.received(&name, sender(attempt)).await?;
                 // One that is open from an earlier time would lead to deleted files.
-                self.close_backend(store);
+                self.providers.close_store(store);
             }
             Transfer::GiveBack { attempt } => tables.give_back(&name, sender(attempt)).await?,
             Transfer::Serves => {
