@@ -263,5 +263,6 @@ fn names_in(folder: &Path) -> Result<Vec<String>> {
     Ok(names)
 }
 
-#[cfg(all(test, feature = "files", feature = "sqlite"))]
+#[cfg(test)]
+#[cfg(all(feature = "files", feature = "sqlite"))]
 mod tests;
