@@ -73,11 +73,20 @@ impl<'a> Schema<'a> {
             return Some(in_force);
         };
         // A node may take a provider's new declaration before its site has its turn.
-        if Self::in_app(update.tried(), &provider.name) != Some(in_force) {
+        if Self::in_app(update.tried(), &provider.name) != Some(in_force)
+            || !Self::has_previous(desired, provider)
+        {
             return Some(in_force);
         }
         let previous = Self::in_app(&update.update()?.previous, &provider.name);
         previous.filter(|previous| previous.backend == in_force.backend)
+    }
+
+    /// Whether the version before an unfinished update has `provider` too, and may still be using it.
+    pub fn has_previous(desired: &DesiredState, provider: &ComponentId) -> bool {
+        let update = desired.update(&provider.app).filter(|update| update.outcome.is_mixed());
+        let update = update.and_then(|update| update.update());
+        update.is_some_and(|update| update.previous.providers.contains_key(&provider.name))
     }
 
     /// The schema `id` of `provider`, if the app's record has it, and the declaration that tells which nodes serve it.
@@ -87,13 +96,10 @@ impl<'a> Schema<'a> {
         id: Digest,
     ) -> Option<(Self, &'a ProviderSpec)> {
         let in_force = desired.app(&provider.app)?.providers.get(&provider.name)?;
-        let declared = desired.update(&provider.app).map(|update| &update.declared);
-        let previous = declared.and_then(|app| Some(&*app.update.as_ref()?.previous));
-        let others = declared
-            .into_iter()
-            .chain(previous)
-            .chain(desired.update(&provider.app).map(|update| update.tried()))
-            .filter_map(|app| app.providers.get(&provider.name));
+        let update = desired.update(&provider.app).into_iter();
+        let newer = update.flat_map(|update| [update.tried(), &update.declared]);
+        let previous = newer.clone().filter_map(|app| Some(&*app.update.as_ref()?.previous));
+        let others = newer.chain(previous).filter_map(|app| app.providers.get(&provider.name));
         [in_force].into_iter().chain(others).find_map(|spec| {
             let schema = Self::of(spec).filter(|schema| schema.id() == id)?;
             Some((schema, if spec.kind == in_force.kind { in_force } else { spec }))
@@ -137,9 +143,12 @@ impl SchemaNeed {
                 let schema = Schema::due(desired, &provider)?.id();
                 return Some(Self { provider, schema, is_required: false });
             };
-            let schema = Schema::in_app(update.tried(), &provider.name)?;
-            let previous = Schema::in_app(&update.update()?.previous, &provider.name);
-            let is_required = is_linked && update.outcome.is_mixed() && previous != Some(schema);
+            let spec = update.tried().providers.get(&provider.name)?;
+            let (schema, previous) = (Schema::of(spec)?, &update.update()?.previous);
+            // A new site starts without the office, like any other first start.
+            let is_elsewhere = spec.per.is_none() && previous.components.is_empty();
+            let is_new = Schema::in_app(previous, &provider.name) != Some(schema);
+            let is_required = is_linked && update.outcome.is_mixed() && is_new && !is_elsewhere;
             Some(Self { provider, schema: schema.id(), is_required })
         };
         providers.into_iter().filter_map(need).collect()

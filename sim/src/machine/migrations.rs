@@ -86,8 +86,7 @@ impl Machine {
             request if request.waits_for_migrations() => Schema::due(&self.desired, provider)?,
             _ => return None,
         };
-        let has_previous =
-            self.desired.update(&provider.app).is_some_and(|update| update.outcome.is_mixed());
+        let has_previous = Schema::has_previous(&self.desired, provider);
         Some(SimulatedSchema {
             has_previous,
             ..self.settings.code.as_ref()?.schema(provider, schema)?

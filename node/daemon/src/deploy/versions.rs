@@ -44,10 +44,17 @@ impl Deployer {
     /// merely be unreachable.
     pub(crate) fn health_of(&self, app: &AppName) -> Option<VersionHealth> {
         let (desired, view) = (self.refresher.fresh_desired_state(), self.state.mesh()?.view());
+        let cannot_migrate = |(name, spec): (&LocalName, &ProviderSpec)| {
+            let evidence = |mesh| evidence(mesh, &ComponentId::new(app.clone(), name.clone()));
+            spec.migrations.is_some()
+                && self.state.mesh().is_some_and(|mesh| !evidence(mesh).may_be_applied())
+        };
         let declared = desired.update(app).map(|update| &update.declared);
         if let Some(health) = declared.and_then(|app| self.updates.with(|all| all.site_health(app)))
         {
-            return Some(health);
+            let is_unproven = health == VersionHealth::Healthy
+                && declared.is_some_and(|app| app.providers.iter().any(cannot_migrate));
+            return Some(if is_unproven { VersionHealth::Unproven } else { health });
         }
         let cannot_start = |(name, spec): (&LocalName, &ComponentSpec)| {
             let id = ComponentId::new(app.clone(), name.clone());
@@ -57,11 +64,6 @@ impl Deployer {
                 node.runs.components.contains_key(&id) && !node.runs.failing.contains_key(&id)
             });
             fails && !runs
-        };
-        let cannot_migrate = |(name, spec): (&LocalName, &ProviderSpec)| {
-            let evidence = |mesh| evidence(mesh, &ComponentId::new(app.clone(), name.clone()));
-            spec.migrations.is_some()
-                && self.state.mesh().is_some_and(|mesh| !evidence(mesh).may_be_applied())
         };
         let update = desired.update(app).filter(|update| update.declared.update.is_some());
         Some(match update.map(|update| &update.outcome) {

@@ -79,8 +79,7 @@ impl ProviderHost {
         let Some(schema) = Schema::due(desired, provider) else { return Ok(()) };
         let mut state = self.start_migrations(desired, provider, schema);
         // A version that needs the missing migrations does not start, and the one before it keeps its database.
-        let has_previous =
-            desired.update(&provider.app).is_some_and(|update| update.outcome.is_mixed());
+        let has_previous = Schema::has_previous(desired, provider);
         let may_run = |state: &JobState| match state {
             JobState::Applied(_) => true,
             JobState::Fetching { is_fresh, .. } | JobState::Failed { is_fresh, .. } => {
