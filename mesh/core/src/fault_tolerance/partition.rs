@@ -43,6 +43,8 @@ struct MessageFlow<'d> {
     from: &'d ComponentId,
     subject: &'d SubjectPattern,
     to: ComponentId,
+    /// Whether it reaches the subscriber's instances at all sites, because neither publisher nor provider has a site.
+    is_to_all_sites: bool,
 }
 
 type Instances<'a> = BTreeMap<Option<SiteRef<'a>>, BTreeSet<NodeId>>;
@@ -91,6 +93,7 @@ impl<'d, 'a> PartitionAnalysis<'d, 'a> {
 
     fn add_flows(&mut self, from: &'d ComponentId) {
         let deployment = self.deployment;
+        let is_shared = deployment.part(from).is_some_and(|part| part.spec.per().is_none());
         for part in deployment.targets(from).filter_map(|target| deployment.part(target)) {
             let PartSpec::Provider(spec) = part.spec else { continue };
             let ProviderKind::Messaging { subjects: published } = &spec.kind else { continue };
@@ -100,7 +103,8 @@ impl<'d, 'a> PartitionAnalysis<'d, 'a> {
                 let subjects = one.subjects.iter();
                 for subject in subjects.filter(|s| published.iter().any(|p| overlap(p, s))) {
                     let to = ComponentId::new(app.name.clone(), one.component.clone());
-                    self.flows.push(MessageFlow { from, subject, to });
+                    let is_to_all_sites = is_shared && spec.per.is_none();
+                    self.flows.push(MessageFlow { from, subject, to, is_to_all_sites });
                 }
             }
         }
@@ -177,11 +181,11 @@ impl<'d, 'a> PartitionAnalysis<'d, 'a> {
             self.deployment.part(id).is_some_and(|part| part.spec.per().is_none())
         };
         let is_asked = |id: &ComponentId| only.is_none_or(|app| id.app == *app);
-        let waits = |MessageFlow { from, to, .. }: &&MessageFlow<'_>| {
+        let waits = |MessageFlow { from, to, is_to_all_sites, .. }: &&MessageFlow<'_>| {
             let is_missed = if is_shared(to) {
                 side.stops.contains_key(to) || (other.has(to) && !side.has(to))
             } else {
-                is_shared(from) && other.has(to)
+                *is_to_all_sites && other.has(to)
             };
             is_missed && side.goes_on.contains(*from) && (is_asked(from) || is_asked(to))
         };

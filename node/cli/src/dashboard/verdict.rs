@@ -14,7 +14,7 @@ use super::source::MeshState;
 /// Maximum number of notices shown; the rest are counted.
 const MAX_NOTICES: usize = 20;
 
-/// The display names of nodes. A name that is not unique is followed by the short id.
+/// The display names of nodes. A name that is not unique is followed by the cell, or else by the short id.
 pub(super) type Called = BTreeMap<NodeId, String>;
 
 type Cells<'a> = BTreeMap<&'a str, CellSummary>;
@@ -66,12 +66,18 @@ impl Notice {
 
 /// Computes the display names of nodes.
 pub(super) fn called(nodes: &[NodeInfo]) -> Called {
-    let mut uses: BTreeMap<&str, usize> = BTreeMap::new();
-    for name in nodes.iter().filter_map(|node| node.name.as_deref()) {
-        *uses.entry(name).or_default() += 1;
+    let mut uses: BTreeMap<(&str, Option<&str>), usize> = BTreeMap::new();
+    for node in nodes {
+        let Some(name) = node.name.as_deref() else { continue };
+        for cell in [None, Some(node.cell.as_str())] {
+            *uses.entry((name, cell)).or_default() += 1;
+        }
     }
     let called = |node: &NodeInfo| match node.name.as_deref() {
-        Some(name) if uses.get(name) == Some(&1) => name.to_owned(),
+        Some(name) if uses.get(&(name, None)) == Some(&1) => name.to_owned(),
+        Some(name) if uses.get(&(name, Some(node.cell.as_str()))) == Some(&1) => {
+            format!("{name} ({})", node.cell)
+        }
         Some(name) => format!("{name} {}", node.id.short()),
         None => node.id.short(),
     };

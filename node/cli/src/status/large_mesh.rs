@@ -183,7 +183,7 @@ fn a_hundred_sites_fit_on_one_screen_with_the_troubled_ones_first() {
             &[
                 "chain fails at shop-2; no contact with shop-1\n",
                 "shop-2 failing 2 now 2 0 the data of chain/shop is on till-1, which can't be reached",
-                "shop-1 no contact 2 10 min ago 2 then ? no contact since 05:43 UTC, when it ran version 2\n",
+                "shop-1 no contact 2 10 min ago was 2 ? no contact since 05:43 UTC, when it ran version 2\n",
                 "shop-3 serving (!) 2 now 2 0 till-2 can't be reached\n",
                 "98 sites serving 2 now 196 0\n",
                 "chain/till runs on 196 of 196 nodes, per cell\n",
@@ -206,6 +206,7 @@ fn a_hundred_sites_fit_on_one_screen_with_the_troubled_ones_first() {
         assert_eq!((&verdict["level"], &verdict["notices"]), (&json!("bad"), &json!([])));
         let silent = json!({ "state": "no-contact", "attention": true, "since": LAST_CONTACT });
         assert_eq!(summary["cells"]["shop-1"], silent);
+        assert_eq!(summary["nodes"][node_id("shop-9", 1).to_string()]["name"], "till-1 (shop-9)");
         assert_eq!(
             summary["nodes"][node_id("shop-9", 1).to_string()]["data"],
             json!(["chain/shop"])

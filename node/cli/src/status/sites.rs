@@ -53,7 +53,7 @@ fn row(site: &SiteHealthInfo, now: u64) -> [String; 7] {
     // The numbers of a silent site have probably grown since.
     let count = |count: u64| match (is_silent, count) {
         (true, 0) => "?".into(),
-        (true, _) => format!("{count} then"),
+        (true, _) => format!("was {count}"),
         (false, _) => count.to_string(),
     };
     let state = match &site.state {

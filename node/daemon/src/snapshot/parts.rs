@@ -88,11 +88,17 @@ impl MeshSnapshot<'_> {
             let candidates = alive.map(|node| Candidate { node: node.id, labels: node.labels });
             add(site.map(|site| site.name), replicas, &candidates.collect::<Vec<_>>());
         }
-        if let Some(label) = spec.per.as_ref().filter(|_| part.instances.is_empty()) {
+        let mut sites = part.instances.keys().flatten();
+        if let Some(label) = &spec.per
+            && !sites.any(|site| deployment.has_contact(*site))
+        {
             add(None, spec.replicas, &[]);
             let on = if spec.on.is_empty() { String::new() } else { format!("{} and ", spec.on) };
-            total.shortfall =
-                Some(format!("it has no site yet: no node carries {on}a label `{label}`"));
+            total.shortfall = Some(if part.instances.is_empty() {
+                format!("it has no site yet: no node carries {on}a label `{label}`")
+            } else {
+                "there is no contact with any of its sites".into()
+            });
         }
         for (site, instance) in &part.instances {
             let nodes = instance.serving.iter().filter(|node| !node.is_alive());

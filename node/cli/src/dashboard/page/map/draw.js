@@ -179,7 +179,7 @@ function point(summary, id, runs, { x, y, isUp }, isLabelled, radius) {
     node?.seen === "here" && s("circle", { class: "ring", cx: x, cy: y, r: radius + 4 }),
     s("circle", { cx: x, cy: y, r: radius }),
     node?.data && cylinder(x + radius + (isLabelled ? 14 : 7), y),
-    isLabelled && s("text", { x, y: first }, short(called)),
+    isLabelled && s("text", { x, y: first }, short(called.replace(` (${node?.cell})`, ""))),
     isLabelled && s("text", { class: "runs", x, y: second }, absence || (runs === 0 ? "runs none" : `runs ${runs}`)));
 }
 

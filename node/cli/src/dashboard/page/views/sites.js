@@ -56,7 +56,7 @@ function isSilent(site) {
 function contact(name, site) {
   const usual = (/** @type {string} */ text) => h("span", { class: "usual" }, text);
   const number = (/** @type {number | undefined} */ many, /** @type {string} */ kind) => {
-    if (isSilent(site)) return many ? `${count(many)} then` : usual("unknown");
+    if (isSilent(site)) return many ? `was ${count(many)}` : usual("unknown");
     return many ? h("span", { class: kind }, count(many)) : usual("0");
   };
   const last = isSilent(site) ? (site.since ? minute(site.since) : "unknown") : usual(name === "-" ? "–" : "now");
