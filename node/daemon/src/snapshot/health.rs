@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::record::App;
+use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::deployment::Deployment;
 use wattle_mesh_core::health::{
     AppHealth, FindingLevel, HealthFinding, HealthObserver, SiteHealth,
@@ -23,8 +24,13 @@ impl MeshSnapshot<'_> {
         AppHealth::assess(deployment, app, &observer)
     }
 
-    pub(super) fn health<'a>(&self, deployment: &Deployment<'a>, app: &'a App) -> AppHealthInfo {
-        let (health, history) = (self.assess(deployment, app), (self.versions)(&app.name));
+    pub(super) fn health<'a>(
+        &self,
+        deployment: &Deployment<'a>,
+        app: &'a App,
+        history: Option<&VersionHistory>,
+    ) -> AppHealthInfo {
+        let health = self.assess(deployment, app);
         // After a rollback, the unchanged components still announce the declaration that failed.
         let update = self.desired.update(&app.name);
         let update = update.filter(|update| matches!(update.outcome, Outcome::WentBack(_)));
@@ -34,7 +40,7 @@ impl MeshSnapshot<'_> {
             let declared =
                 health.declarations.iter().map(|at| rolled_back.map_or(*at, |to| to.min(*at)));
             let versions: BTreeSet<u64> =
-                declared.filter_map(|at| history.as_ref()?.number_of(at)).collect();
+                declared.filter_map(|at| history?.number_of(at)).collect();
             let nodes = health.site.into_iter().flat_map(|site| deployment.nodes_at(site));
             SiteHealthInfo {
                 label: health.site.map(|site| site.label.into()),

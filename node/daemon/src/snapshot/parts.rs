@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{App, ComponentSpec, ProviderSpec, ReplicaRange};
+use wattle_contracts::record::{App, ComponentSpec, Declaration, Hlc, ProviderSpec, ReplicaRange};
 use wattle_mesh_core::deployment::{
     DataLocation, DeployedPart, Deployment, ObservedNode, PartSpec,
 };
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::{Candidate, place_replicas};
+use wattle_mesh_core::rollout::site_label;
 use wattle_mesh_net::{NodeView, View};
 use wattle_node_api::{AppInfo, ComponentInfo, ProviderInfo, RangeInfo};
 
@@ -32,15 +33,21 @@ impl MeshSnapshot<'_> {
     }
 
     fn app<'a>(&self, deployment: &Deployment<'a>, app: &'a App) -> AppInfo {
+        let history = (self.versions)(&app.name);
+        // The last declaration before the newest version, if each site runs its own.
+        let superseded = app.update.as_ref().filter(|_| site_label(app).is_some()).map(|update| {
+            let earlier = history.as_ref().and_then(|history| history.earlier.last());
+            earlier.map_or(update.since, |version| version.declared.at)
+        });
         let (mut components, mut providers) = (Vec::new(), Vec::new());
         for (id, part) in deployment.parts_of(&app.name) {
             match part.spec {
                 PartSpec::Component(spec) => {
                     let placement = self.place(deployment, id, spec, part);
-                    components.push(self.component(id, spec, placement));
+                    components.push(self.component(id, spec, placement, superseded));
                 }
                 PartSpec::Provider(spec) => {
-                    providers.push(self.provider(deployment, id, spec, part))
+                    providers.push(self.provider(deployment, id, spec, part, superseded.is_some()))
                 }
             }
         }
@@ -52,7 +59,7 @@ impl MeshSnapshot<'_> {
             timers: Vec::new(),
             update: None,
             may_ask: false,
-            health: Some(self.health(deployment, app)),
+            health: Some(self.health(deployment, app, history.as_ref())),
         }
     }
 
@@ -114,10 +121,11 @@ impl MeshSnapshot<'_> {
         id: &ComponentId,
         spec: &ComponentSpec,
         placed: TotalPlacement,
+        superseded: Option<Hlc>,
     ) -> ComponentInfo {
-        let (running, outdated) = by_version(self.view, self.desired, id);
+        let (running, outdated) = by_version(self.view, self.desired, id, superseded);
         // A site keeps its version until its turn, and after a rollback.
-        let has_sites_behind = spec.per.is_some() && self.desired.update(&id.app).is_some();
+        let has_sites_behind = superseded.is_some();
         ComponentInfo {
             id: id.clone(),
             digest: spec.digest,
@@ -131,7 +139,7 @@ impl MeshSnapshot<'_> {
             outdated,
             no_contact: placed.no_contact,
             shortfall: placed.shortfall,
-            failing: failing(self.view, self.desired, id),
+            failing: failing(self.view, self.desired, id, has_sites_behind),
             here: None,
             range: spec.range.as_ref().map(|range| describe_range(range, id, self.view)),
             spread: spec.spread.clone(),
@@ -145,8 +153,9 @@ impl MeshSnapshot<'_> {
         id: &ComponentId,
         spec: &ProviderSpec,
         part: &DeployedPart<'_>,
+        has_sites_behind: bool,
     ) -> ProviderInfo {
-        let mut failing = failing(self.view, self.desired, id);
+        let mut failing = failing(self.view, self.desired, id, has_sites_behind);
         let home = match part.instances.get(&None).and_then(|shared| shared.data.as_ref()) {
             Some(DataLocation::On(home)) => Some(*home),
             Some(DataLocation::Unusable(why)) => {
@@ -189,13 +198,23 @@ pub(crate) fn serving(view: &View, desired: &DesiredState, id: &ComponentId) -> 
     view.alive().filter(serves).map(|node| node.id).collect()
 }
 
-/// The nodes that serve the target version of `id`, and those that serve another version.
-fn by_version(view: &View, desired: &DesiredState, id: &ComponentId) -> (Vec<NodeId>, Vec<NodeId>) {
+/// The nodes that serve the target version of `id`, and those that serve another version. In an app with sites, the
+/// target is any declaration after `superseded`, whichever version this node's own site runs.
+fn by_version(
+    view: &View,
+    desired: &DesiredState,
+    id: &ComponentId,
+    superseded: Option<Hlc>,
+) -> (Vec<NodeId>, Vec<NodeId>) {
     let wanted = desired.wanted_declaration(id);
+    let is_target = |served: &Declaration| match superseded.zip(wanted) {
+        Some((superseded, wanted)) => served.app > superseded && served.config == wanted.config,
+        None => Some(*served) == wanted,
+    };
     let (mut current, mut others) = (Vec::new(), Vec::new());
     for node in view.alive() {
         match node.runs.components.get(id) {
-            Some(served) if Some(*served) == wanted => current.push(node.id),
+            Some(served) if is_target(served) => current.push(node.id),
             Some(_) => others.push(node.id),
             None => {}
         }
@@ -204,12 +223,18 @@ fn by_version(view: &View, desired: &DesiredState, id: &ComponentId) -> (Vec<Nod
 }
 
 /// The live nodes that report failing to run the current declaration of `id`, with the reasons. Failures of earlier
-/// declarations are ignored.
-fn failing(view: &View, desired: &DesiredState, id: &ComponentId) -> BTreeMap<NodeId, String> {
+/// declarations are ignored, unless sites may be behind.
+fn failing(
+    view: &View,
+    desired: &DesiredState,
+    id: &ComponentId,
+    has_sites_behind: bool,
+) -> BTreeMap<NodeId, String> {
     let current = desired.wanted_declaration(id);
     let failed = |node: &NodeView| {
         let failure = node.runs.failing.get(id)?;
-        (Some(failure.declaration) == current).then(|| (node.id, failure.why.clone()))
+        (has_sites_behind || Some(failure.declaration) == current)
+            .then(|| (node.id, failure.why.clone()))
     };
     view.alive().filter_map(failed).collect()
 }
@@ -218,7 +243,7 @@ fn failing(view: &View, desired: &DesiredState, id: &ComponentId) -> BTreeMap<No
 mod tests {
     use wattle_contracts::id::CellName;
     use wattle_contracts::key::SigningKey;
-    use wattle_contracts::record::{Hlc, Record, RecordBody, RecordKey};
+    use wattle_contracts::record::{Record, RecordBody, RecordKey};
     use wattle_mesh_net::{About, FoundBy, Load, NodeStatus, Runs, StartFailure};
 
     use super::*;
@@ -262,9 +287,10 @@ mod tests {
             audit: None,
         };
         let view = View { nodes: [(node.id, node)].into(), ..View::default() };
-        let told: Vec<String> = failing(&view, &before, &id).into_values().collect();
+        let told: Vec<String> = failing(&view, &before, &id, false).into_values().collect();
         assert_eq!(told, ["out of memory"]);
-        assert!(failing(&view, &now, &id).is_empty());
-        assert!(failing(&view, &DesiredState::default(), &id).is_empty());
+        assert!(failing(&view, &now, &id, false).is_empty());
+        assert_eq!(failing(&view, &now, &id, true).len(), 1);
+        assert!(failing(&view, &DesiredState::default(), &id, false).is_empty());
     }
 }

@@ -8,7 +8,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
 use wattle_mesh_core::membership::reach;
-use wattle_mesh_core::rollout::{Outcome, in_words};
+use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
 use wattle_mesh_core::timers::TimerId;
 use wattle_mesh_net::{AdmissionRefusal, Mesh, NodeStatus, NodeView, ReachReport, View, WallClock};
 use wattle_node_api::{
@@ -175,7 +175,7 @@ fn describe_apps(
             let id = &component.id;
             component.here = statuses.get(id).cloned();
             component.calls.extend(call_stats(state, running, id).map(|stats| (state.id(), stats)));
-            if component.per.is_none() {
+            if site_label(app).is_none() {
                 component.former = former(updates, view, desired, id);
             }
         }
