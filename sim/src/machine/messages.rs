@@ -159,7 +159,6 @@ impl Machine {
     /// Executes the due actions of all queues, after the node's view or records have changed.
     pub(super) fn step_messages(&mut self, cx: &mut Cx<'_>) {
         self.update_sites(cx);
-        self.messages.outbox.set_limits(&self.subscriptions);
         self.step_outbox(true, cx);
     }
 
@@ -179,6 +178,7 @@ impl Machine {
         // Taken out, so that it can borrow the rest of the machine.
         let empty = Outbox::new(self.settings.outbox.clone(), 0, [], []);
         let mut outbox = std::mem::replace(&mut self.messages.outbox, empty);
+        outbox.set_limits(self.message_router());
         if has_new_reach {
             outbox.step(cx.now, cx.age, &ReachNow(self), &mut actions);
         } else {

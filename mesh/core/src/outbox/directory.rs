@@ -34,7 +34,7 @@ pub struct SiteDirectory {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct ListedNode {
     labels: Labels,
-    /// The version of its per-site components, for the apps whose versions differ in their subscriptions.
+    /// The version of its components, for the apps whose versions differ in their subscriptions.
     versions: BTreeMap<AppName, Hlc>,
 }
 

@@ -48,8 +48,8 @@ pub enum Refused {
         /// The component that is to handle them.
         component: ComponentId,
     },
-    /// The site has not taken the version that subscribes, or has rolled it back.
-    #[error("the version of `{component}` at this site does not subscribe to `{subject}`")]
+    /// The node has not taken the version that subscribes, or has rolled it back.
+    #[error("the version of `{component}` on this node does not subscribe to `{subject}`")]
     OtherVersion {
         /// The component that is to handle them.
         component: ComponentId,
@@ -99,7 +99,7 @@ pub fn check_delivery(
         return Err(Refused::UnknownHandler { component, group });
     }
     router.check_site(group.site.as_ref(), target, subject, *publisher)?;
-    if group.site.is_none() && !router.subscriptions.takes(group, subject) {
+    if router.is_uniform(&group.app) && !router.subscriptions.takes(group, subject) {
         let (group, subject) = (group.clone(), subject.clone());
         return Err(Refused::UnknownSubscription { group, subject });
     }

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use wattle_contracts::id::{AppName, ComponentId, LabelCondition as _, NodeId, Subject};
 use wattle_contracts::message::{Group, GroupSite};
-use wattle_contracts::record::Hlc;
+use wattle_contracts::record::{Hlc, QueueLimits};
 
 use super::subscriptions::SiteRule;
 use super::{
-    DeliveryCandidate, MessageOrigin, PublishedThrough, Refused, Sending, SiteDirectory,
+    Config, DeliveryCandidate, MessageOrigin, PublishedThrough, Refused, Sending, SiteDirectory,
     Subscriptions, by_preference,
 };
 use crate::desired_state::{DesiredState, Target};
@@ -100,8 +100,8 @@ pub struct MessageRouter<'a> {
 }
 
 impl<'a> MessageRouter<'a> {
-    /// The queues that get a message. A site that runs another version than the declared one gets it for the
-    /// subscribers of both, since it may stay on its version or follow.
+    /// The queues that get a message. A site, or a shared subscriber, that runs another version than the
+    /// declared one gets it for the subscribers of both, since it may stay on its version or follow.
     pub fn recipients(
         &self,
         from: &PublishedFrom,
@@ -120,10 +120,22 @@ impl<'a> MessageRouter<'a> {
         for (at, version) in all.versions() {
             for group in version.recipients(&from.origin, subject) {
                 let is_same = |other| all.component(other) == version.component(&group);
-                let rule = version.site_rule(&group).filter(|_| !declared.iter().any(is_same));
-                let sites = rule.into_iter().flat_map(|rule| self.instances(rule, scope));
-                let sites = sites.filter(|site| self.runs(site, &group.app, at, view));
-                groups.extend(sites.map(|site| group.at(site)));
+                if declared.iter().any(is_same) {
+                    continue;
+                }
+                let runs =
+                    |nodes: &mut dyn Iterator<Item = NodeId>| self.run(nodes, &group.app, at, view);
+                if let Some(rule) = version.site_rule(&group) {
+                    let sites = self.instances(rule, scope);
+                    let sites =
+                        sites.filter(|site| runs(&mut self.sites.nodes_at(site).map(|(id, _)| id)));
+                    groups.extend(sites.map(|site| group.at(site)));
+                } else if let Some(handler) = version.component(&group) {
+                    let serving = view.known_nodes().filter(|node| node.serves(handler).is_some());
+                    if runs(&mut serving.map(|node| node.id())) {
+                        groups.insert(group.clone());
+                    }
+                }
             }
         }
         groups
@@ -158,8 +170,7 @@ impl<'a> MessageRouter<'a> {
 
     /// The component that handles the messages of `group` on `node`.
     pub fn handler(&self, group: &Group, node: NodeId) -> Option<&'a ComponentId> {
-        let running =
-            group.site.as_ref().and_then(|_| self.running(node, &group.app).component(group));
+        let running = self.running(node, &group.app).component(group);
         running.or_else(|| self.subscriptions.component(group))
     }
 
@@ -187,9 +198,11 @@ impl<'a> MessageRouter<'a> {
             // The subscriber was shared when they were published.
             (None, Some(rule)) => self.site_of(self.me, &rule.label),
             (None, None) => {
-                let Some(handler) = self.subscriptions.component(group) else { return Vec::new() };
                 let others = view.known_nodes().filter(|node| node.id() != self.me);
-                return by_preference(own(), others.map(|node| candidate(&node, handler)));
+                let others = others.filter(|node| node.is_reachable());
+                let others = others
+                    .filter_map(|node| Some(candidate(&node, self.handler(group, node.id())?)));
+                return by_preference(own(), others);
             }
         };
         let Some(site) = site else { return Vec::new() };
@@ -207,14 +220,18 @@ impl<'a> MessageRouter<'a> {
         subject: &Subject,
         publisher: NodeId,
     ) -> Result<(), Refused> {
-        let other_site = || Err(Refused::OtherSite { component: target.clone() });
-        let Some(site) = site else {
-            let Some(label) = self.subscriptions.per(target) else { return Ok(()) };
-            let is_near = self.site_of(publisher, label).is_some_and(|at| self.is_at(self.me, &at));
-            return if is_near { Ok(()) } else { other_site() };
+        let is_here = match (site, self.subscriptions.per(target)) {
+            (Some(site), _) => self.is_at(self.me, site),
+            (None, Some(label)) => {
+                self.site_of(publisher, label).is_some_and(|at| self.is_at(self.me, &at))
+            }
+            (None, None) => true,
         };
-        if !self.is_at(self.me, site) {
-            return other_site();
+        if !is_here {
+            return Err(Refused::OtherSite { component: target.clone() });
+        }
+        if site.is_none() && self.is_uniform(&target.app) {
+            return Ok(());
         }
         let running = self.sites.version(self.me, &target.app);
         // A message that waited through an update was published for an earlier version.
@@ -228,6 +245,21 @@ impl<'a> MessageRouter<'a> {
             return Ok(());
         }
         Err(Refused::OtherVersion { component: target.clone(), subject: subject.clone() })
+    }
+
+    /// Whether all versions of `app` that a node may run for long have the declared subscriptions.
+    pub fn is_uniform(&self, app: &AppName) -> bool {
+        self.subscriptions.versions_of(app).next().is_none()
+    }
+
+    /// The limits of a messaging provider. A shorter `keep` counts only once this node runs its version, so that an
+    /// update that fails expires nothing.
+    pub fn limits(&self, provider: &ComponentId, config: &Config) -> Option<QueueLimits> {
+        let running = self.running(self.me, &provider.app).limits(provider);
+        let declared = self.subscriptions.limits(provider).or(running)?;
+        let both = running.into_iter().chain([declared]);
+        let longest = both.max_by_key(|limits| limits.max_age(config.max_age))?;
+        Some(QueueLimits { keep: longest.keep, ..declared })
     }
 
     /// The subscriptions of the version of `app` that `node` runs.
@@ -254,13 +286,17 @@ impl<'a> MessageRouter<'a> {
         sites.into_iter()
     }
 
-    /// Whether `site` runs this version of `app`. Unreachable nodes count only if no other one reports a version.
-    fn runs(&self, site: &GroupSite, app: &AppName, version: Hlc, view: &impl MeshView) -> bool {
+    /// Whether any of `nodes` runs this version of `app`. Unreachable ones count only if no other reports a version.
+    fn run(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        app: &AppName,
+        version: Hlc,
+        view: &impl MeshView,
+    ) -> bool {
         let is_reachable =
             |id| id == self.me || view.known_node(id).is_some_and(|node| node.is_reachable());
-        let nodes = self.sites.nodes_at(site);
-        let known =
-            nodes.filter_map(|(id, _)| Some((is_reachable(id), self.sites.version(id, app)?)));
+        let known = nodes.filter_map(|id| Some((is_reachable(id), self.sites.version(id, app)?)));
         let known: Vec<(bool, Hlc)> = known.collect();
         known.contains(&(known.iter().any(|(is_reachable, _)| *is_reachable), version))
     }

@@ -14,7 +14,7 @@ use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::message::Group;
 use wattle_contracts::record::QueueLimits;
 
-use super::{Config, Outbox, OutboxTime, Subscriptions};
+use super::{Config, MessageRouter, Outbox, OutboxTime};
 
 /// The overhead of a message in the queue of one site, in bytes. It bounds the memory of messages
 /// that wait for many sites.
@@ -170,9 +170,9 @@ impl Space {
 impl Outbox {
     /// Applies the declared limits to the waiting messages. A provider that is no longer declared
     /// keeps its last ones.
-    pub fn set_limits(&mut self, subscriptions: &Subscriptions) {
+    pub fn set_limits(&mut self, router: MessageRouter<'_>) {
         for account in &mut self.space.accounts {
-            let declared = account.provider.as_ref().and_then(|id| subscriptions.limits(id));
+            let declared = account.provider.as_ref().and_then(|id| router.limits(id, &self.config));
             account.limits = declared.unwrap_or(account.limits);
         }
     }

@@ -30,6 +30,8 @@ pub struct Subscriptions {
     per_site: BTreeMap<ComponentId, SiteRule>,
     /// The messaging providers, with the mesh's subjects that may be published through them.
     providers: BTreeMap<ComponentId, (Vec<SubjectPattern>, QueueLimits)>,
+    /// All components of the apps, which report the version that they run.
+    reporting: BTreeSet<ComponentId>,
     versions: BTreeMap<AppName, VersionedSubscriptions>,
 }
 
@@ -40,7 +42,6 @@ pub(super) struct SiteRule {
     pub(super) label: String,
     /// The nodes that are eligible.
     pub(super) on: LabelSelector,
-    is_component: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -116,6 +117,7 @@ impl Subscriptions {
             }
             all.insert_brokers(app);
             all.insert_sites(app);
+            all.reporting.extend(app.components.keys().cloned().map(id));
             for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_messaging()) {
                 let subjects = match &spec.kind {
                     ProviderKind::Messaging { subjects } => subjects.clone(),
@@ -129,14 +131,14 @@ impl Subscriptions {
 
     fn insert_sites(&mut self, app: &App) {
         let components = app.components.iter();
-        let components = components.map(|(name, spec)| (name.clone(), &spec.per, &spec.on, true));
+        let components = components.map(|(name, spec)| (name.clone(), &spec.per, &spec.on));
         let outlets = app.outlets().filter_map(|(name, outlet)| {
             let spec = app.providers.get(outlet.provider)?;
-            Some((name, &spec.per, &spec.on, false))
+            Some((name, &spec.per, &spec.on))
         });
-        for (name, per, on, is_component) in components.chain(outlets) {
+        for (name, per, on) in components.chain(outlets) {
             let Some(label) = per.clone() else { continue };
-            let rule = SiteRule { label, on: on.clone(), is_component };
+            let rule = SiteRule { label, on: on.clone() };
             self.per_site.insert(ComponentId::new(app.name.clone(), name), rule);
         }
     }

@@ -224,7 +224,10 @@ impl Messenger {
         let target = &header.route.target;
         self.check_site(site, target, &message, publisher)?;
         // Any member can send this, so check that the component has subscribed to the subject.
-        if site.is_none() && !self.subscriptions().handles(target, &message.subject) {
+        let reach = self.reach();
+        if reach.router().is_uniform(&target.app)
+            && !reach.subscriptions.handles(target, &message.subject)
+        {
             let why = format!(
                 "`{target}` is not known on node {} to subscribe to `{}`",
                 self.me().short(),
@@ -232,6 +235,7 @@ impl Messenger {
             );
             return Err(CallError::new(ErrorKind::NotAllowed, why));
         }
+        drop(reach);
         self.handle_live(target, message, header.trace).await.map(|()| Bytes::new())
     }
 

@@ -28,7 +28,7 @@ impl Messenger {
         let mut actions = Vec::new();
         let (pause, waits) = {
             let outbox = &mut self.outbox().0;
-            outbox.set_limits(&reach.subscriptions);
+            outbox.set_limits(reach.router());
             if has_new_reach {
                 outbox.step(now, time, &reach, &mut actions);
             } else {

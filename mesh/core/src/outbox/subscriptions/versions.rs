@@ -1,4 +1,5 @@
-//! The subscriptions of an app's other versions, which a site runs while it waits for an update or after its rollback.
+//! The subscriptions of an app's other versions, which a site or the shared components run while they wait for an
+//! update, or after their rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,14 +57,12 @@ impl Subscriptions {
         all.map(|(at, version)| (*at, version))
     }
 
-    /// Whether `id` is a per-site component of an app whose versions differ in their subscriptions.
+    /// Whether `id` is a component of an app whose versions differ in their subscriptions.
     pub(in crate::outbox) fn is_versioned(&self, id: &ComponentId) -> bool {
-        let mut rules =
-            self.versions_of(&id.app).filter_map(|(_, version)| version.per_site.get(id));
-        rules.any(|rule| rule.is_component)
+        self.versions_of(&id.app).any(|(_, version)| version.reporting.contains(id))
     }
 
-    /// The oldest version of each such app among the per-site components that a node `runs`.
+    /// The oldest version of each such app among the components that a node `runs`.
     pub(in crate::outbox) fn versions_in<'r>(&self, runs: &'r Runs) -> BTreeMap<&'r AppName, Hlc> {
         let mut oldest = BTreeMap::new();
         for (id, declaration) in runs.components.iter().filter(|(id, _)| self.is_versioned(id)) {

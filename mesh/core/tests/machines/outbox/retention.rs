@@ -23,6 +23,14 @@ fn declared(queue: QueueLimits) -> Subscriptions {
     Subscriptions::new([&app])
 }
 
+fn set_limits(outbox: &mut Outbox, subscriptions: &Subscriptions) {
+    outbox.set_limits(MessageRouter {
+        me: PUBLISHER,
+        subscriptions,
+        sites: &SiteDirectory::default(),
+    });
+}
+
 fn publish(outbox: &mut Outbox, group: Group, limits: QueueLimits) -> Result<u64, Full> {
     let (subject, through) = ("a".parse().unwrap(), through(limits));
     let sequence = outbox.publish(OutboxTime(0), &subject, 10, &[group].into(), Some(&through))?;
@@ -45,12 +53,12 @@ fn each_message_expires_by_the_current_setting_of_its_provider() {
     let (mut outbox, nobody) = (Outbox::new(Config::default(), 1, [], []), Roads::default());
     let sale = publish(&mut outbox, group(), QueueLimits::default()).unwrap();
     let other = published(&mut outbox, "a");
-    outbox.set_limits(&declared(keeping(Retention::UntilHandled)));
+    set_limits(&mut outbox, &declared(keeping(Retention::UntilHandled)));
     assert_eq!(expired(&mut outbox, 8, &nobody), [other]);
     // Removing the app does not shorten the time.
-    outbox.set_limits(&Subscriptions::default());
+    set_limits(&mut outbox, &Subscriptions::default());
     assert!(expired(&mut outbox, 89, &nobody).is_empty());
-    outbox.set_limits(&declared(keeping(Retention::Millis(90 * DAY))));
+    set_limits(&mut outbox, &declared(keeping(Retention::Millis(90 * DAY))));
     assert!(expired(&mut outbox, 90, &nobody).is_empty());
     assert_eq!(expired(&mut outbox, 91, &nobody), [sale]);
     assert!(outbox.is_empty());

@@ -7,7 +7,8 @@ use proptest::prelude::*;
 use wattle_contracts::id::{ComponentId, Digest, Labels, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    App, Declaration, Hlc, Record, RecordBody, RecordKey, SubscriptionSpec, Update, UpdatePolicy,
+    App, ComponentSpec, Declaration, Hlc, ProviderKind, ProviderSpec, Record, RecordBody,
+    RecordKey, Retention, SubscriptionSpec, Update, UpdatePolicy,
 };
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
@@ -104,7 +105,9 @@ fn chain(subject: &str) -> App {
         "digest": Digest::of(b""), "publisher": PublisherKey::from_bytes([1; 32]), "size": 1, "exports": [], "imports": [],
         "replicas": 1, "on": { "role": "till" }, "config": {}, "limits": {}, "per": "cell",
     });
-    app.components.insert(printer().name, serde_json::from_value(spec).unwrap());
+    let spec: ComponentSpec = serde_json::from_value(spec).unwrap();
+    app.components.insert("office".parse().unwrap(), ComponentSpec { per: None, ..spec.clone() });
+    app.components.insert(printer().name, spec);
     for (name, subject) in [("office", ">"), ("printer", subject)] {
         app.subscriptions.push(SubscriptionSpec {
             component: name.parse().unwrap(),
@@ -114,6 +117,18 @@ fn chain(subject: &str) -> App {
         });
     }
     app
+}
+
+/// The subscriptions during an update from version 1 to version 2.
+fn updated(previous: App, next: App) -> Subscriptions {
+    let policy = UpdatePolicy::default();
+    let update = Update::new("2".into(), previous, version(1), policy, UnixMillis(9));
+    let app = App { update: Some(Box::new(update)), ..next };
+    let (signer, key) = (SigningKey::from_seed([1; 32]).unwrap(), RecordKey::App(app.name.clone()));
+    let record = Record::sign(&signer, key, version(2), RecordBody::of_app(app)).unwrap();
+    let records = BTreeMap::from([(record.key.clone(), record)]);
+    Subscriptions::declared(|| records.values())
+        .with_versions(&Subscriptions::default(), |key| records.get(key))
 }
 
 fn recipients(router: MessageRouter<'_>, from: Option<&str>, subject: &str) -> Vec<String> {
@@ -170,14 +185,7 @@ fn a_site_lasts_through_key_rotations_until_its_last_member_is_revoked() {
 
 #[test]
 fn a_site_on_an_older_version_keeps_its_subscriptions_and_gets_the_new_ones_later() {
-    let policy = UpdatePolicy::default();
-    let update = Update::new("2".into(), chain("old"), version(1), policy, UnixMillis(9));
-    let app = App { update: Some(Box::new(update)), ..chain("new") };
-    let (signer, key) = (SigningKey::from_seed([1; 32]).unwrap(), RecordKey::App(app.name.clone()));
-    let record = Record::sign(&signer, key, version(2), RecordBody::of_app(app)).unwrap();
-    let records = BTreeMap::from([(record.key.clone(), record)]);
-    let subscriptions = &Subscriptions::declared(|| records.values())
-        .with_versions(&Subscriptions::default(), |key| records.get(key));
+    let subscriptions = &updated(chain("old"), chain("new"));
     let members = Members(vec![member(1, "east", "till", 1), member(2, "north", "till", 2)]);
     let sites = &members.directory(subscriptions);
     let router = |me| MessageRouter { me: id(me), subscriptions, sites };
@@ -257,4 +265,31 @@ fn a_message_that_would_miss_its_sites_is_refused() {
     assert_eq!((on_leaf(Some("north"), "prices"), on_leaf(None, "sales")), (Ok(2), Ok(1)));
     assert!(matches!(on_leaf(None, "prices"), Err(SitePublishError::UnknownSites(_))));
     assert!(matches!(on_leaf(Some("nort"), "prices"), Err(SitePublishError::NoInstance { .. })));
+}
+
+#[test]
+fn an_update_that_the_office_has_not_taken_loses_none_of_its_messages() {
+    let (mut previous, mut next) = (chain("a"), chain("a"));
+    let mut sales = ProviderSpec::new(ProviderKind::Messaging { subjects: Vec::new() });
+    next.providers.insert("sales".parse().unwrap(), sales.clone());
+    sales.queue.keep = Some(Retention::UntilHandled);
+    previous.providers.insert("sales".parse().unwrap(), sales);
+    next.subscriptions.remove(0);
+    let subscriptions = &updated(previous, next);
+    let (office, sale): (ComponentId, Subject) =
+        ("chain/office".parse().unwrap(), "sales".parse().unwrap());
+    for (millis, is_kept) in [(1, true), (2, false)] {
+        let mut node = member(1, "hq", "office", millis);
+        node.runs.components =
+            [(office.clone(), Declaration { app: version(millis), config: 0 })].into();
+        let members = Members(vec![node]);
+        let router =
+            MessageRouter { me: id(1), subscriptions, sites: &members.directory(subscriptions) };
+        let groups = router.recipients(&PublishedFrom::operator(None), &sale, &members);
+        assert_eq!(groups.len(), usize::from(is_kept));
+        assert!(groups.iter().all(|group| router.serving(group, &members, |_| true) == [id(1)]));
+        assert_eq!(router.check_site(None, &office, &sale, id(0)), Ok(()));
+        let limits = router.limits(&"chain/sales".parse().unwrap(), &Config::default()).unwrap();
+        assert_eq!(limits.keep.is_some(), is_kept);
+    }
 }
