@@ -228,3 +228,42 @@ async fn a_session_follows_updates_rollbacks_secrets_and_removal() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_site_has_its_own_session_and_its_messages_stay_there() {
+    let name = "each_site_has_its_own_session_and_its_messages_stay_there";
+    if !programs(name, &["mosquitto", "mosquitto_passwd"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let broker = Mosquitto::start(&mesh, ports::tcp().port(), "secret");
+    let north = mesh.node("north").label("cell", "north").start().await;
+    let south = mesh.node("south").label("cell", "south").start().await;
+    meet(&[&north, &south], PATIENCE).await;
+    let manifest = broker.manifest("hall.>", "per = \"cell\"", "per = \"cell\"");
+    let manifest = manifest.on("component.announcer", "north").on("provider.book", "north");
+    north.apply(&manifest.write(&mesh, "app.toml").await).await.ok();
+    // A node announces its provider once it is connected and subscribed.
+    eventually("both sites are connected", PATIENCE, async || {
+        let nodes = north.api("/v1/nodes").await;
+        let is_connected =
+            |node: &&serde_json::Value| node["runs"].to_string().contains("messages/news");
+        holds(
+            nodes["nodes"].as_array().unwrap().iter().filter(is_connected).count() == 2,
+            nodes.clone(),
+        )
+    })
+    .await;
+    broker.publish(DURABLE, &[("hall/light", "on")]).await;
+    north.call("messages/announcer", "keep", "\"hall.heat\", \"2\"").await.unwrap();
+    // Both sites use one server here, so each gets both messages from it. North also handles the one that it sends.
+    for (node, expected) in [(&south, 2), (&north, 3)] {
+        eventually("each site has handled its own copies", PATIENCE, async || {
+            let metrics = node.metrics().await;
+            let counts =
+                ["messages_handled", "messages_acknowledged"].map(|name| metrics.counter(name));
+            holds(counts == [expected; 2], counts)
+        })
+        .await;
+    }
+}
