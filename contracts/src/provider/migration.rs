@@ -111,8 +111,11 @@ impl MigrationSet {
 
     /// The checksum of each file, by its path.
     pub fn checksums(&self) -> BTreeMap<String, String> {
-        let checksum =
-            |text: &str| Digest::of(text.as_bytes()).hex().chars().take(CHECKSUM_DIGITS).collect();
+        let checksum = |text: &str| {
+            // Many editors trim lines whenever they save a file.
+            let lines: Vec<&str> = text.lines().map(str::trim_end).collect();
+            Digest::of(lines.join("\n").as_bytes()).hex().chars().take(CHECKSUM_DIGITS).collect()
+        };
         self.texts.iter().map(|(path, text)| (path.clone(), checksum(text))).collect()
     }
 
@@ -189,7 +192,7 @@ mod tests {
     #[test]
     fn encodings_line_endings_and_other_files_change_no_checksum() {
         let plain = read(&[("1.sql", TEXT.as_bytes())]).unwrap();
-        let windows = format!("\u{feff}{}\r\n", TEXT.replace('\n', "\r\n"));
+        let windows = format!("\u{feff}{}\r\n", TEXT.replace('\n', " \r\n"));
         let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for content in [windows.as_bytes(), &utf16, TEXT.trim_end().as_bytes()] {
             assert_eq!(read(&[("1.sql", content)]).unwrap(), plain);

@@ -12,8 +12,9 @@ use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
 use wattle_mesh_core::timers::TimerId;
 use wattle_mesh_net::{AdmissionRefusal, Mesh, NodeStatus, NodeView, ReachReport, View, WallClock};
 use wattle_node_api::{
-    AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, MetricsReply, NodeInfo,
-    NodesReply, RefusalInfo, TimerInfo, TimerOutcome, TimerRunInfo, UpdateInfo, UpdateState,
+    AppInfo, AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, MetricsReply,
+    NodeInfo, NodesReply, RefusalInfo, TimerInfo, TimerOutcome, TimerRunInfo, UpdateInfo,
+    UpdateState,
 };
 use wattle_runtime::Allocator;
 
@@ -187,7 +188,12 @@ fn describe_apps(
         node: state.id(),
         millis: u64::try_from(time.as_millis()).ok(),
     });
-    let components = apps.iter().flat_map(|app| &app.components);
+    // A start that waits for migrations looks the same from here.
+    let is_migrating = |app: &AppInfo| {
+        let mut reports = app.providers.iter().flat_map(|provider| provider.failing.values());
+        reports.any(|why| Reason::Migrating.matches(why))
+    };
+    let components = apps.iter().filter(|app| !is_migrating(app)).flat_map(|app| &app.components);
     let elsewhere = components.flat_map(|component| compiling_elsewhere(component, view));
     let compiling = here.chain(elsewhere).collect();
     let clock_off = state.mesh().and_then(Mesh::wrong_clock).map(|wrong| wrong.to_string());
