@@ -79,6 +79,27 @@ impl TestProject {
     }
 }
 
+/// Copies the example `retail` to `to`, with the components that `cargo xtask guests` has built and without sources.
+pub fn copy_retail(to: &Path) {
+    let mut copy = Command::new("cp");
+    assert!(
+        copy.arg("-R")
+            .arg(paths::in_repository("examples/retail"))
+            .arg(to)
+            .status()
+            .unwrap()
+            .success()
+    );
+    fs::create_dir_all(to.join("build")).unwrap();
+    let mut manifest = fs::read_to_string(to.join("app.toml")).unwrap();
+    for name in ["till", "office"] {
+        let file = format!("build/{name}.wasm");
+        fs::copy(paths::guest(&format!("retail_{name}")), to.join(&file)).unwrap();
+        manifest = manifest.replace(&format!("source = \"{name}\""), &format!("wasm = \"{file}\""));
+    }
+    fs::write(to.join("app.toml"), manifest).unwrap();
+}
+
 /// A running `wattle dev`.
 #[derive(Debug)]
 pub struct Dev {

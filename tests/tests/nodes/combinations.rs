@@ -2,7 +2,6 @@
 //! `wattle up -d` set up. `cargo xtask combine` runs many more of them than this test does by default.
 
 mod checks;
-mod machine;
 mod run;
 mod step;
 

@@ -9,9 +9,9 @@ use serde_json::Value;
 use wattle_tests::view::{Config, Node, Nodes};
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 
-use super::machine::Response;
 use super::run::{INBOX, Run, TILL};
 use super::step::MACHINES;
+use crate::machine::Response;
 
 /// Timeout for the recovery from all faults of a sequence.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);

@@ -12,8 +12,8 @@ use wattle_tests::command::Answer;
 use wattle_tests::network::Network;
 use wattle_tests::paths;
 
-use super::machine::Machine;
 use super::step::{MACHINES, Sequence, Step, Turn};
+use crate::machine::Machine;
 
 /// The app that is updated, and whose store moves.
 pub(super) const TILL: &str = "till";

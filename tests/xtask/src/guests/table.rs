@@ -176,6 +176,27 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: &["wattle:bench/relay@0.1.0"],
     },
     Guest {
+        file: "retail_office.wasm",
+        source: Source::Rust("retail_office"),
+        may_import: &["wasi:", "wattle:"],
+        exports: &[
+            "example:retail/prices@0.1.0",
+            "wasi:http/incoming-handler@0.2.12",
+            "wattle:messaging/incoming-handler@0.1.0",
+            "wattle:timers/handler@0.1.0",
+        ],
+    },
+    Guest {
+        file: "retail_till.wasm",
+        source: Source::Rust("retail_till"),
+        may_import: &["example:retail/prices@", "wasi:", "wattle:"],
+        exports: &[
+            "wasi:http/incoming-handler@0.2.12",
+            "wattle:messaging/incoming-handler@0.1.0",
+            "wattle:timers/handler@0.1.0",
+        ],
+    },
+    Guest {
         file: "shelf.wasm",
         source: Source::Rust("shelf"),
         may_import: &["wasi:"],

@@ -92,8 +92,17 @@ impl Machine {
         .await;
     }
 
-    /// Sends a request to the gateway of this machine.
+    /// Sends a request to the guest `till` through the gateway of this machine.
     pub(super) async fn get(&self, app: &str, path: &str) -> Response {
+        let (status, body) = self.request("GET", app, path).await;
+        let (first, text) = body.split_once(' ').unwrap_or_default();
+        let version = first.parse().ok();
+        let text = if version.is_some() { text } else { &body };
+        Response { status, version, text: text.into() }
+    }
+
+    /// Sends a request to the gateway of this machine. Returns the status, which is 0 after a timeout, and the body.
+    pub(super) async fn request(&self, method: &str, host: &str, path: &str) -> (u16, String) {
         let process = format!("/proc/{}/ns/net", self.node.unwrap());
         assert!(Path::new(&process).exists(), "the node has ended by itself");
         let mut response = String::new();
@@ -101,19 +110,20 @@ impl Machine {
             let socket = self.place.tcp_socket();
             let mut stream = socket.connect((Ipv4Addr::LOCALHOST, 8080).into()).await?;
             stream
-                .write_all(format!("GET {path} HTTP/1.0\r\nhost: {app}\r\n\r\n").as_bytes())
+                .write_all(
+                    format!(
+                        "{method} {path} HTTP/1.0\r\nhost: {host}\r\ncontent-length: 0\r\n\r\n"
+                    )
+                    .as_bytes(),
+                )
                 .await?;
             stream.read_to_string(&mut response).await
         };
         if !matches!(tokio::time::timeout(REQUEST_TIMEOUT, exchange).await, Ok(Ok(1..))) {
-            return Response { status: 0, version: None, text: response };
+            return (0, response);
         }
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
-        let status = head.split(' ').nth(1).unwrap();
-        let (first, text) = body.split_once(' ').unwrap_or_default();
-        let version = first.parse().ok();
-        let text = if version.is_some() { text } else { body };
-        Response { status: status.parse().unwrap(), version, text: text.into() }
+        (head.split(' ').nth(1).unwrap().parse().unwrap(), body.into())
     }
 
     fn prepare(&self, mut command: Command, home: &Path, args: &[&str]) -> Command {

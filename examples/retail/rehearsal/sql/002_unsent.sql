@@ -1,0 +1,1 @@
+CREATE INDEX unsent ON receipts (id) WHERE is_sent = 0;

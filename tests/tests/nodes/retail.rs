@@ -1,0 +1,157 @@
+//! The example `retail`, as `docs/sites.md` walks through it: on nodes in network namespaces, and in the simulator.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use wattle_tests::clock::Clock;
+use wattle_tests::command::{Answer, wattle};
+use wattle_tests::network::{Network, Place};
+use wattle_tests::project::copy_retail;
+use wattle_tests::requirement::networks;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+
+use crate::machine::Machine;
+
+/// The head office, with the project that is deployed from it.
+struct Office {
+    machine: Machine,
+    folder: PathBuf,
+}
+
+impl Office {
+    async fn start(folder: &Path, place: Place) -> Self {
+        copy_retail(&folder.join("retail"));
+        let mut machine = Machine::new(folder, "office", "office", place);
+        machine.up(&["--name", "office", "--label", "cell=hq"]).await;
+        Self { machine, folder: folder.into() }
+    }
+
+    /// Invites a till into the shop `cell`, and starts it.
+    async fn add_till(&self, name: &'static str, cell: &str, place: Place) -> Machine {
+        let labels = format!("cell={cell},role=till");
+        let invitation = self.machine.wattle(&["invite", "--labels", &labels]).await.ok();
+        let token = invitation.split_whitespace().find(|word| word.starts_with("wattle-invite:"));
+        let mut till = Machine::new(&self.folder, name, "office", place);
+        till.up(&["--name", name, "--invite", token.unwrap()]).await;
+        till
+    }
+
+    /// Deploys the project with this tax rate.
+    async fn deploy(&self, tax_percent: &str) -> Answer {
+        let (project, key) = (self.folder.join("retail"), "tax-percent = \"");
+        let manifest = fs::read_to_string(project.join("app.toml")).unwrap();
+        let (head, rest) = manifest.split_once(key).unwrap();
+        let (_, tail) = rest.split_once('"').unwrap();
+        fs::write(project.join("app.toml"), format!("{head}{key}{tax_percent}\"{tail}")).unwrap();
+        self.machine.wattle(&["deploy", project.to_str().unwrap()]).await
+    }
+
+    /// Waits until the row of `site` in `wattle status` contains `part`.
+    async fn shows(&self, site: &str, part: &str) {
+        eventually(&format!("{site} is shown with `{part}`"), PATIENCE, async || {
+            let status = self.machine.wattle(&["status", "chain"]).await.stdout;
+            let mut rows = status.lines().filter(|row| row.trim_start().starts_with(site));
+            holds(rows.any(|row| row.contains(part)), &status).map_err(|why| why.to_string())
+        })
+        .await;
+    }
+
+    /// The first value of a query on the database of a shop.
+    async fn query(&self, cell: &str, query: &str) -> String {
+        let args = ["sql", "chain/shop", "--cell", cell, "--csv", query];
+        self.machine.wattle(&args).await.ok().lines().nth(1).unwrap().into()
+    }
+}
+
+/// Sends a request until it succeeds, and returns the body.
+async fn succeeds(machine: &Machine, method: &str, path: &str) -> String {
+    eventually(&format!("{} answers {path}", machine.name), PATIENCE, async || {
+        let (status, body) = machine.request(method, "localhost", path).await;
+        if status == 200 { Ok(body) } else { Err(format!("{status} {body}")) }
+    })
+    .await
+}
+
+/// Sells tea until it costs `cents`.
+async fn sells_tea_for(till: &Machine, cents: u32) {
+    eventually(&format!("tea costs {cents} at {}", till.name), PATIENCE, async || {
+        let receipt = succeeds(till, "POST", "/sell/tea").await;
+        holds(receipt.ends_with(&format!(" tea {cents}\n")), receipt)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_once() {
+    let test = "a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_once";
+    if !networks(test) || !Clock::is_available(test) {
+        return;
+    }
+    let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
+    let mut network = Network::new();
+    network.lay_link();
+    let office = Office::start(folder.path(), network.place()).await;
+    let north = office.add_till("north-1", "north", network.place()).await;
+    let south = office.add_till("south-1", "south", network.place_behind_link()).await;
+    let second = office.add_till("south-2", "south", network.place_behind_link()).await;
+    office.deploy("19").await.ok();
+    succeeds(&office.machine, "POST", "/office/price/tea/200").await;
+    for till in [&north, &south, &second] {
+        sells_tea_for(till, 238).await;
+    }
+    assert_eq!(north.request("GET", "localhost", "/office").await.0, 404);
+
+    // A new shop needs no deployment, and gets the prices by itself.
+    let east = office.add_till("east-1", "east", network.place()).await;
+    sells_tea_for(&east, 238).await;
+
+    // South misses an update with a migration, a new price, and a broken version.
+    network.unplug_link();
+    office.shows("south", "no contact").await;
+    let project = folder.path().join("retail");
+    let migration = "sql/002_unsent.sql";
+    fs::copy(project.join("rehearsal").join(migration), project.join("till").join(migration))
+        .unwrap();
+    let updated = office.deploy("20").await;
+    assert!(format!("{}{}", updated.stdout, updated.stderr).contains("south"), "{updated:#?}");
+    updated.ok();
+    succeeds(&office.machine, "POST", "/office/price/tea/300").await;
+    let broken = office.deploy("twenty").await;
+    assert!(broken.code == Some(1) && broken.stderr.contains("north"), "{broken:#?}");
+    for (till, cents) in [(&north, 360), (&east, 360), (&south, 238), (&second, 238)] {
+        sells_tea_for(till, cents).await;
+    }
+
+    network.plug_link();
+    for till in [&south, &second] {
+        sells_tea_for(till, 360).await;
+    }
+    let has_index = "SELECT count(*) FROM sqlite_schema WHERE name = 'unsent'";
+    let mut receipts = String::new();
+    for (cell, till) in [("east", &east), ("north", &north), ("south", &south)] {
+        assert_eq!(office.query(cell, has_index).await, "1", "{cell}");
+        receipts += &succeeds(till, "GET", "/").await;
+    }
+    eventually("the books equal the receipts", PATIENCE, async || {
+        let books = succeeds(&office.machine, "GET", "/office").await;
+        holds(books == receipts, format!("{books} against {receipts}"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_scenario_of_the_example_holds_with_its_real_components() {
+    let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
+    let project = folder.path().join("retail");
+    copy_retail(&project);
+    let scenario = project.join("rehearsal/scenario.toml");
+    let run: Value =
+        wattle(["sim", "run", "--wasm", "--json", scenario.to_str().unwrap()]).await.json();
+    for oracle in ["one-per-site", "no-failed-version", "messages-kept"] {
+        let verdicts = run["verdicts"].as_array().unwrap();
+        let verdict = verdicts.iter().find(|verdict| verdict["oracle"] == oracle).unwrap();
+        assert!(verdict["checked"].as_u64() > Some(0), "{verdict}");
+    }
+    assert!(run["responses"]["200"].as_u64() > Some(50), "{}", run["responses"]);
+}
