@@ -50,11 +50,13 @@ pub enum Mutant {
     KeepDrained,
     /// The reconciler's announcement omits the replicas that fail to start.
     HideFailedStarts,
+    /// A node elects the home of a store as if it were the only node.
+    ElectAlone,
 }
 
 impl Mutant {
     /// All mutants.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::SkipSync,
         Self::OlderWins,
         Self::ForgetTombstones,
@@ -77,5 +79,6 @@ impl Mutant {
         Self::CutCalls,
         Self::KeepDrained,
         Self::HideFailedStarts,
+        Self::ElectAlone,
     ];
 }

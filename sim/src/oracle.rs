@@ -9,12 +9,15 @@ mod deadlines;
 mod deletes_stay;
 mod messages_kept;
 mod messages_once;
+mod no_failed_version;
 mod no_false_death;
+mod one_per_site;
 mod one_version;
 mod placement;
 mod records_kept;
 mod timers_once;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -25,7 +28,7 @@ use crate::simulated_mesh::SimulatedMesh;
 use crate::simulated_mesh::event::TimedEvent;
 
 /// The names of all oracles.
-pub const NAMES: [&str; 13] = [
+pub const NAMES: [&str; 15] = [
     "converge",
     "records-kept",
     "deletes-stay",
@@ -37,6 +40,8 @@ pub const NAMES: [&str; 13] = [
     "both-sides",
     "placement",
     "one-version",
+    "one-per-site",
+    "no-failed-version",
     "no-false-death",
     "bounds",
 ];
@@ -62,6 +67,22 @@ impl Scene<'_> {
     /// Whether no fault has caused delays for at least `time`.
     fn is_calm_for(&self, time: Duration) -> bool {
         self.calm.is_some_and(|since| self.mesh.now() >= since.plus(time))
+    }
+
+    /// The nodes of each site, up or down, by the value of the label `per`. Without a label, all nodes are one site.
+    fn sites(&self, per: Option<&str>) -> BTreeMap<String, Vec<usize>> {
+        let mut sites = BTreeMap::<String, Vec<usize>>::new();
+        for number in 0..self.mesh.len() {
+            if let Some(site) = self.site_of(number, per) {
+                sites.entry(site).or_default().push(number);
+            }
+        }
+        sites
+    }
+
+    /// The site of a node; `None` if it lacks the label `per`.
+    fn site_of(&self, number: usize, per: Option<&str>) -> Option<String> {
+        per.map_or(Some(String::new()), |label| self.mesh.labels_of(number)?.get(label).cloned())
     }
 
     /// The honest nodes that have been up for at least `time`.
@@ -161,6 +182,8 @@ impl Jury {
             Box::<both_sides::BothSides>::default(),
             Box::<placement::Placement>::default(),
             Box::<one_version::OneVersion>::default(),
+            Box::<one_per_site::OnePerSite>::default(),
+            Box::<no_failed_version::NoFailedVersion>::default(),
             Box::<no_false_death::NoFalseDeath>::default(),
             Box::<bounds::Bounds>::default(),
         ];

@@ -2,6 +2,7 @@
 //! points at a line and column.
 
 mod app;
+mod change;
 mod fault;
 mod migrations;
 mod nodes;

@@ -13,6 +13,7 @@ use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::time::Time;
 
 use super::{Cx, Effect, Machine, Payload, Wake};
+use crate::mutant::Mutant;
 
 /// A node's part in elections.
 #[derive(Debug)]
@@ -54,6 +55,8 @@ impl Machine {
             .desired
             .elected_stores()
             .any(|one| one.home.is_none() && carries(&self.labels, &one.on));
+        let is_alone = self.is_broken(Mutant::ElectAlone);
+        let is_open = is_open && !is_alone;
         let known = self.node.everybody().take_while(|_| is_open);
         let known: Vec<_> =
             known.map(|node| Candidate { node, labels: self.node.labels(node) }).collect();
@@ -62,7 +65,7 @@ impl Machine {
             desired: &self.desired,
             known: &known,
             peers: &peers,
-            is_only_member: self.members.len() <= 1,
+            is_only_member: self.members.len() <= 1 || is_alone,
             local: &LocalStores { empty, ..LocalStores::default() },
         };
         let (problems, mut out) = (self.home_problems(), Vec::new());

@@ -1,4 +1,4 @@
-//! After an update, all nodes run the same version, whatever its outcome.
+//! After an update, all nodes run the same version, whatever its outcome. With `per`, those of each site do.
 
 use std::time::Duration;
 
@@ -37,12 +37,16 @@ impl Oracle for OneVersion {
             {
                 continue;
             }
-            for name in declared.app.components.keys() {
+            let instances = declared.app.components.iter().flat_map(|(name, spec)| {
+                scene.sites(spec.per.as_deref()).into_values().map(move |site| (name, site))
+            });
+            for (name, mut site) in instances {
+                site.retain(|node| nodes.binary_search(node).is_ok());
                 let id = ComponentId::new(declared.app.name.clone(), name.clone());
                 let version = |node: &usize| Some((*node, scene.mesh.version_of(*node, &id)?));
                 let takes_part = |node: &&usize| !scene.mesh.is_left_behind(**node, &id);
                 let versions: Vec<(usize, Digest)> =
-                    nodes.iter().filter(takes_part).filter_map(version).collect();
+                    site.iter().filter(takes_part).filter_map(version).collect();
                 let Some((one, first)) = versions.first() else { continue };
                 self.findings.checked();
                 if let Some((other, _)) = versions.iter().find(|(_, version)| version != first) {

@@ -44,7 +44,13 @@ impl Oracle for Placement {
             }
         }
         for declared in scene.scenario.apps.iter().filter(|d| now.elapsed() >= d.at + within) {
-            for (name, spec) in &declared.app.components {
+            let components = declared.app.components.iter();
+            let instances = components.flat_map(|(name, spec)| {
+                scene.sites(spec.per.as_deref()).into_values().map(move |site| (name, spec, site))
+            });
+            for (name, spec, site) in instances {
+                let up: Vec<usize> =
+                    up.iter().copied().filter(|node| site.binary_search(node).is_ok()).collect();
                 let id = ComponentId::new(declared.app.name.clone(), name.clone());
                 let carry = |number: &&usize| {
                     scene.mesh.labels_of(**number).is_some_and(|l| carries(l, &spec.on))
@@ -55,7 +61,8 @@ impl Oracle for Placement {
                 // With autoscaling, the number of replicas lies in this range.
                 let (least, most) =
                     (can.min(spec.replicas as usize), may.min(spec.max_replicas() as usize));
-                let on = running.get(&id).map(Vec::as_slice).unwrap_or_default();
+                let on = running.get(&id).into_iter().flatten().copied();
+                let on: Vec<usize> = on.filter(|node| site.binary_search(node).is_ok()).collect();
                 let astray = on.iter().find(|number| !carry(number));
                 self.findings.checked();
                 // The previous version serves on a node that is left behind, and another node has taken over its replica.

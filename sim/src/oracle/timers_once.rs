@@ -18,8 +18,8 @@ const KNOWN_AFTER: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct TimersOnce {
     findings: OracleFindings,
-    /// The node and time of the last run of each firing.
-    ran: BTreeMap<(TimerId, UnixMillis), (usize, Time)>,
+    /// The node and time of the last run of each firing, at each site.
+    ran: BTreeMap<(TimerId, UnixMillis, Option<String>), (usize, Time)>,
 }
 
 impl Oracle for TimersOnce {
@@ -35,9 +35,13 @@ impl Oracle for TimersOnce {
     fn see(&mut self, event: &TimedEvent, scene: &mut Scene<'_>) {
         let SimEvent::TimerBegan { timer, planned } = &event.what else { return };
         self.findings.checked();
-        let before = self.ran.insert((timer.clone(), *planned), (event.node, event.at));
-        let Some((node, at)) = before else { return };
         let apps = scene.scenario.apps.iter().filter(|declared| declared.app.name == timer.app);
+        let per = apps.clone().find_map(|declared| {
+            let spec = declared.app.timers.iter().find(|spec| spec.name == timer.name)?;
+            declared.app.components.get(&spec.component)?.per.as_deref()
+        });
+        let firing = (timer.clone(), *planned, scene.site_of(event.node, per));
+        let Some((node, at)) = self.ran.insert(firing, (event.node, event.at)) else { return };
         let mut specs = apps.flat_map(|declared| &declared.app.timers);
         let needs_majority = specs.any(|spec| {
             spec.name == timer.name && spec.during_partition == DuringPartition::Majority

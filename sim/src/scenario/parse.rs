@@ -131,6 +131,11 @@ fn declared(
     let place = raw.manifest.span();
     let (file, text) = read(raw.manifest.get_ref()).map_err(|why| at.error(place.clone(), why))?;
     let mut manifest = Manifest::parse(&file, &text)?;
+    if let Some(change) = &raw.change {
+        let invalid = |why: &str| at.error(place.clone(), format!("with its `change`: {why}"));
+        let text = super::change::apply(&text, change).map_err(|why| invalid(why.message()))?;
+        manifest = Manifest::parse(&file, &text).map_err(|why| invalid(&why.message))?;
+    }
     let folder = Path::new(&file).parent().unwrap_or(Path::new(""));
     app::link_used(&mut manifest, folder).map_err(|why| at.error(place.clone(), why))?;
     let migrations = super::migrations::read(&mut manifest, folder)
@@ -144,6 +149,9 @@ fn declared(
     let adapters = adapters.collect();
     let update = manifest.update.clone();
     let mut app = app::declared(manifest, &nodes.plans).map_err(|why| at.error(place, why))?;
+    if let Some(change) = &raw.change {
+        super::change::mark_versions(&mut app, change);
+    }
     for (name, value) in &raw.values {
         app::set_node_value(&mut app, &parsed(at, name)?, value)
             .map_err(|why| at.error(name.span(), why))?;

@@ -107,6 +107,8 @@ pub(super) struct RawApp {
     pub(super) on: Option<Text>,
     pub(super) at: Option<Text>,
     pub(super) fails_on: Option<Text>,
+    /// Keys that replace those of the manifest.
+    pub(super) change: Option<toml::Table>,
 }
 
 #[derive(Deserialize)]

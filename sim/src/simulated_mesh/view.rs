@@ -176,6 +176,17 @@ impl SimulatedMesh {
         self.machine(number)?.version_of(component)
     }
 
+    /// Whether a component or provider is declared in the version of its app that applies on a node.
+    pub fn declares(&self, number: usize, id: &ComponentId) -> bool {
+        self.machine(number).is_some_and(|machine| machine.desired.target(id).is_ok())
+    }
+
+    /// The node to which a node sends its calls of a store.
+    pub fn home_of(&self, number: usize, store: &ComponentId) -> Option<usize> {
+        let app = self.machine(number)?.desired.app(&store.app)?;
+        self.number_of(app.providers.get(&store.name)?.node?)
+    }
+
     /// Whether a node can't start the version of a component that the others adopted while it was unreachable.
     pub fn is_left_behind(&self, number: usize, component: &ComponentId) -> bool {
         self.machine(number).is_some_and(|machine| machine.is_left_behind(component))

@@ -140,7 +140,7 @@ fn rough() -> Scenario {
 
 /// The first of these seeds with which `oracle` detects `mutant`, and the violation.
 fn caught(mutant: Mutant, oracle: &str, seeds: impl Iterator<Item = u64>) -> Option<(u64, String)> {
-    let mut scenario = short::exposing(mutant).unwrap_or_else(rough);
+    let mut scenario = short::exposing(mutant, oracle).unwrap_or_else(rough);
     // A run stops at the first violation, which must not be another oracle's.
     let others = wattle_sim::oracle::NAMES.into_iter().filter(|name| *name != oracle);
     scenario.expect.off = others.map(String::from).collect();
@@ -163,7 +163,9 @@ fn correct_code_has_no_violations_and_every_invariant_is_exercised() {
     let outcome = run(&rough(), &Options::default(), |_| {});
     let breaches: Vec<_> = outcome.verdicts.iter().flat_map(|v| &v.breaches).collect();
     assert!(breaches.is_empty(), "{breaches:#?}");
-    let idle: Vec<_> = outcome.verdicts.iter().filter(|v| v.checked == 0).collect();
+    let sites = run(&short::scenario(short::SITES), &Options::default(), |_| {});
+    let both = outcome.verdicts.iter().zip(&sites.verdicts);
+    let idle: Vec<_> = both.filter(|(one, other)| one.checked + other.checked == 0).collect();
     assert!(idle.is_empty(), "{idle:#?}");
 }
 
@@ -207,4 +209,6 @@ mutants! {
     excessive_traffic_is_detected: Chatter, "bounds", 1;
     uncoordinated_timer_runs_are_detected: RunAlone, "timers-once", 1;
     a_node_that_does_not_roll_back_with_the_others_is_detected: NeverGoBack, "one-version", 1;
+    a_site_that_keeps_a_failed_version_is_detected: NeverGoBack, "no-failed-version", 1;
+    a_second_store_at_a_site_is_detected: ElectAlone, "one-per-site", 1;
 }

@@ -82,30 +82,48 @@ run = "4min"
 app = [{ manifest = "shop.toml" }, { manifest = "next.toml", at = "40s", fails-on = "west/0" }]
 "#;
 
-fn scenario(text: &str) -> Scenario {
+/// Each site has a till and a store. The sites elect their homes at once, and the new till fails on one node.
+pub(super) const SITES: &str = r#"
+run = "4min"
+app = [
+    { manifest = "chain.toml" },
+    { manifest = "chain.toml", at = "60s", fails-on = "east/2", change.component.till.wasm = "till-2.wasm" },
+]
+fault = [{ at = "8s", for = "20s", cut = "east/1" }]
+"#;
+
+const CHAIN: &str = r#"
+app = "chain"
+component.till = { wasm = "till.wasm", per = "site", replicas = "all", uses = ["stock"] }
+provider.stock = { contract = "wasi:keyvalue", per = "site" }
+"#;
+
+pub(super) fn scenario(text: &str) -> Scenario {
     let read = |name: &str| {
         let web = if name == "next.toml" { "web-2.wasm" } else { "web.wasm" };
-        Ok((name.to_owned(), SHOP.replace("web.wasm", web)))
+        let app = if name == "chain.toml" { CHAIN } else { SHOP };
+        Ok((name.to_owned(), app.replace("web.wasm", web)))
     };
     Scenario::parse("short.toml", &format!("name = \"short\"{text}{MESH}"), &read).unwrap()
 }
 
-/// The short scenario in which `mutant` breaks a promise, if there is one.
-pub(super) fn exposing(mutant: Mutant) -> Option<Scenario> {
+/// The short scenario in which `mutant` violates the invariant of `oracle`, if there is one.
+pub(super) fn exposing(mutant: Mutant, oracle: &str) -> Option<Scenario> {
     use Mutant::*;
     Some(scenario(match mutant {
         NoReconciliation | NoRedial | NeedMajority | NeverStop => PARTITION,
         LoseMessages | HandleAgain | RepeatEverything | NoDeadline => INTERRUPTIONS,
         SkipSync | OlderWins | ForgetTombstones => CRASH,
         SilenceIsDeath | Chatter | RunAlone => LOSS,
-        NeverGoBack => FAILING_UPDATE,
+        NeverGoBack if oracle == "one-version" => FAILING_UPDATE,
+        NeverGoBack | ElectAlone => SITES,
         _ => return None,
     }))
 }
 
 #[test]
 fn each_short_scenario_passes_without_a_mutant() {
-    for text in [PARTITION, INTERRUPTIONS, CRASH, LOSS, FAILING_UPDATE] {
+    for text in [PARTITION, INTERRUPTIONS, CRASH, LOSS, FAILING_UPDATE, SITES] {
         let options = Options { seed: Some(1), ..Options::default() };
         let outcome = run(&scenario(text), &options, |_| {});
         assert!(outcome.is_good(), "{text}{:#?}", outcome.first_breach());
