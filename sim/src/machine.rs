@@ -189,7 +189,7 @@ pub(crate) struct Machine {
     replicator: Replicator<(), ()>,
     /// The time of the replicator's next wake-up.
     replicator_wakes: Time,
-    desired: DesiredState,
+    pub(crate) desired: DesiredState,
     subscriptions: outbox::Subscriptions,
     meters: Meters,
     scheduler: scheduler::SimScheduler,
