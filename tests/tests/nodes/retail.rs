@@ -52,7 +52,7 @@ impl Office {
         eventually(&format!("{site} is shown with `{part}`"), PATIENCE, async || {
             let status = self.machine.wattle(&["status", "chain"]).await.stdout;
             let mut rows = status.lines().filter(|row| row.trim_start().starts_with(site));
-            holds(rows.any(|row| row.contains(part)), &status).map_err(|why| why.to_string())
+            holds(rows.any(|row| row.contains(part)), &status)
         })
         .await;
     }
