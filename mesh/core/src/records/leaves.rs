@@ -21,7 +21,7 @@ use wattle_contracts::record::{Hlc, Record, RecordBody, RecordKey};
 
 use super::leaf_mark::{is_scoped, leaf_of, set_mark};
 use super::scopes::{self, RecordScope};
-use super::set::Report;
+use super::set::{Report, current_id};
 use super::{Output, Records, SYNC_INTERVAL, Write};
 use crate::cells::role::{CellRole, Workloads};
 use crate::time::Time;
@@ -185,6 +185,7 @@ impl Records {
         self.leaves.next_check = now.plus(SYNC_INTERVAL);
         let Some(role) = self.own_role() else { return Vec::new() };
         self.drop_foreign(now, out);
+        self.offer_own_summary(role, out);
         let cell = &self.leaves.cell;
         let (wanted, wrong) = if role.is_leaf() { (Some(cell), None) } else { (None, Some(cell)) };
         let own = self.set.reports_by(self.me, Report::Other);
@@ -199,6 +200,24 @@ impl Records {
             Record::sign_after(signer, old.key.clone(), at, Some(old), body).ok()
         });
         signed.collect()
+    }
+
+    /// Offers this cell's summary to the leaf peers that may hold all records too. If each of two such nodes took the
+    /// other for a leaf, both would wait for the other to start a comparison.
+    fn offer_own_summary(&self, role: CellRole, out: &mut Vec<Output>) {
+        let is_unknown = |peer: &NodeId| {
+            self.leaves.cells.get(peer).is_some_and(|cell| self.role_of(cell).is_none())
+        };
+        let key = RecordKey::Cell(self.leaves.cell.clone());
+        for to in self.leaves.peers.iter().filter(|to| role == CellRole::Relay || is_unknown(to)) {
+            let (Ok(id), Some(version)) = (current_id(&key), self.set.version(&key)) else {
+                return;
+            };
+            out.push(Output::Send {
+                to: *to,
+                message: RecordMessage::Have(vec![(id, version.at)]),
+            });
+        }
     }
 
     fn drop_foreign(&mut self, now: Time, out: &mut Vec<Output>) {
