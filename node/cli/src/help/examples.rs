@@ -103,6 +103,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "call",
         &[
             "wattle call shop/basket total",
+            "wattle call chain/till total --cell north",
             "wattle call shop/basket add '{sku: \"tea\", quantity: 2}'",
         ],
     ),

@@ -22,7 +22,7 @@ pub(super) fn text(app: &App, manifest: &Manifest, topology: &Topology) -> Strin
         );
     }
     for route in &manifest.http {
-        text += &request(route, topology);
+        text += &request(app, route, topology);
     }
     for subscription in &manifest.subscriptions {
         for pattern in &subscription.subjects {
@@ -40,7 +40,7 @@ pub(super) fn text(app: &App, manifest: &Manifest, topology: &Topology) -> Strin
 }
 
 /// A request for a route, at the nodes that have a gateway.
-fn request(route: &HttpRoute, topology: &Topology) -> String {
+fn request(app: &App, route: &HttpRoute, topology: &Topology) -> String {
     let host = route.host.as_deref();
     let asked = Uri::builder().scheme("http").authority(host.unwrap_or("localhost"));
     let asked = asked.path_and_query(route.path.as_str()).build();
@@ -49,7 +49,7 @@ fn request(route: &HttpRoute, topology: &Topology) -> String {
     }
     let mut text = format!("\n[[request]]\npath = {}\n", quoted(&route.path));
     text += &host.map(|host| format!("host = {}\n", quoted(host))).unwrap_or_default();
-    let on = topology.gateway().map(|group| format!("on = {}\n", quoted(&group.name)));
+    let on = topology.gateway_of(app, route).map(|group| format!("on = {}\n", quoted(&group.name)));
     text += &on.unwrap_or_default();
     text + "every = \"5s\"\n"
 }

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::manifest::{quoted, quoted_pairs};
+use wattle_contracts::record::{App, HttpRoute};
+use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::sites::confine;
 use wattle_node_api::{MemberStatus, NodeInfo};
 
 use super::from_mesh::pair;
@@ -95,9 +98,21 @@ impl Topology {
         &self.nodes
     }
 
-    /// The group in which a node serves HTTP.
-    pub(super) fn gateway(&self) -> Option<&Group> {
-        self.groups.iter().find(|group| group.serves_http)
+    /// The group for the requests of a route of `app`: one that serves the route, with a gateway if possible.
+    pub(super) fn gateway_of(&self, app: &App, route: &HttpRoute) -> Option<&Group> {
+        let per_site = app.components.get(&route.component).filter(|spec| spec.per.is_some());
+        if route.on.is_empty() && per_site.is_none() {
+            return self.groups.iter().find(|group| group.serves_http);
+        }
+        let has_instance = |group: &&Group| {
+            per_site.is_none_or(|spec| {
+                let mut on = spec.on.clone();
+                confine(&mut on, spec.per.as_deref(), &group.labels);
+                self.groups.iter().any(|other| carries(&other.labels, &on))
+            })
+        };
+        let serving = self.groups.iter().filter(|group| carries(&group.labels, &route.on));
+        serving.filter(has_instance).min_by_key(|group| !group.serves_http)
     }
 
     /// The differences from the real mesh.
