@@ -87,7 +87,10 @@ async fn knows(node: &TestNode, count: usize) {
 /// Waits until a command prints `part`.
 async fn prints(node: &TestNode, words: &[&str], part: &str) {
     eventually(&format!("{words:?} prints {part}"), PATIENCE, async || {
-        let answer = node.verb(words).await;
+        let mut command = node.command(words);
+        // `wattle run` passes the flags after the component on to that.
+        command.env("WATTLE_DATA", node.data());
+        let answer = command::run(command).await;
         holds(answer.stdout.contains(part), answer)
     })
     .await;
@@ -190,7 +193,8 @@ async fn version_0_2_never_runs_or_rewrites_an_app_with_sites() {
     meet(&[&new, &old], PATIENCE).await;
     let first = ManifestText::new(VAULT).write(&mesh, "first.toml").await;
     let refused = new.apply(&first).await.refused();
-    assert!(refused.contains("need Wattle 0.3") && refused.contains(": old "), "{refused}");
+    let (_, short_id) = old.id().split_at(old.id().len() - 8);
+    assert!(refused.contains("need Wattle 0.3") && refused.contains(short_id), "{refused}");
 
     old.program(&paths::wattle());
     old.restart().await;
