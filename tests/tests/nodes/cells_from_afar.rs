@@ -24,7 +24,9 @@ async fn office_and_shop(mesh: &TestMesh) -> [TestNode; 3] {
     let address = seen(&office, &office, "alive").await.addresses.remove(0);
     let flags = ["--uses", "2", "--labels", "cell=east,role=till", "--join", &address];
     let invite = mesh.invite(flags).await;
-    let till = |name| mesh.node(name).invited(&invite.token).discovery(NO_DISCOVERY).http();
+    let till = |name: &str| {
+        mesh.node(name).args(["--name", name]).invited(&invite.token).discovery(NO_DISCOVERY).http()
+    };
     let [one, two] = Up::start_all([till("till-1"), till("till-2")]).await;
     seen(&one, &two, "alive").await;
     seen(&two, &one, "alive").await;
