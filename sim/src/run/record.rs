@@ -1,6 +1,6 @@
 //! Records a run for the report and for debugging.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -89,6 +89,8 @@ pub(super) struct Recorder {
     pub(super) timers: BTreeMap<String, BTreeMap<String, u64>>,
     /// By app, as seen by the last node to observe it.
     pub(super) failed_updates: BTreeMap<String, String>,
+    /// The nodes that have seen an app's update fail. A success on any other is that of another site.
+    failed_on: BTreeSet<(String, usize)>,
     wanted: u64,
     pub(super) samples: Vec<MeshSample>,
     pub(super) status_changes: Vec<StatusChange>,
@@ -125,9 +127,12 @@ impl Recorder {
                 UpdateOutcome::WentBack(failure) | UpdateOutcome::Stopped(failure) => {
                     let why = with_names(&failure.why, mesh);
                     self.failed_updates.insert(app.to_string(), why);
+                    self.failed_on.insert((app.to_string(), event.node));
                 }
                 UpdateOutcome::Done | UpdateOutcome::UnderWay => {
-                    self.failed_updates.remove(app.as_str());
+                    if self.failed_on.remove(&(app.to_string(), event.node)) {
+                        self.failed_updates.remove(app.as_str());
+                    }
                 }
             },
             SimEvent::Fault(_) => counts.refused += 1,
