@@ -30,6 +30,10 @@ impl Deployer {
     ) -> Result<HomeSource, StoreChangeError> {
         let was_elected = declared
             .is_some_and(|spec| spec.per.is_some() || desired.elected_store(store).is_some());
+        // Other sites may run a version with the store while this node is held back.
+        let newest = desired.update(&store.app).map(|update| &update.declared.providers);
+        let newest = newest.and_then(|all| all.get(&store.name)).filter(|_| declared.is_none());
+        let was_elected = was_elected || newest.is_some_and(ProviderSpec::is_elected);
         let holders = desired.homes().holders().filter(|(one, _)| one.store == *store);
         let (same, other): (Vec<_>, Vec<_>) = holders
             .partition(|(one, _)| one.site.as_ref().map(|site| &site.label) == wanted.per.as_ref());
