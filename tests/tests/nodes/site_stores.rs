@@ -139,6 +139,11 @@ async fn a_relabelled_till_keeps_its_data_from_the_other_site_until_an_operator_
     .await;
     assign(&second, &["--yes"]).await.ok();
     assert_eq!(visit(&second).await, 1);
-    assign(&first, &["--yes"]).await.ok();
+    eventually("the office sees the till in the south", PATIENCE, async || {
+        let said = assign(&first, &["--cell", "south"]).await.refused();
+        holds(said.contains("that it has") && said.contains("--yes"), said)
+    })
+    .await;
+    assign(&first, &["--cell", "south", "--yes"]).await.ok();
     assert_eq!([visit(&first).await, visit(&second).await], [4, 2]);
 }

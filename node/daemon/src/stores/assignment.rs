@@ -89,7 +89,9 @@ impl StoreAdmin {
         }
         let desired = self.refresher.fresh_desired_state();
         let elected = desired.elected_store(store).filter(|one| one.instance == instance);
-        let elected = elected.with_context(|| format!("this node does not use {instance}"))?;
+        let elected = elected.with_context(|| {
+            format!("it does not use {instance}: its labels or the app have changed; try again")
+        })?;
         let is_home = desired.homes().role(me, &instance) == Some(HomeRole::Home);
         ensure!(
             is_home || self.state.carries(&elected.on),
