@@ -18,7 +18,7 @@ use wattle_node_local::data_dir;
 use wattle_project::Project;
 
 pub(super) use self::plan::{CODE, ChangeKind, Plan, manifest_of};
-pub(super) use self::urls::{Url, urls};
+pub(super) use self::urls::Url;
 use super::apply::{Declare, SignedApp, State, command_line};
 use super::output::{print, print_json};
 use super::{NodeArgs, build, versions};

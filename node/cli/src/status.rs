@@ -93,7 +93,7 @@ impl Status {
         name_unanswered("calls", &unanswered, &names);
         let HistoryReply { current, version, .. } = versions::of(&client, name).await?;
         let Some(app) = reply.apps.pop() else { bail!("{}", not_declared(name, version)) };
-        let mut urls = urls(&nodes.nodes, &app.http);
+        let mut urls = urls::of_app(&nodes.nodes, &app);
         urls.retain(|url| site.as_ref().is_none_or(|site| site.nodes.contains(&url.node)));
         let (declared_at, declared_by) =
             current.map(|current| (current.at_millis, current.by)).unzip();
@@ -186,7 +186,7 @@ fn text(
     let declared = declared.map(|(at, by)| format!(" declared {} by {}", rfc3339(at), shown(by)));
     let mut text = format!("{}:{version}{}\n", app.name, declared.unwrap_or_default());
     if let Some(update) = app.update.as_ref().filter(|update| !update.is_done()) {
-        text.push_str(&format!("  {}\n", shown(&update.text)));
+        text.push_str(&format!("  {}\n", shown(&update.titled())));
     }
     text.extend(app.health.iter().map(|health| sites::text(&app.name, health, rows, now)));
     let site = if let SiteRows::One(site) = rows { Some(site) } else { None };
@@ -252,7 +252,7 @@ mod tests {
         });
         let app: AppInfo = serde_json::from_value(app).unwrap();
         assert!(fails(&app.components[0], false));
-        let urls = urls(&nodes, &app.http);
+        let urls = urls::of_app(&nodes, &app);
         let log = vec!["out of\u{1b}memory".to_owned()];
         let (declared_at, declared_by) = (Some(0), Some("ann".to_owned()));
         let status = AppStatus { version: Some(3), declared_at, declared_by, app, urls, log };

@@ -85,7 +85,7 @@ impl Why {
             for component in components {
                 let mut one = explain(component, &nodes.nodes, &apps.compiling);
                 if let Some(update) = app.update.as_ref().filter(|update| !update.is_done()) {
-                    one.summary.push_str(&format!("; {}", shown(&update.text)));
+                    one.summary.push_str(&format!("; {}", shown(&update.titled())));
                 }
                 mark_silent(&mut one, app);
                 explained.push(one);

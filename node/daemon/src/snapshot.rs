@@ -49,7 +49,7 @@ pub struct MeshSnapshot<'a> {
 impl MeshSnapshot<'_> {
     /// Calls `read` with the apps laid over the nodes.
     pub(crate) fn with_deployment<T>(&self, read: impl FnOnce(&Deployment<'_>) -> T) -> T {
-        let nodes: Vec<ObservedNode<'_>> = self.view.nodes.values().map(observed).collect();
+        let nodes: Vec<ObservedNode<'_>> = described(self.view).map(observed).collect();
         let links =
             self.desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
         read(&Deployment::new(self.apps, links, &nodes, self.homes))
@@ -110,6 +110,14 @@ impl SnapshotSources {
             replicas: &|id, spec| replicas.scaled(id, spec).replicas,
         })
     }
+}
+
+/// The nodes that apps are described on. A leaf may have met nodes of another leaf, but gets no news of them.
+fn described(view: &View) -> impl Iterator<Item = &NodeView> {
+    let is_described = move |node: &&NodeView| {
+        node.is_self || !view.is_partial || !view.leaves.contains(&node.cell)
+    };
+    view.nodes.values().filter(is_described)
 }
 
 fn observed(node: &NodeView) -> ObservedNode<'_> {

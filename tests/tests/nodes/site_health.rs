@@ -88,6 +88,11 @@ async fn serving_failing_and_no_contact_are_kept_apart() {
     has(&office.verb(["status", "counter", "--cell", "west"]).await.refused(), &["north", "south"]);
 
     office.kill();
-    says(&north, "serves at north; no contact with hq").await;
+    // Whether it also names south depends on what it heard before it became a leaf.
+    eventually("the shop misses the office", PATIENCE, async || {
+        let status = north.verb(["status", "counter"]).await.ok();
+        holds(status.contains("counter serves at north; no contact with hq"), status)
+    })
+    .await;
     assert_eq!(served(north.http().await, "a", "/").await.number(), 1);
 }

@@ -281,7 +281,17 @@ impl<'d, 'a> Assessor<'d, 'a> {
         let lost = instance.eligible.iter().filter(|_| site.is_some() || is_on_all);
         for node in lost.filter(|node| !node.is_alive() && node.status != NodeStatus::Left) {
             let text = format!("{} can't be reached", node.display_name());
-            self.note(Some(site.unwrap_or(node.cell_site())), HealthFinding::new(Warning, text));
+            // The failure of its store names it already.
+            let is_home = deployment.parts_of(&id.app).any(|(_, part)| {
+                let data = part.instance_for(node).and_then(|(_, store)| store.data.as_ref());
+                data == Some(&DataLocation::On(node.id))
+            });
+            if !is_home {
+                self.note(
+                    Some(site.unwrap_or(node.cell_site())),
+                    HealthFinding::new(Warning, text),
+                );
+            }
             is_explained = true;
         }
         let running = instance.serving.iter().filter(|node| node.is_alive()).count();

@@ -41,8 +41,7 @@ fn a_shop_fails_without_the_till_that_has_its_data_and_serves_without_the_other(
     assert_eq!(site(&chain, "south"), (Serving, "south-2 can't be reached".into()));
     assert_eq!(summary(&chain), "serves at all 4 sites, but south needs attention");
     chain.lose("west-1");
-    let why =
-        "the data of chain/shop is on west-1, which can't be reached; west-1 can't be reached";
+    let why = "the data of chain/shop is on west-1, which can't be reached";
     assert_eq!(site(&chain, "west"), (Failing, why.into()));
     assert_eq!(summary(&chain), "fails at west");
     let order = assess(&chain, "hq-1", |health| {

@@ -79,6 +79,15 @@ pub struct UpdateInfo {
 }
 
 impl UpdateInfo {
+    /// Its text where it stands beside the app's health, whose sites it must not seem to contradict.
+    pub fn titled(&self) -> String {
+        if self.sites.is_some() {
+            format!("newest version: {}", self.text)
+        } else {
+            self.text.clone()
+        }
+    }
+
     /// Whether the new version runs everywhere.
     pub fn is_done(&self) -> bool {
         self.state == UpdateState::Done

@@ -80,7 +80,7 @@ struct AppSummary<'a> {
     timers: BTreeMap<&'a str, TimerSummary<'a>>,
     /// The state of its update, unless that is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
-    update: Option<&'a str>,
+    update: Option<String>,
     /// Its URLs on the queried node.
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     urls: &'a [String],
@@ -274,7 +274,7 @@ impl<'a> AppSummary<'a> {
         Self {
             health: app.health.as_ref().map(HealthSummary::new),
             components: components.collect(),
-            update: app.update.as_ref().filter(|one| !one.is_done()).map(|one| one.text.as_str()),
+            update: app.update.as_ref().filter(|one| !one.is_done()).map(|one| one.titled()),
             providers: app
                 .providers
                 .iter()

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use wattle_contracts::id::{LabelCondition as _, NodeId};
+use wattle_contracts::id::{LabelCondition as _, LabelSelector, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::HttpRoute;
 use wattle_mesh_core::sites::nodes_by_site;
-use wattle_node_api::{MemberStatus, NodeInfo};
+use wattle_node_api::{AppInfo, MemberStatus, NodeInfo};
 
 /// Maximum number of nodes whose URLs are listed, unless others serve further routes.
 const MAX_LISTED_NODES: usize = 6;
@@ -24,7 +24,7 @@ pub(crate) struct Url {
 }
 
 /// The URLs of these routes on all live nodes.
-pub(crate) fn urls(nodes: &[NodeInfo], routes: &[HttpRoute]) -> Vec<Url> {
+fn urls(nodes: &[NodeInfo], routes: &[HttpRoute]) -> Vec<Url> {
     let nodes = nodes.iter().filter(|node| node.is_self || node.status == MemberStatus::Alive);
     let served = nodes.filter_map(|node| Some((node, served_at(node)?)));
     served
@@ -39,16 +39,39 @@ pub(crate) fn urls(nodes: &[NodeInfo], routes: &[HttpRoute]) -> Vec<Url> {
         .collect()
 }
 
-/// The URLs of a manifest's routes. A gateway serves a per-site component only if its site has a node for it.
+/// The URLs of a manifest's routes.
 pub(crate) fn of_manifest(nodes: &[NodeInfo], manifest: &Manifest) -> Vec<Url> {
-    let sites = manifest.http.iter().map(|route| {
-        let component = manifest.components.get(&route.component)?;
-        let (label, all) = (component.per.as_ref()?, nodes.iter().map(|node| ((), &node.labels)));
-        Some((label, nodes_by_site(label, &component.on, all)))
+    at_sites(nodes, &manifest.http, &|name| {
+        let component = manifest.components.get(name)?;
+        Some((component.per.as_ref()?, &component.on))
+    })
+}
+
+/// The URLs of a declared app.
+pub(crate) fn of_app(nodes: &[NodeInfo], app: &AppInfo) -> Vec<Url> {
+    at_sites(nodes, &app.http, &|name| {
+        let component = app.components.iter().find(|component| component.id.name == *name)?;
+        Some((component.per.as_ref()?, &component.on))
+    })
+}
+
+/// The `per` and the `on` of a per-site component.
+type PerSite<'a> = Option<(&'a String, &'a LabelSelector)>;
+
+/// The URLs of `routes`. A gateway serves a per-site component only if its site has a node for it.
+fn at_sites<'a>(
+    nodes: &[NodeInfo],
+    routes: &[HttpRoute],
+    per_site: &dyn Fn(&LocalName) -> PerSite<'a>,
+) -> Vec<Url> {
+    let sites = routes.iter().map(|route| {
+        let (label, on) = per_site(&route.component)?;
+        let all = nodes.iter().map(|node| ((), &node.labels));
+        Some((label, nodes_by_site(label, on, all)))
     });
     let sites: Vec<_> = sites.collect();
     let of_node = |node: &NodeInfo| {
-        let served = manifest.http.iter().zip(&sites).filter(|(_, sites)| {
+        let served = routes.iter().zip(&sites).filter(|(_, sites)| {
             sites.as_ref().is_none_or(|(label, sites)| {
                 node.labels.get(*label).is_some_and(|site| sites.contains_key(site.as_str()))
             })

@@ -148,7 +148,7 @@ fn status(snapshot: &MeshSnapshot<'_>, cell: Option<&str>) -> String {
     let app = apps.remove(0);
     let site = cell.map(|cell| SiteName { label: "cell".into(), value: cell.into() });
     let site = site.map(|site| find_site(&app, &site).unwrap().clone());
-    let urls = urls(&nodes.nodes, &app.http);
+    let urls = urls::of_app(&nodes.nodes, &app);
     let (version, log) = (Some(2), Vec::new());
     let status = AppStatus { version, declared_at: None, declared_by: None, app, urls, log };
     let rows = site.as_ref().map_or(SiteRows::Folded, SiteRows::One);

@@ -16,7 +16,7 @@ use wattle_contracts::id::{AppName, NodeId};
 use wattle_node_api::{AppInfo, AppsReply, LogLine, MemberStatus, NodesReply, PeerCalls};
 
 use crate::dashboard::{CallReport, MeshSource, MeshState, SourceError};
-use crate::deploy::urls::urls;
+use crate::deploy::urls;
 use crate::questions::Asker;
 use crate::{NodeArgs, audit, call_stats, logs};
 
@@ -89,7 +89,7 @@ impl NodeSource {
 fn urls_of(app: &AppInfo, nodes: &NodesReply) -> Vec<String> {
     let here: Vec<NodeId> =
         nodes.nodes.iter().filter(|node| node.is_self).map(|node| node.id).collect();
-    let urls = urls(&nodes.nodes, &app.http).into_iter();
+    let urls = urls::of_app(&nodes.nodes, app).into_iter();
     urls.filter(|url| here.contains(&url.node) && url.host.is_none()).map(|url| url.url).collect()
 }
 

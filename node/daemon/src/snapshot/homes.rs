@@ -56,7 +56,7 @@ pub(super) fn by_store<'a>(
     locations: &'a BTreeMap<StoreInstance, DataLocation>,
     view: &View,
 ) -> StoreLocations<'a> {
-    let labels = view.nodes.values().flat_map(|node| &node.about.labels);
+    let labels = super::described(view).flat_map(|node| &node.about.labels);
     let known: BTreeSet<SiteRef<'_>> =
         labels.map(|(label, name)| SiteRef { label, name }).collect();
     let mut stores = StoreLocations::new();

@@ -10,7 +10,7 @@ use wattle_mesh_core::deployment::{
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::{Candidate, place_replicas};
 use wattle_mesh_core::rollout::site_label;
-use wattle_mesh_net::{NodeView, View};
+use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{AppInfo, ComponentInfo, ProviderInfo, RangeInfo};
 
 use super::MeshSnapshot;
@@ -212,7 +212,7 @@ fn by_version(
         None => Some(*served) == wanted,
     };
     let (mut current, mut others) = (Vec::new(), Vec::new());
-    for node in view.alive() {
+    for node in super::described(view).filter(|node| node.status == NodeStatus::Alive) {
         match node.runs.components.get(id) {
             Some(served) if is_target(served) => current.push(node.id),
             Some(_) => others.push(node.id),
@@ -244,7 +244,7 @@ mod tests {
     use wattle_contracts::id::CellName;
     use wattle_contracts::key::SigningKey;
     use wattle_contracts::record::{Record, RecordBody, RecordKey};
-    use wattle_mesh_net::{About, FoundBy, Load, NodeStatus, Runs, StartFailure};
+    use wattle_mesh_net::{About, FoundBy, Load, Runs, StartFailure};
 
     use super::*;
 

@@ -46,8 +46,8 @@ export function rows(summary) {
       isBad: health?.attention ?? false,
       cells: () => [
         h("a", { href: to(["apps", name]) }, name),
-        health ? badge(health, health.state === "no-contact" && health.serves ? "partly unknown" : undefined) : "–",
-        wanted === 0 && health?.state === "no-contact" ? "unknown" : `${running} of ${wanted}`,
+        h("span", { class: "whole" }, health ? badge(health, health.state === "no-contact" && health.serves ? "partly unknown" : undefined) : "–"),
+        h("span", { class: "whole" }, wanted === 0 && health?.state === "no-contact" ? "unknown" : `${running} of ${wanted}`),
         nodes(summary, on),
         count(sum("calls")),
         h("span", { class: (failed ?? 0) > 0 && "bad" }, count(failed)),
