@@ -100,6 +100,8 @@ impl MigrationWatch<'_> {
                     let place = format!("`{provider}` on {}", shown(&names.short(node.id)));
                     self.wait_on(&asker, node, (provider, digest), &place).await
                 }
+                // The update's own notes name the sites that are out of contact.
+                None if spec.per.is_some() => Ok(None),
                 None => Ok(Some(format!("`{provider}`: no node that serves it responds"))),
             });
         let unknown: Vec<Option<String>> =
