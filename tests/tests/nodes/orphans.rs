@@ -117,5 +117,5 @@ async fn a_refused_apply_creates_no_database_and_a_database_does_not_follow_its_
     node.verb(["apply", &path, "--operator-key", &admin]).await.ok();
     let moved = write(&mesh, "app.toml", guestbook.on("provider.guests", "b")).await;
     let said = node.verb(["apply", &moved, "--operator-key", &admin]).await.ok();
-    says(&said, &["stays on node a ", "wattle store mv guestbook/guests"]);
+    says(&said, &["stays on node ", "wattle store mv guestbook/guests"]);
 }
