@@ -11,7 +11,7 @@
 mod tests;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wattle_contracts::id::{CellName, Labels, NodeId};
@@ -95,14 +95,16 @@ pub struct Author {
     me: NodeId,
     started: Time,
     wrote: Option<Time>,
-    /// The time at which it last read a summary of this cell by another node.
+    /// The time at which it last read a summary of this cell by a new writer.
     read: Option<Time>,
+    /// The other writers so far. Bounded by [`Summary::MAX_MEMBERS`].
+    writers: BTreeSet<NodeId>,
 }
 
 impl Author {
     /// A node that starts now.
     pub fn new(me: NodeId, now: Time) -> Self {
-        Self { me, started: now, wrote: None, read: None }
+        Self { me, started: now, wrote: None, read: None, writers: BTreeSet::new() }
     }
 
     /// The nodes to list: those of the `current` summary, updated with this node's own view.
@@ -187,7 +189,11 @@ impl Author {
 
     /// Records that a new summary of this cell has arrived from `writer`.
     pub fn read(&mut self, now: Time, writer: NodeId) {
-        if writer != self.me {
+        // A writer that is never reached must not be introduced anew by each of its summaries.
+        let is_new = writer != self.me
+            && self.writers.len() < Summary::MAX_MEMBERS
+            && self.writers.insert(writer);
+        if is_new {
             self.read = Some(now);
         }
     }

@@ -79,6 +79,19 @@ fn a_writer_that_leaves_is_listed_as_left_until_it_is_back() {
 }
 
 #[test]
+fn a_writer_that_is_never_reached_is_awaited_only_once() {
+    let theirs = write(2, 30, None, vec![mate(2, NodeStatus::Alive)]);
+    let current = Some(Current { writer: id(2), at: at(30).1, summary: &theirs });
+    let mut author = Author::new(id(1), Time::ZERO);
+    for (seconds, expected) in [(30, Presence::Up), (60, Presence::Down)] {
+        author.read(at(seconds).0, id(2));
+        let listed = author.list(at(seconds), current, [mate(1, NodeStatus::Alive)]);
+        let (mine, _) = draft(&CellName::default(), id(1), listed);
+        assert_eq!(sighting(&mine, 2).unwrap().presence, expected);
+    }
+}
+
+#[test]
 fn long_failures_never_displace_a_node() {
     let failing = statements(listing::MAX_FAILURES, &"é".repeat(400));
     let mates = (1..=40).map(|byte| mate_with(byte, NodeStatus::Alive, &failing));
