@@ -29,7 +29,7 @@ const MAX_CONCURRENT: usize = 64;
 pub(super) struct OutboxScope {
     #[command(flatten)]
     site: SiteArgs,
-    /// Only the messages that this node holds: its name or id.
+    /// Only the messages that one node holds: its name or id.
     #[arg(long, value_name = "NODE", conflicts_with = "here")]
     on: Option<String>,
     /// Only the messages that the connected node holds.
