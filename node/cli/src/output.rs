@@ -132,10 +132,12 @@ fn terminal_heading(heading: &str) -> &str {
     }
 }
 
-/// The width of the terminal, if standard output is one.
+/// The width of the terminal, if standard output is one. Unit tests don't depend on where they are run.
 pub(super) fn terminal_width() -> Option<usize> {
     let out = std::io::stdout();
-    let size = out.is_terminal().then(|| rustix::termios::tcgetwinsize(&out).ok()).flatten()?;
+    let size = (out.is_terminal() && !cfg!(test))
+        .then(|| rustix::termios::tcgetwinsize(&out).ok())
+        .flatten()?;
     // Some terminals don't know it.
     Some(size.ws_col).filter(|columns| *columns > 0).map(usize::from)
 }
