@@ -14,6 +14,8 @@ fn library() -> Vec<(String, PathBuf)> {
     let files = files.filter(|path| path.extension().is_some_and(|ending| ending == "toml"));
     let mut named: Vec<_> =
         files.map(|path| (path.file_stem().unwrap().to_str().unwrap().to_string(), path)).collect();
+    let retail = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/retail");
+    named.push(("retail".into(), retail.join("rehearsal/scenario.toml")));
     named.sort();
     named
 }

@@ -19,7 +19,6 @@ mod bindings {
     });
 }
 
-use bindings::exports::example::retail::prices;
 use bindings::exports::wasi::http::incoming_handler as web;
 use bindings::exports::wattle::messaging::incoming_handler as messages;
 use bindings::exports::wattle::timers::handler as timers;
@@ -52,14 +51,11 @@ impl web::Guest for Office {
     }
 }
 
-impl prices::Guest for Office {
-    fn current() -> Result<String, String> {
-        sql::query(PRICES, &[])
-    }
-}
-
 impl messages::Guest for Office {
     fn handle(message: messages::Message) -> Result<(), String> {
+        if message.subject == "prices.wanted" {
+            return publish("prices.changed", &sql::query(PRICES, &[])?);
+        }
         let shop = message.subject.trim_start_matches("sales.");
         let receipt = String::from_utf8_lossy(&message.body);
         let row: Vec<&str> = [shop].into_iter().chain(receipt.split(' ')).collect();

@@ -53,7 +53,7 @@ impl messages::Guest for Till {
 impl timers::Guest for Till {
     fn handle(_: timers::Firing) -> Result<(), String> {
         sales::send_unsent()?;
-        prices::fetch_if_missing()
+        prices::request_if_missing().map(drop)
     }
 }
 

@@ -180,7 +180,6 @@ pub(crate) const GUESTS: &[Guest] = &[
         source: Source::Rust("retail_office"),
         may_import: &["wasi:", "wattle:"],
         exports: &[
-            "example:retail/prices@0.1.0",
             "wasi:http/incoming-handler@0.2.12",
             "wattle:messaging/incoming-handler@0.1.0",
             "wattle:timers/handler@0.1.0",
@@ -189,7 +188,7 @@ pub(crate) const GUESTS: &[Guest] = &[
     Guest {
         file: "retail_till.wasm",
         source: Source::Rust("retail_till"),
-        may_import: &["example:retail/prices@", "wasi:", "wattle:"],
+        may_import: &["wasi:", "wattle:"],
         exports: &[
             "wasi:http/incoming-handler@0.2.12",
             "wattle:messaging/incoming-handler@0.1.0",
