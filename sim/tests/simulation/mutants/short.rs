@@ -82,12 +82,12 @@ run = "4min"
 app = [{ manifest = "shop.toml" }, { manifest = "next.toml", at = "40s", fails-on = "west/0" }]
 "#;
 
-/// Each site has a till and a store. The sites elect their homes at once, and the new till fails on one node.
+/// Each site has a till and a store. The sites elect their homes at once, and the new till fails in the last wave.
 pub(super) const SITES: &str = r#"
 run = "4min"
 app = [
     { manifest = "chain.toml" },
-    { manifest = "chain.toml", at = "60s", fails-on = "east/2", change.component.till.wasm = "till-2.wasm" },
+    { manifest = "chain.toml", at = "60s", fails-on = "east/1", change.component.till.wasm = "till-2.wasm" },
 ]
 fault = [{ at = "8s", for = "20s", cut = "east/1" }]
 "#;
