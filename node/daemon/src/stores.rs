@@ -30,7 +30,7 @@ pub(crate) use self::check::check_stores;
 pub(crate) use self::election::elect_homes;
 pub(crate) use self::home_lookup::find_switched;
 pub(crate) use self::move_recovery::recover_moves;
-pub(crate) use self::requests::{check_moves_files, check_takes_part, keeps_date};
+pub(crate) use self::requests::{check_moves, keeps_date};
 use self::sessions::StoreSessions;
 pub(crate) use self::transfer_protocol::STORE_TRANSFER;
 use crate::apps::StoreHomes;

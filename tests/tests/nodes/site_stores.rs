@@ -81,6 +81,14 @@ async fn a_new_shop_gets_one_store_which_moves_within_it_and_outlives_its_app() 
     })
     .await;
 
+    for (till, peer) in [(&one, &two), (&two, &one)] {
+        eventually("the tills reach each other", PATIENCE, async || {
+            let nodes = till.nodes().await;
+            holds(nodes.get(peer.id()).is_some_and(|node| node.labels.contains_key("name")), nodes)
+        })
+        .await;
+    }
+
     let said = office.verb(["store", "mv", STORE, "--to", other.id()]).await.ok();
     assert!(said.contains("moved counter/counts of cell=east to"), "{said}");
     assert_eq!([visit(&one).await, visit(&two).await], [3, 4]);
@@ -139,7 +147,7 @@ async fn a_relabelled_till_keeps_its_data_from_the_other_site_until_an_operator_
     .await;
     assign(&second, &["--yes"]).await.ok();
     assert_eq!(visit(&second).await, 1);
-    eventually("the office sees the till in the south", PATIENCE, async || {
+    eventually("the use of its data needs a confirmation", PATIENCE, async || {
         let said = assign(&first, &["--cell", "south"]).await.refused();
         holds(said.contains("that it has") && said.contains("--yes"), said)
     })

@@ -9,7 +9,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_node_api::{AssignStatus, AssignStore, Names, NodesReply, StoreState};
 
 use super::ls::{Row, stored};
-use super::sites::{check_in_site, elected_homes};
+use super::sites::{elected_homes, named};
 use super::{bytes, find_node, is_there};
 use crate::NodeArgs;
 use crate::deploy::{confirm, is_interactive};
@@ -39,7 +39,9 @@ impl Assign {
         let (client, store) = (self.node.client()?, &self.store);
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let (to, names) = (find_node(&nodes, &self.to)?, nodes.names());
-        check_in_site(&self.site, to, &names)?;
+        // A node that has just been relabelled may still be listed at its former site. It checks the site itself.
+        let mut labels = to.labels.clone();
+        labels.extend(named(&self.site).map(|site| (site.label, site.value)));
         let mut all = elected_homes(&client).await?;
         all.retain(|one| one.instance.store == *store);
         let per = all.first().map(|one| one.per.as_deref()).with_context(|| {
@@ -48,7 +50,7 @@ impl Assign {
                  wattle apply --new-stores"
             )
         })?;
-        let instance = StoreInstance::of(store.clone(), per, &to.labels).with_context(|| {
+        let instance = StoreInstance::of(store.clone(), per, &labels).with_context(|| {
             format!(
                 "node {} lacks the label `{}`",
                 names.short(to.id),

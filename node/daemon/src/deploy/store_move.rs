@@ -11,7 +11,7 @@ use wattle_node_api::{Base64Wire, HOME_IS_GONE, MovePlan, with_home};
 use super::Deployer;
 use super::drafts::is_drafting;
 use crate::apps::ChangeError;
-use crate::stores::{check_moves_files, check_takes_part, keeps_date};
+use crate::stores::{check_moves, keeps_date};
 
 impl Deployer {
     /// Checks that a store can move, and drafts the record that makes `to` its home.
@@ -48,11 +48,9 @@ impl Deployer {
         if home == to {
             return Err(unknown(format!("`{store}` is on node {} already", to.short())));
         }
+        let mesh = self.state.mesh_started().map_err(|error| ChangeError::Node(error.message))?;
         for (id, what) in [(home, "its home"), (to, "the new home")] {
-            let node = view.node(id);
-            let moves_files =
-                if spec.kind.is_key_value() { Ok(()) } else { check_moves_files(node) };
-            check_takes_part(node).and(moves_files).map_err(|why| {
+            check_moves(mesh, view.node(id), !spec.kind.is_key_value()).map_err(|why| {
                 unknown(format!("`{store}` can't move: {what}, node {}, {why}", id.short()))
             })?;
         }
@@ -76,7 +74,7 @@ impl Deployer {
         if is_drafting() && elected.is_none() {
             self.change(key, with_home(&record, store, to, false).ok_or_else(denial)?).await?;
         }
-        let keeps_date = self.state.mesh().is_some_and(keeps_date);
+        let keeps_date = keeps_date(mesh);
         let app = Base64Wire::of(&record).map_err(|error| ChangeError::Node(error.to_string()))?;
         Ok(MovePlan { home, notes, app, site, keeps_date })
     }

@@ -90,7 +90,7 @@ impl StoreAdmin {
         let desired = self.refresher.fresh_desired_state();
         let elected = desired.elected_store(store).filter(|one| one.instance == instance);
         let elected = elected.with_context(|| {
-            format!("it does not use {instance}: its labels or the app have changed; try again")
+            format!("it does not use {instance}: name its present site with --cell or --site")
         })?;
         let is_home = desired.homes().role(me, &instance) == Some(HomeRole::Home);
         ensure!(

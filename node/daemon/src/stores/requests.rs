@@ -39,12 +39,10 @@ impl StoreAdmin {
         );
         let view = self.state.view()?;
         let unfit = |why| anyhow::anyhow!("node {} {why}", to.short());
-        check_takes_part(view.node(to)).map_err(unfit)?;
-        if self.has_files(&desired, store) {
-            check_moves_files(view.node(to)).map_err(unfit)?;
-            if let Some(why) = self.known_damage.stores().get(store) {
-                bail!("`{store}` is not moved as it is: {why}");
-            }
+        let has_files = self.has_files(&desired, store);
+        check_moves(self.state.mesh_started()?, view.node(to), has_files).map_err(unfit)?;
+        if has_files && let Some(why) = self.known_damage.stores().get(store) {
+            bail!("`{store}` is not moved as it is: {why}");
         }
         let (mover, attempt) = match self.keyvalue.handoff(&name)? {
             None | Some(Handoff::Received { .. }) => {
@@ -197,12 +195,18 @@ pub(crate) fn check_takes_part(node: Option<&NodeView>) -> Result<(), NodeUnfit>
     }
 }
 
-/// Checks that a node can take part in moving SQL databases or blobs.
-pub(crate) fn check_moves_files(node: Option<&NodeView>) -> Result<(), NodeUnfit> {
-    match node {
-        Some(node) if !node.is_self && node.reads < wire::RELEASE_0_3 => {
-            Err(NodeUnfit::MovesNoFiles)
-        }
-        _ => Ok(()),
+/// Checks that a node can take part in moving a store, which `has_files` if it holds SQL databases or blobs.
+pub(crate) fn check_moves(
+    mesh: &Mesh,
+    node: Option<&NodeView>,
+    has_files: bool,
+) -> Result<(), NodeUnfit> {
+    // Every member of such a mesh is new enough, even one that has not reported its version yet.
+    let is_new = mesh.needs() >= wire::RELEASE_0_3
+        || node.is_some_and(|node| node.is_self || node.reads >= wire::RELEASE_0_3);
+    match check_takes_part(node) {
+        Ok(()) | Err(NodeUnfit::TooOld) if is_new => Ok(()),
+        Ok(()) if has_files => Err(NodeUnfit::MovesNoFiles),
+        outcome => outcome,
     }
 }
