@@ -1,10 +1,9 @@
-//! An office and three shops of two tills, in virtual time. A shop hears only itself, the office and the pilots, and
-//! no node has the app's history.
+//! An office and three shops of two tills, in virtual time. A shop hears only itself, the office and the pilots.
 
 use std::sync::Arc;
 
 use wattle_contracts::id::{LabelCondition as _, LabelSelector, Labels};
-use wattle_contracts::record::PilotVerdicts;
+use wattle_contracts::record::{AppVersion, PilotVerdicts};
 
 use super::*;
 
@@ -42,6 +41,8 @@ pub(super) struct ChainNode {
     pub(super) rollouts: Option<Rollouts>,
     pub(super) labels: Labels,
     pub(super) record: Option<Arc<Record>>,
+    /// The ring of earlier versions, which arrives with the record.
+    history: BTreeMap<RecordKey, Arc<Record>>,
     /// The reports by their writer and by whether they are a pilot's, each with its time.
     reports: BTreeMap<(usize, bool), (u64, Arc<Report>)>,
     kept: Option<KeptVersions>,
@@ -65,6 +66,8 @@ pub(super) struct Chain {
     pub(super) rng: SmallRng,
     now: u64,
     writes: u64,
+    /// The number of declarations that were replaced.
+    replaced: u64,
     pub(super) nodes: Vec<ChainNode>,
     pub(super) policy: UpdatePolicy,
     /// The cells whose line is down.
@@ -87,6 +90,7 @@ impl Chain {
             rng: SmallRng::seed_from_u64(seed),
             now: 0,
             writes: 0,
+            replaced: 0,
             nodes: CELLS.map(node).into(),
             policy: UpdatePolicy { deadline_millis: DEADLINE, first, ..UpdatePolicy::default() },
             cut: BTreeSet::new(),
@@ -112,7 +116,14 @@ impl Chain {
             (SigningKey::from_seed([1; 32]).unwrap(), RecordKey::App(app.name.clone()));
         let body = RecordBody::of_app(App { update: update.map(Box::new), ..app });
         let record = Record::sign(&key, about, Hlc { millis: now.0, counter: 0 }, body).unwrap();
-        self.nodes[0].record = Some(Arc::new(record));
+        let at = record.version.at;
+        if let Some(old) = self.nodes[0].record.replace(Arc::new(record)) {
+            self.replaced += 1;
+            let kept = AppVersion::new(self.replaced, &old);
+            let (about, body) = kept.to_record(&old.app().unwrap().name);
+            let kept = Record::sign(&key, about.clone(), at, body).unwrap();
+            self.nodes[0].history.insert(about, Arc::new(kept));
+        }
         self.nodes[0].seen.clear();
         self.run(seconds);
     }
@@ -176,6 +187,7 @@ impl Chain {
         let version = |node: &ChainNode| node.record.as_ref().map(|record| record.version);
         if version(from) > version(node) {
             node.record.clone_from(&from.record);
+            node.history.clone_from(&from.history);
             node.seen.clear();
         }
         for (key @ (by, is_pilot), report) in &from.reports {
@@ -199,7 +211,8 @@ impl Chain {
         let (node, app) = (&mut self.nodes[number], record.app().unwrap());
         let name: LocalName = labels[number]["role"].parse().unwrap();
         let rollouts = node.rollouts.as_mut().unwrap();
-        rollouts.handle_record(&record, &labels[number], |_| None);
+        let history = &node.history;
+        rollouts.handle_record(&record, &labels[number], |key| history.get(key).map(Arc::as_ref));
         rollouts.handle_declared(app, |_| node.serving.is_some());
         let in_force = rollouts.in_force(app).unwrap();
         let version_in = |app: &App| app.components.get(&name).map(|spec| version_of(spec.digest));
