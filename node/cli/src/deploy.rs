@@ -116,7 +116,7 @@ impl Deploy {
             urls.iter().map(|url| format!("  {}\n", line(url, &names))).collect();
         if more > 0 {
             lines +=
-                &format!("  and on {more} more nodes; all are in: wattle status {name} --json\n");
+                &format!("  and on {more} more; all nodes are in: wattle status {name} --json\n");
         }
         print(&format!("{name} answers at\n{lines}"))
     }

@@ -58,7 +58,7 @@ impl fmt::Display for SiteUpdate {
             Self::Obstructed(_) => "the new version can't start",
             Self::Updating => "updating",
             Self::Unseen => "has not seen the update yet",
-            Self::Withheld => "keeps its version, because the update has failed at a pilot",
+            Self::Withheld => "skips the update, which has failed at a pilot",
             Self::AwaitsPilots => "waits for the pilots",
             Self::Excluded => "keeps its version, because the update is confined to other sites",
             Self::Done => "updated",
