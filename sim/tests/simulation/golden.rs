@@ -67,7 +67,7 @@ component = "ledger"
 subjects = ["orders.>"]
 "#;
 
-const HASH: &str = "sha256:e5748a7cd0115c66ccf801821706f3915ef817323cae74d75f328d4a28f3ed96";
+const HASH: &str = "sha256:2c0852c28ffbba864f58f924b0df611dd55540b5028f66badf3692dec3629e03";
 
 #[test]
 fn the_golden_run_is_unchanged() {

@@ -125,7 +125,8 @@ mod tests {
 
         /// Starts all nodes from their disks. They read the runs before the declaration.
         fn restart(&mut self) {
-            let start = |(me, (labels, disk)): (u8, (&Labels, &Vec<(u8, TimerRuns)>))| {
+            type Disk = Vec<(u8, TimerRuns)>;
+            let start = |(me, (labels, disk)): (u8, (&Labels, &Disk))| {
                 let mut app = App::new("chain".parse().unwrap());
                 let till = ComponentSpec { per: Some("cell".into()), ..component() };
                 app.components.insert("till".parse().unwrap(), till);

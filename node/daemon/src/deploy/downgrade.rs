@@ -9,9 +9,14 @@ use super::Deployer;
 pub(super) const VERSION_NOT_KEPT: &str = "the previous version is not kept for wattle revert, so that a downgrade to Wattle 0.1 stays possible";
 
 impl Deployer {
-    /// Whether Wattle 0.1 can read all records of the mesh. A mesh for development is never downgraded.
-    pub(crate) fn allows_downgrade(&self) -> bool {
-        !self.is_dev && self.state.mesh().is_some_and(|mesh| mesh.needs() == wire::VERSION)
+    /// The oldest protocol version that reads all records of the mesh. A mesh for development is never downgraded.
+    pub(crate) fn oldest_reader(&self) -> Option<u16> {
+        self.state.mesh().filter(|_| !self.is_dev).map(|mesh| mesh.needs())
+    }
+
+    /// Whether Wattle 0.1 can read all records of the mesh.
+    fn allows_downgrade(&self) -> bool {
+        self.oldest_reader() == Some(wire::VERSION)
     }
 
     /// Whether a downgrade stays possible after an app's record gets `body`, provided that no earlier version is kept.

@@ -6,22 +6,29 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::Response;
+use wattle_contracts::wire;
 use wattle_node_api::NOTICE;
 
 use crate::deploy::Deployer;
 
-const NO_DOWNGRADE: &str = "from this change on, a downgrade to Wattle 0.1 is no longer possible";
+const NO_DOWNGRADE_0_1: &str =
+    "from this change on, a downgrade to Wattle 0.1 is no longer possible";
+const NO_DOWNGRADE_0_2: &str =
+    "from this change on, nodes of Wattle 0.2 or earlier can't join, and no node can be downgraded";
 
-/// Adds the notice to the response of the request that wrote the first record which Wattle 0.1 can't read.
+/// Adds the notice to the response of the request that wrote the first record which an earlier release can't read.
 pub(super) async fn downgrade(
     State(deployer): State<Arc<Deployer>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let was_possible = request.method() != Method::GET && deployer.allows_downgrade();
+    let before = deployer.oldest_reader().filter(|_| request.method() != Method::GET);
     let mut response = next.run(request).await;
-    if was_possible && !deployer.allows_downgrade() {
-        response.headers_mut().insert(NOTICE, HeaderValue::from_static(NO_DOWNGRADE));
+    if let Some((before, after)) = before.zip(deployer.oldest_reader())
+        && before < after
+    {
+        let notice = if after >= wire::RELEASE_0_3 { NO_DOWNGRADE_0_2 } else { NO_DOWNGRADE_0_1 };
+        response.headers_mut().insert(NOTICE, HeaderValue::from_static(notice));
     }
     response
 }
