@@ -19,8 +19,8 @@ const MAX_LISTED: usize = 8;
 /// The site that a command addresses.
 #[derive(Args, Debug, Clone, Default)]
 pub(crate) struct SiteArgs {
-    /// The cell whose instance to use, if there is one for each (`per`). Default: the connected node's cell, or the
-    /// only one.
+    /// Only this cell. Without it, a command that can cover all sites does; one that needs a single instance (`per`)
+    /// uses the connected node's cell, or the only one.
     #[arg(id = "site_cell", long = "cell", value_name = "NAME", conflicts_with = "site_label")]
     cell: Option<String>,
     /// Like --cell, for sites that another label defines.

@@ -53,7 +53,6 @@ pub(super) struct Group {
 pub(super) struct Topology {
     pub(super) groups: Vec<Group>,
     nodes: BTreeMap<NodeId, Labels>,
-    cells: usize,
     /// The one-way latency between two groups, by their indices.
     links: BTreeMap<(usize, usize), Duration>,
     usual: Option<Duration>,
@@ -87,7 +86,6 @@ impl Topology {
         Self {
             links: links.collect(),
             usual: one_way(all),
-            cells: there.iter().map(|node| &node.cell).collect::<BTreeSet<_>>().len(),
             nodes: there.iter().map(|node| (node.id, node.labels.clone())).collect(),
             groups,
         }
@@ -118,10 +116,6 @@ impl Topology {
     /// The differences from the real mesh.
     pub(super) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        if self.cells > 1 {
-            let cells = self.cells;
-            notes.push(format!("the mesh has {cells} cells; here all nodes are in one"));
-        }
         let silent: usize = self.groups.iter().map(|group| group.silent).sum();
         if silent > 0 {
             notes.push(format!("{silent} of the nodes did not respond; here all are up"));
