@@ -87,6 +87,15 @@ impl Cells {
         let young = |known: &KnownCell| at(version) <= at(known.version).plus(lifetime);
         let is_elsewhere =
             |(other, known): (&CellName, &KnownCell)| other != cell && young(known) && lists(known);
-        is_listed || !self.known.iter().any(is_elsewhere)
+        if is_listed {
+            return true;
+        }
+        let mut elsewhere = self.known.iter().filter(|entry| is_elsewhere(*entry));
+        let Some((_, old)) = elsewhere.next() else { return true };
+        // Nobody rewrites the summary of a cell whose only node has moved. That node may found one new cell.
+        old.summary.members.len() == 1
+            && at(old.version) < at(version)
+            && !self.known.contains_key(cell)
+            && elsewhere.next().is_none()
     }
 }

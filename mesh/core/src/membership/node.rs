@@ -101,6 +101,11 @@ impl MemberState {
         !self.linked && !self.left && self.unfinished_handshake.is_some_and(lately)
     }
 
+    /// Whether relayed probes are its only sign of life. Unlike gossip, they cross cells.
+    pub fn is_only_relayed(&self) -> bool {
+        !self.linked && self.gossip != Gossip::Live && matches!(self.found, Some(Probed::Via(_)))
+    }
+
     /// Its reachability report, if it has sent one.
     pub fn report(&self) -> Option<&Arc<ReachReport>> {
         self.report.as_ref()

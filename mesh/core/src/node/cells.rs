@@ -13,7 +13,8 @@ use super::{Host, MeshNode, Output};
 use crate::cells::listing::{Presence, Sighting};
 use crate::cells::{CellPlan, Cells, Config, Near};
 use crate::live_nodes::{LiveNode, LiveNodes};
-use crate::membership::{self, NodeStatus};
+use crate::membership::probe::Probed;
+use crate::membership::{self, Evidence, NodeStatus};
 use crate::redial::{DialTarget, HintSource};
 use crate::statement::Runs;
 use crate::time::Time;
@@ -232,9 +233,32 @@ impl<C: Copy + Ord> MeshNode<C> {
         let changed = self.cells.merge_summaries(wall);
         self.has_changed |= !changed.is_empty();
         self.unobserved.extend(changed);
+        if self.release_moved_neighbours(now) {
+            // The plan has counted them among this cell's bridges and authors.
+            self.has_changed = true;
+            return;
+        }
         self.observe_contacts();
         self.hurry_bridges(now);
         self.write_summary(now, wall, host);
+    }
+
+    /// Assigns the neighbours that were restarted in another cell to that cell. They may never connect to announce it,
+    /// but respond to relayed probes. Returns whether there were any.
+    fn release_moved_neighbours(&mut self, now: Time) -> bool {
+        let relayed = self.membership.nodes().filter(|node| node.is_only_relayed());
+        let near = relayed.map(membership::MemberState::id).filter(|node| self.is_near(*node));
+        let new_cell = |node: NodeId| {
+            let member = self.cells.members.get(node).filter(|member| member.is_current())?;
+            Some((node, member.cell().clone()))
+        };
+        let moved: Vec<(NodeId, CellName)> = near.filter_map(new_cell).collect();
+        for (node, cell) in &moved {
+            self.cells.announced(*node, cell);
+            // It is no longer probed, so its relay would stay its route.
+            self.evidence(now, Evidence::Probed(*node, Probed::Silent));
+        }
+        !moved.is_empty()
     }
 
     /// Reads the summaries if they have changed. Returns whether they have.
@@ -259,7 +283,11 @@ impl<C: Copy + Ord> MeshNode<C> {
         });
         let mut connected = self.cells.announced.clone();
         connected.retain(|node, _| self.is_connected(*node));
-        let refused = self.cells.cells.hear(summaries, &connected);
+        let mut refused = self.cells.cells.hear(summaries.clone(), &connected);
+        if !refused.is_empty() {
+            // One of the new summaries may no longer list a writer that has moved.
+            refused = self.cells.cells.hear(summaries, &connected);
+        }
         for (cell, writer) in &refused {
             let (cell, writer) = (cell.clone(), *writer);
             // Report each only once.

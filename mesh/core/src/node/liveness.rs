@@ -118,6 +118,12 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// Handles a probe or its response from a peer.
     pub fn handle_probe(&mut self, now: Time, from: NodeId, probe: Probe, rng: &mut impl Rng) {
+        // A leaf reads no other leaf's summary, so it would keep a node that has moved there as its own.
+        if let Probe::PingFor { target, .. } = &probe
+            && self.are_in_different_leaves(from, *target)
+        {
+            return;
+        }
         let mut actions = Vec::new();
         self.liveness.prober.receive(now, from, probe, rng, &mut actions);
         self.execute_probe_actions(now, actions);

@@ -20,6 +20,9 @@ use crate::statement::Runs;
 /// Time for which a node that has left is still shown. Calls wait for it if it is restarting.
 const LEFT_LINGER: Duration = Duration::from_secs(30);
 
+/// Maximum time by which a cell's last contact with a node may follow that node's move to another cell.
+const MOVE_DETECTION: Duration = Duration::from_secs(120);
+
 /// Number of consecutive contradictions between two writers after which a cell counts as split.
 const SPLIT_AFTER: u32 = 2;
 
@@ -111,6 +114,17 @@ impl RemoteMember {
     /// The weight of this entry if two cells list the node, as they do after it has moved.
     pub(super) fn weight(&self) -> (bool, Option<UnixMillis>) {
         (self.is_current(), self.sighting.at)
+    }
+
+    /// Whether this entry replaces another cell's. A much later one does even if the node is down, since the cell that
+    /// it has moved from may never write again.
+    fn outweighs(&self, other: &Self) -> bool {
+        match self.sighting.at.zip(other.sighting.at) {
+            Some((own, other)) if own.max(other) > own.min(other).plus(MOVE_DETECTION) => {
+                own > other
+            }
+            _ => self.weight() > other.weight(),
+        }
     }
 }
 
@@ -267,7 +281,7 @@ impl RemoteMembers {
         match self.members.entry(node) {
             Entry::Vacant(entry) => _ = entry.insert(member),
             Entry::Occupied(mut entry) => {
-                if member.weight() > entry.get().weight() {
+                if member.outweighs(entry.get()) {
                     member = entry.insert(member);
                 }
                 self.outweighed.push((node, member));

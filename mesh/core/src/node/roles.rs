@@ -64,6 +64,13 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.cells.announced.get(&node).unwrap_or(&self.config.cell)
     }
 
+    /// Whether two nodes have announced different leaves, neither of which is this node's cell.
+    pub(super) fn are_in_different_leaves(&self, one: NodeId, other: NodeId) -> bool {
+        let (one, other) = (self.cell_of(one), self.cell_of(other));
+        let leaves = &self.cell_plan().leaves;
+        one != other && leaves.contains(one) && leaves.contains(other)
+    }
+
     /// Whether `node` is in another leaf, and this node's leaf knows it only from an earlier connection.
     pub(super) fn is_hidden(&self, node: NodeId) -> bool {
         let plan = self.cell_plan();

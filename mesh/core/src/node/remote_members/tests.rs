@@ -72,6 +72,25 @@ fn a_node_that_has_moved_belongs_to_the_cell_in_which_it_is_alive() {
 }
 
 #[test]
+fn a_node_that_has_moved_and_stopped_does_not_return_to_the_cell_in_which_it_was_alone() {
+    let north = summary("north", &[(1, Presence::Up)]);
+    let south = summary("south", &[(1, Presence::Left)]);
+    let later = WALL.plus(Duration::from_secs(300));
+    for all in [[(&north, WALL), (&south, later)], [(&south, later), (&north, WALL)]] {
+        let known = all.into_iter().map(|((cell, writer, summary), written)| KnownSummary {
+            cell,
+            summary,
+            writer: *writer,
+            written,
+            is_young: true,
+        });
+        let mut members = RemoteMembers::default();
+        members.merge(later, known, |_| true);
+        assert_eq!(members.get(id(1)).unwrap().cell().as_str(), "south");
+    }
+}
+
+#[test]
 fn a_cell_is_split_while_two_writers_contradict_each_other() {
     let mut members = RemoteMembers::default();
     let mut splits = |seconds, writer, other| {
