@@ -52,6 +52,8 @@ pub(crate) struct Chain {
     pub(crate) nodes: Vec<ChainNode>,
     /// The shops that have a store, but no known node.
     pub(crate) vanished: Vec<&'static str>,
+    /// The shops whose store is unusable, each with the reason.
+    pub(crate) unusable: Vec<(&'static str, &'static str)>,
     links: Vec<(ComponentId, ContractId, ComponentId)>,
 }
 
@@ -80,7 +82,13 @@ impl Chain {
         app.http.push(HttpRoute { host: None, path: "/".into(), component, on });
         let (component, group) = (id("office").name, id("office").name);
         app.subscriptions.push(SubscriptionSpec { component, subjects, group, provider: None });
-        let mut chain = Self { app, nodes: Vec::new(), vanished: Vec::new(), links: Vec::new() };
+        let mut chain = Self {
+            app,
+            nodes: Vec::new(),
+            vanished: Vec::new(),
+            unusable: Vec::new(),
+            links: Vec::new(),
+        };
         for (from, to) in [("till", "shop"), ("till", "sales"), ("office", "books")] {
             chain.link(from, to);
         }
@@ -151,6 +159,10 @@ impl Chain {
         for name in &self.vanished {
             let site = Some(SiteRef { label: "cell", name });
             homes.entry(id("shop")).or_default().insert(site, DataLocation::On(node_id(name)));
+        }
+        for &(name, why) in &self.unusable {
+            let site = Some(SiteRef { label: "cell", name });
+            homes.entry(id("shop")).or_default().insert(site, DataLocation::Unusable(why.into()));
         }
         let links = self.links.iter().map(|(from, contract, to)| (from, contract, to));
         read(&Deployment::new(std::slice::from_ref(&self.app), links, &nodes, &homes))

@@ -169,7 +169,8 @@ impl<'d, 'a> Assessor<'d, 'a> {
                 }
                 // A backend fails for the nodes that report it, even if others reach it.
                 PartSpec::Provider(_) => {
-                    for (node, error) in instance.failing.iter().filter(|(n, _)| n.is_alive()) {
+                    let failing = instance.failing.iter().filter(|(n, _)| n.is_alive());
+                    for (node, error) in failing.filter(|(_, why)| !is_recorded(instance, why)) {
                         self.note(
                             Some(site.unwrap_or(node.cell_site())),
                             fails_on(id, node, error),
@@ -372,6 +373,12 @@ impl<'d, 'a> Assessor<'d, 'a> {
             self.site(Some(hub));
         }
     }
+}
+
+/// Whether a node's `error`, which a summary may have shortened, repeats what the records say about a store.
+fn is_recorded(instance: &PartInstance<'_>, error: &str) -> bool {
+    let Some(DataLocation::Unusable(why)) = &instance.data else { return false };
+    error.contains(why.as_str()) || why.starts_with(error)
 }
 
 /// A failed migration changes nothing, so the previous version goes on with its database.

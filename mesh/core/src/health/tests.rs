@@ -34,6 +34,15 @@ fn site(chain: &Chain, name: &str) -> (ServiceState, String) {
 }
 
 #[test]
+fn a_conflict_is_noted_once_although_the_nodes_report_it_too() {
+    let mut chain = Chain::new(&["north"]);
+    chain.unusable.push(("north", "it has 2 homes"));
+    chain.node("north-1").fail("shop", "it has 2 homes");
+    chain.node("north-2").fail("shop", "it has 2");
+    assert_eq!(site(&chain, "north"), (Failing, "it has 2 homes".into()));
+}
+
+#[test]
 fn a_shop_fails_without_the_till_that_has_its_data_and_serves_without_the_other() {
     let mut chain = Chain::new(&["north", "south", "west"]);
     assert_eq!(summary(&chain), "serves at all 4 sites");
