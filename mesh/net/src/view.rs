@@ -25,6 +25,8 @@ pub use wattle_mesh_core::membership::reach::{ReachReport, Seen};
 pub struct View {
     /// The nodes, by id.
     pub nodes: NodeViews,
+    /// The members in other cells that left a while ago. They are not among `nodes`.
+    pub departed: NodeViews,
     /// Whether this node is in a leaf, and so knows only its own cell and the hubs.
     pub is_partial: bool,
     /// The other cells that are known to be leaves.

@@ -6,7 +6,7 @@ mod homes;
 mod parts;
 mod survival;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
@@ -17,6 +17,7 @@ use wattle_mesh_core::deployment::{Deployment, ObservedNode, SiteRef, StoreLocat
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::health::HealthFinding;
 use wattle_mesh_core::rollout::{Outcome, site_label};
+use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{NodeView, View, WallClock};
 use wattle_node_api::Names;
 
@@ -49,7 +50,8 @@ pub struct MeshSnapshot<'a> {
 impl MeshSnapshot<'_> {
     /// Calls `read` with the apps laid over the nodes.
     pub(crate) fn with_deployment<T>(&self, read: impl FnOnce(&Deployment<'_>) -> T) -> T {
-        let nodes: Vec<ObservedNode<'_>> = described(self.view).map(observed).collect();
+        let nodes = described(self.view).chain(of_closed_sites(self.view, self.apps));
+        let nodes: Vec<ObservedNode<'_>> = nodes.map(observed).collect();
         let links =
             self.desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
         read(&Deployment::new(self.apps, links, &nodes, self.homes))
@@ -114,10 +116,33 @@ impl SnapshotSources {
 
 /// The nodes that apps are described on. A leaf may have met nodes of another leaf, but gets no news of them.
 fn described(view: &View) -> impl Iterator<Item = &NodeView> {
-    let is_described = move |node: &&NodeView| {
-        node.is_self || !view.is_partial || !view.leaves.contains(&node.cell)
-    };
-    view.nodes.values().filter(is_described)
+    view.nodes.values().filter(move |node| is_described(view, node))
+}
+
+fn is_described(view: &View, node: &NodeView) -> bool {
+    node.is_self || !view.is_partial || !view.leaves.contains(&node.cell)
+}
+
+/// The departed nodes of the sites that have no other node for a per-site part. Such a site exists until they are revoked.
+fn of_closed_sites<'a>(view: &'a View, apps: &[App]) -> Vec<&'a NodeView> {
+    let mut closed = BTreeMap::new();
+    for app in apps.iter().filter(|_| !view.departed.is_empty()) {
+        let components = app.components.values().map(|spec| (&spec.per, &spec.on));
+        let providers = app.providers.values().map(|spec| (&spec.per, &spec.on));
+        for (per, on) in components.chain(providers) {
+            let Some(label) = per else { continue };
+            let site_of = |node: &'a NodeView| -> Option<&'a String> {
+                node.about.labels.get(label).filter(|_| carries(&node.about.labels, on))
+            };
+            let open: BTreeSet<&String> = described(view).filter_map(site_of).collect();
+            for node in view.departed.values().filter(|node| is_described(view, node)) {
+                if site_of(node).is_some_and(|site| !open.contains(site)) {
+                    closed.insert(node.id, node);
+                }
+            }
+        }
+    }
+    closed.into_values().collect()
 }
 
 fn observed(node: &NodeView) -> ObservedNode<'_> {

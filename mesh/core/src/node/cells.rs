@@ -137,6 +137,14 @@ impl<C: Copy + Ord> MeshNode<C> {
         met.filter(|node| !self.is_hidden(*node)).chain(remote)
     }
 
+    /// The nodes of other cells that left so long ago that they are no longer shown. [`Self::everybody`] includes those
+    /// that this node has met.
+    pub fn departed(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let gone = self.cells.members.iter().filter(|(_, member)| member.is_gone());
+        let gone = gone.map(|(node, _)| node);
+        gone.filter(|node| self.remote_member(*node).is_some() && !self.is_connected(*node))
+    }
+
     /// The status of a node in any cell.
     pub fn status(&self, node: NodeId) -> Option<NodeStatus> {
         match self.remote_member(node).filter(|_| !self.is_connected(node)) {

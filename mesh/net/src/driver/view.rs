@@ -94,17 +94,17 @@ impl Driver {
         let (now, wall) = (self.now(), self.config.clock.now());
         let before = Arc::clone(&self.view.borrow());
         let mut remote_views = std::mem::take(&mut self.remote_views);
-        let (mut nodes, mut built) = (Vec::new(), Vec::new());
-        for id in self.machine.everybody() {
+        let (mut nodes, mut built) = (Vec::<(NodeId, Arc<NodeView>)>::new(), Vec::new());
+        let gone: BTreeSet<NodeId> = self.machine.departed().collect();
+        let present = self.machine.everybody().filter(|id| !gone.contains(id));
+        for id in present.chain(gone.iter().copied()) {
             let remote = self.machine.remote_member(id);
-            if remote.is_some_and(RemoteMember::is_gone) && !self.machine.is_connected(id) {
-                continue;
-            }
             let inputs = remote.map(|remote| self.remote_inputs(now, id, remote));
             let is_same = remote_views
                 .get(&id)
                 .is_some_and(|(old, until)| Some(old) == inputs.as_ref() && now < *until);
-            if let Some(entry) = before.nodes.0.get(&id).filter(|_| is_same) {
+            let entry = before.nodes.0.get(&id).or_else(|| before.departed.0.get(&id));
+            if let Some(entry) = entry.filter(|_| is_same) {
                 nodes.push((id, Arc::clone(entry)));
             } else if self.registry.is_member(id, wall) {
                 // A node that never connected to this one appears once its membership record arrives.
@@ -117,8 +117,9 @@ impl Driver {
         }
         self.read_labels(wall, &mut built);
         nodes.extend(built.into_iter().map(|node| (node.id, Arc::new(node))));
+        let departed = NodeViews(nodes.extract_if(.., |(id, _)| gone.contains(id)).collect());
         let (nodes, plan) = (NodeViews(nodes.into_iter().collect()), self.machine.cell_plan());
-        let view = View { nodes, is_partial: plan.is_leaf, leaves: plan.leaves.clone() };
+        let view = View { nodes, departed, is_partial: plan.is_leaf, leaves: plan.leaves.clone() };
         self.remote_views = remote_views;
         self.shown = Shown::of(&view);
         self.view.send_replace(Arc::new(view));
