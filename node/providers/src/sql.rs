@@ -84,6 +84,11 @@ pub trait Databases: Send + Sync {
 
     /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+
+    /// The names of the existing databases, in order; `None` if the backend can't list them.
+    fn names(&self) -> Option<Vec<String>> {
+        None
+    }
 }
 
 /// An open transaction. Dropping it rolls it back.

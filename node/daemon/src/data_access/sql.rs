@@ -35,9 +35,15 @@ impl DataAccess {
     pub(crate) fn answer_sql(&self, question: &Question) -> Result<BodyStream, CallError> {
         let (query, provider) = (question.read::<SqlQuery>()?, question.target.clone());
         let desired = self.refresher.fresh_desired_state();
-        let backend = match desired.target(&provider)? {
+        let (backend, is_declared) = match desired.target(&provider)? {
             Target::Provider(spec) if spec.kind.is_sql() => {
-                self.providers.served_backend(&provider, spec)?.clone()
+                let name = query.database.as_str();
+                let has_migrations = spec
+                    .migrations
+                    .as_ref()
+                    .is_some_and(|all| all.by_database().contains_key(name));
+                let backend = self.providers.served_backend(&provider, spec)?.clone();
+                (backend, has_migrations || name == SqlRequest::DEFAULT)
             }
             _ => return Err(invalid(format!("`{provider}` is not a provider of SQL databases"))),
         };
@@ -58,7 +64,7 @@ impl DataAccess {
                     "no result within {time:?}, so the statements were cancelled: raise --timeout. A commit that had begun may have succeeded"
                 ))
             };
-            let lines = timeout(time, run(&providers, &provider, &backend, &query))
+            let lines = timeout(time, run(&providers, &provider, &backend, &query, is_declared))
                 .await
                 .unwrap_or_else(late);
             lines.unwrap_or_else(|why| vec![DataLine::Failed(why)])
@@ -74,15 +80,27 @@ fn split<'a>(backend: &Backend, script: &'a str) -> Result<Vec<ScriptStatement<'
     }
 }
 
+/// Runs the statements. They create their database only if it `is_declared`.
 async fn run(
     providers: &ProviderHost,
     provider: &ComponentId,
     backend: &Backend,
     query: &SqlQuery,
+    is_declared: bool,
 ) -> Result<Vec<DataLine>, String> {
     let statements = split(backend, &query.script).map_err(|error| error.message)?;
     let databases =
         open_databases(providers, provider, backend).await.map_err(|error| error.why)?;
+    if !is_declared
+        && let Some(names) = databases.names()
+        && !names.contains(&query.database)
+    {
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        return Err(format!(
+            "`{provider}` has no database `{}` (it has: {names}); a component or a migration creates one",
+            query.database
+        ));
+    }
     let replies = run_script(&*databases, &query.database, &statements).await;
     let replies = replies.map_err(|ScriptFailure { line, error }| {
         let line = line.filter(|_| statements.len() > 1).map(|line| format!("line {line}: "));

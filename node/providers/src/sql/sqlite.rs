@@ -113,6 +113,17 @@ impl Databases for SqliteDatabases {
             open.await.map(drop).map_err(BackendError::from)
         })
     }
+
+    fn names(&self) -> Option<Vec<String>> {
+        let folders = match fs::read_dir(&self.files) {
+            Ok(entries) => entries.flatten().filter(|entry| entry.path().join(FILE).exists()),
+            Err(error) => return (error.kind() == std::io::ErrorKind::NotFound).then(Vec::new),
+        };
+        let mut names: Vec<String> =
+            folders.filter_map(|entry| entry.file_name().into_string().ok()).collect();
+        names.sort();
+        Some(names)
+    }
 }
 
 /// A transaction on a connection of its own, which is `None` after an error.
