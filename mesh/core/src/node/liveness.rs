@@ -67,10 +67,13 @@ impl<C: Copy + Ord> MeshNode<C> {
     pub fn handle_gossip(
         &mut self,
         now: Time,
-        (live, dead): (BTreeSet<NodeId>, BTreeSet<NodeId>),
+        (mut live, mut dead): (BTreeSet<NodeId>, BTreeSet<NodeId>),
         statements: impl IntoIterator<Item = SignedStatement>,
         rng: &mut impl Rng,
     ) {
+        // A node that has moved to another cell sends no more heartbeats here, even if it is connected.
+        live.retain(|node| self.is_near(*node));
+        dead.retain(|node| self.is_near(*node));
         self.evidence(now, Evidence::Gossip { live, dead });
         self.handle_statements(now, statements, rng);
     }
