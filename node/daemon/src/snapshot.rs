@@ -59,7 +59,8 @@ impl MeshSnapshot<'_> {
 
     /// The names of the nodes.
     pub fn names(&self) -> Names {
-        self.view.nodes.values().filter_map(|node| Some((node.id, node.name.clone()?))).collect()
+        let nodes = self.view.nodes.values().chain(of_closed_sites(self.view, self.apps));
+        nodes.filter_map(|node| Some((node.id, node.name.clone()?))).collect()
     }
 }
 
@@ -124,7 +125,7 @@ fn is_described(view: &View, node: &NodeView) -> bool {
 }
 
 /// The departed nodes of the sites that have no other node for a per-site part. Such a site exists until they are revoked.
-fn of_closed_sites<'a>(view: &'a View, apps: &[App]) -> Vec<&'a NodeView> {
+pub(crate) fn of_closed_sites<'a>(view: &'a View, apps: &[App]) -> Vec<&'a NodeView> {
     let mut closed = BTreeMap::new();
     for app in apps.iter().filter(|_| !view.departed.is_empty()) {
         let components = app.components.values().map(|spec| (&spec.per, &spec.on));

@@ -14,7 +14,7 @@ use wattle_mesh_core::rollout::{Outcome, Output, RolloutProgress};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, View, WallClock};
 
-pub(crate) use self::sites::{NodeNamer, describe_sites, site_findings};
+pub(crate) use self::sites::{NodeNamer, describe_sites, nodes_of_update, site_findings};
 use crate::apps::{Replicas, Running, Updates};
 use crate::artifacts::ArtifactLoader;
 use crate::refresh::StateRefresher;

@@ -11,7 +11,7 @@ use wattle_node_api::ApplyRequest;
 use super::apply::{ApplyError, listed};
 use super::versions::members_behind;
 use super::{Deployer, counts_versions, drafts};
-use crate::updates::placed;
+use crate::updates::{nodes_of_update, placed};
 
 /// Space reserved in a record for its key, signature and history, in bytes.
 const ROOM_AROUND_APP: usize = 16 * 1024;
@@ -60,7 +60,7 @@ impl Deployer {
             }
         }
         let (records, view, now) = (mesh.records(), mesh.view(), WallClock::default().now());
-        let nodes = view.nodes.values();
+        let nodes = nodes_of_update(&view, &app).into_iter();
         let nodes: Vec<_> =
             nodes.map(|one| (&one.about.labels, one.status == NodeStatus::Alive)).collect();
         let is_known = |one: &LabelSelector| nodes.iter().any(|(labels, _)| one.matches(labels));

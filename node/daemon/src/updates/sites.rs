@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::slice;
 
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::{App, Hlc};
@@ -11,6 +12,12 @@ use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
 
 use crate::apps::Updates;
+use crate::snapshot::of_closed_sites;
+
+/// The nodes that an update of `app` concerns. A site whose nodes were all stopped is one without contact.
+pub(crate) fn nodes_of_update<'a>(view: &'a View, app: &App) -> Vec<&'a NodeView> {
+    view.nodes.values().chain(of_closed_sites(view, slice::from_ref(app))).collect()
+}
 
 /// The update of `app`, which was declared at `at`; `None` if it has no sites. Without `with_reasons`, the text of
 /// failures is left out.
@@ -22,7 +29,7 @@ pub(crate) fn describe_sites(
 ) -> Option<UpdateInfo> {
     let (label, overview) = updates.with(|rollouts| {
         let report = rollouts.site_report(app, at)?;
-        let known = view.nodes.values().map(|node| UnitNode {
+        let known = nodes_of_update(view, app).into_iter().map(|node| UnitNode {
             id: node.id,
             labels: &node.about.labels,
             is_alive: node.status == NodeStatus::Alive,
@@ -78,7 +85,7 @@ pub(crate) fn site_findings(
     updates.with(|rollouts| {
         let (report, names) = (rollouts.site_report(app, at)?, NodeNamer::new(view));
         let mut sites = BTreeMap::<(&str, &str), Vec<&NodeView>>::new();
-        for node in view.nodes.values() {
+        for node in nodes_of_update(view, app) {
             sites.entry((CellName::LABEL, node.cell.as_str())).or_default().push(node);
             if report.label() != CellName::LABEL
                 && let Some(site) = node.about.labels.get(report.label())
