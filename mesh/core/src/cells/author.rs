@@ -244,22 +244,26 @@ pub fn draft(cell: &CellName, writer: NodeId, mut nodes: Vec<ListedNode>) -> (Su
     while size(&mine) > MAX_BYTES && mine.members.len() > 1 {
         mine.members.truncate(mine.members.len() * 9 / 10);
     }
+    let is_last = mine.members.iter().all(listing::has_left);
     if let Some(first) = mine.members.first_mut() {
-        listing::add_absent(&mut first.labels, &absent(others), MAX_ABSENT_BYTES);
+        listing::add_absent(&mut first.labels, &absent(others, is_last), MAX_ABSENT_BYTES);
     }
     let bytes = size(&mine);
     (mine, bytes)
 }
 
 /// The nodes that are not alive, in the order in which they are listed: those that are down before
-/// those that have left, and the latest first.
-pub fn absent(mut nodes: Vec<ListedNode>) -> Vec<ListedNode> {
+/// those that have left, and the latest first. Those that have left keep their components only if the
+/// summary `is_last`, since it then has to tell which versions the cell ran.
+pub fn absent(mut nodes: Vec<ListedNode>, is_last: bool) -> Vec<ListedNode> {
     nodes.retain(|node| node.sighting.presence != Presence::Up);
     nodes.sort_by_key(|node| (node.sighting.presence, Reverse(node.sighting.at), node.member.node));
     let down = nodes.partition_point(|node| node.sighting.presence == Presence::Down);
     nodes.truncate(down.min(Summary::MAX_MEMBERS) + MAX_LEFT);
     for node in nodes.iter_mut().skip(down) {
-        node.member.serves.clear();
+        if !is_last {
+            node.member.serves.clear();
+        }
         listing::remove_details(&mut node.member.labels);
     }
     nodes

@@ -185,7 +185,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         if let Some(said) = self.statements(self.config.id).filter(|_| is_older) {
             listing::add_details(&mut labels, &said.about.about, &said.runs);
             listing::shorten_failures([&mut labels].into_iter(), MAX_OWN_LABEL_BYTES);
-            let absent = author::absent(self.list_cell(now, wall, host));
+            let absent = author::absent(self.list_cell(now, wall, host), false);
             listing::add_absent(&mut labels, &absent, MAX_OWN_LABEL_BYTES);
         }
         labels

@@ -48,6 +48,18 @@ fn sighting(summary: &Summary, byte: u8) -> Option<Sighting> {
 }
 
 #[test]
+fn the_last_summary_of_a_cell_keeps_the_versions_of_the_nodes_that_have_left() {
+    for (writer, kept) in [(NodeStatus::Alive, 0), (NodeStatus::Left, 1)] {
+        let mut other = mate(2, NodeStatus::Left);
+        let serves = &mut other.member.as_mut().unwrap().serves;
+        serves.insert("shop/till".parse().unwrap(), Declaration::default());
+        let summary = write(1, 30, None, vec![mate(1, writer), other]);
+        let entries = listing::entries(&summary, at(30).1);
+        assert_eq!(entries.iter().map(|(member, _)| member.serves.len()).sum::<usize>(), kept);
+    }
+}
+
+#[test]
 fn absent_nodes_stay_listed_across_authors_and_older_readers_see_only_live_ones() {
     use NodeStatus::{Alive, Left, Unreachable};
     let mates = vec![mate(1, Alive), mate(2, Unreachable), mate(3, Left), mate(4, Alive)];
