@@ -14,7 +14,7 @@ use wattle_contracts::record::{App, Backend, Migrations, ProviderKind, ProviderS
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 
-pub use self::history::{MigrationEvidence, check_history};
+pub use self::history::{MigrationEvidence, RewrittenMigration, check_history, check_versions};
 use crate::desired_state::DesiredState;
 use crate::time::Time;
 

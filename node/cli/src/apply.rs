@@ -18,6 +18,7 @@ use wattle_node_api::{ApplyReply, Client};
 
 use self::first_calls::FirstCalls;
 use self::migrations::MigrationWatch;
+pub(crate) use self::migrations::refused_migrations;
 pub(crate) use self::signed_app::{SignedApp, as_declared};
 use super::NodeArgs;
 use super::compiling;
@@ -138,6 +139,11 @@ impl Declare {
     /// Whether the operator has asked for no trial of the new version.
     pub(super) fn is_at_once(&self) -> bool {
         self.changes.at_once
+    }
+
+    /// Whether the operator has said that the stores may lack their earlier data.
+    pub(super) fn has_new_stores(&self) -> bool {
+        self.changes.new_stores
     }
 
     /// Declares `app`, and waits until that very version runs. An app that is declared like this already is declared again:

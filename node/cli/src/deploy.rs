@@ -19,7 +19,7 @@ use wattle_project::Project;
 
 pub(super) use self::plan::{CODE, ChangeKind, Plan, manifest_of};
 pub(super) use self::urls::Url;
-use super::apply::{Declare, SignedApp, State, command_line};
+use super::apply::{Declare, SignedApp, State, command_line, refused_migrations};
 use super::output::{print, print_json};
 use super::{NodeArgs, build, versions};
 use crate::user_keys::UserKeys;
@@ -83,6 +83,10 @@ impl Deploy {
         let plan = Plan::new(declared.as_ref(), app.manifest(), &app.code());
         if !self.node.json {
             print(&summary(&name, &plan))?;
+        }
+        if self.dry_run && !self.declare.has_new_stores() {
+            let refusals = refused_migrations(&app, &versions::of(&client, &name).await?)?;
+            ensure!(refusals.is_empty(), "this would be refused: {}", refusals.join("\n"));
         }
         if !self.dry_run && !plan.is_harmless() && !self.yes && is_interactive() {
             confirm()?;

@@ -25,7 +25,7 @@ use wattle_node_providers::backends::{Kind, can_share_data, shared_data_warnings
 use wattle_project::{MANIFEST, Project};
 
 use self::placement::{Step, Unplaced};
-use super::apply::{SignedApp, command_line};
+use super::apply::{SignedApp, command_line, refused_migrations};
 use super::deploy::{self, Plan};
 use super::output::{print, print_json, rfc3339, shown};
 use super::sim::{MAX_SEEDS, Rehearsal, RehearsalOutcome, Rehearsed};
@@ -145,7 +145,7 @@ impl PlanVerb {
             plan,
             steps,
             unplaced,
-            refusals: [taken_routes(manifest, &apps), invalid_settings(manifest)].concat(),
+            refusals: [taken_routes(manifest, &apps), invalid_settings(manifest), refused_migrations(&app, &history)?].concat(),
             warnings: shared_data(&client, manifest, &apps).await?,
             unfinished: unfinished.map(|update| update.text.clone()),
             rehearsal: None,

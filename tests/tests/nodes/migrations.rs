@@ -63,6 +63,10 @@ async fn migrations_are_applied_once_and_a_failed_one_rolls_the_update_back() {
     has_signed(&compute, 21).await;
     let why = apply(&mesh, &compute, &[INIT, DOUBLE, DOUBLE], "").await.refused();
     assert!(why.contains("003_step.sql was edited"), "{why}");
+    let manifest = mesh.folder().join("app.toml");
+    let plan = compute.verb([OsStr::new("plan"), manifest.as_os_str()]).await;
+    assert_eq!(plan.code, Some(1), "{}", plan.stderr);
+    assert!(plan.stdout.contains("003_step.sql was edited"), "{}", plan.stdout);
 
     compute.verb(["revert", "guestbook"]).await.ok();
     store.restart().await;

@@ -13,6 +13,13 @@ use wattle_contracts::wire::reasons::Reason;
 use super::Schema;
 use crate::app_versions::{VersionHistory, is_same_version};
 
+/// The refusal of a version because of a conflict with the app's history.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the migration {0}. A database may have applied it, so nothing was changed; if none has, add --new-stores"
+)]
+pub struct RewrittenMigration(pub MigrationConflict);
+
 /// The reports about the migrations of one provider in the current declaration.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MigrationEvidence {
@@ -65,8 +72,9 @@ pub fn check_history(
     check_versions(next, provider, &versions)
 }
 
-/// `versions` begin with the current one, and tell of each whether its migrations may have been applied.
-pub(super) fn check_versions(
+/// Like [`check_history`]. `versions` begin with the current one, and tell of each whether its migrations may have been
+/// applied.
+pub fn check_versions(
     next: &App,
     provider: &LocalName,
     versions: &[(&App, bool)],

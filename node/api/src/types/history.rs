@@ -1,6 +1,6 @@
 //! The changes of a record, and the versions of an app.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Digest, LocalName, NodeId};
@@ -24,6 +24,9 @@ pub struct HistoryReply {
     /// For an app, the retained versions, newest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub versions: Vec<VersionInfo>,
+    /// For an app, the providers whose current migrations have failed, and have succeeded nowhere.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unmigrated: BTreeSet<LocalName>,
 }
 
 /// One version of an app.

@@ -1,5 +1,6 @@
-//! The migrations of an app's providers: reading their folders, and waiting until the databases have applied them.
+//! The migrations of an app's providers: reading their folders, checking them, and waiting until they are applied.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -9,15 +10,17 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
-use wattle_contracts::record::{Migrations, ProviderKind};
+use wattle_contracts::record::{App, Migrations, ProviderKind, VersionHealth};
+use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
 use wattle_mesh_core::sites::nodes_by_site;
-use wattle_node_api::{ClientError, MIGRATIONS_QUESTION, NodeInfo, NodesReply};
+use wattle_node_api::{ClientError, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply, from_manifest};
 
+use super::SignedApp;
 use crate::data_access::serving_node;
 use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::declared_app;
-use crate::{NodeArgs, sign};
+use crate::{NodeArgs, sign, versions};
 
 /// Time for a declaration to reach a database's node, and for that node to reach the database.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
@@ -48,6 +51,41 @@ pub(super) fn read(
     let file = signed(packed)?;
     let migrations = Migrations { digest: Digest::of(&file), files: files.checksums() };
     Ok((file, migrations))
+}
+
+/// The reasons why a node would refuse the migrations of `app`, which has this `history`.
+pub(crate) fn refused_migrations(app: &SignedApp, history: &HistoryReply) -> Result<Vec<String>> {
+    let manifest = app.manifest();
+    let is_declared = history.versions.first().is_some_and(|version| version.is_current);
+    if !is_declared || manifest.providers.values().all(|one| one.migrations.is_none()) {
+        return Ok(Vec::new());
+    }
+    // Its components matter only if it is an earlier version, which may lack the last files.
+    let mut next = from_manifest::app(manifest, BTreeMap::new(), &BTreeMap::new());
+    let mut known = Vec::new();
+    for version in &history.versions {
+        let Some(declared) = versions::app_of(version)? else { continue };
+        if app.is(&declared)? {
+            next = declared.alone();
+        }
+        known.push((version, declared));
+    }
+    let mut refusals = Vec::new();
+    for name in manifest.providers.keys() {
+        let mut applied: Vec<(&App, bool)> = Vec::new();
+        for (version, declared) in &known {
+            let may_be_applied = if version.is_current {
+                !history.unmigrated.contains(name)
+            } else {
+                version.health == Some(VersionHealth::Healthy)
+            };
+            applied.push((declared, may_be_applied));
+        }
+        if let Err(conflict) = check_versions(&next, name, &applied) {
+            refusals.push(format!("provider `{name}`: {}", RewrittenMigration(conflict)));
+        }
+    }
+    Ok(refusals)
 }
 
 /// A wait for the migrations that are due. Those on trial are not: the update reports their failure.

@@ -1,10 +1,12 @@
 //! Checks the migrations of a version that is about to be declared.
 
-use wattle_contracts::id::{ComponentId, LocalName};
+use std::collections::BTreeSet;
+
+use wattle_contracts::id::{AppName, ComponentId, LocalName};
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::record::{App, MigrationConflict, RecordKey, UpdateVerdicts};
+use wattle_contracts::record::{App, Record, RecordKey, UpdateVerdicts};
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::migrations::{MigrationEvidence, Schema, check_history};
+use wattle_mesh_core::migrations::{MigrationEvidence, RewrittenMigration, Schema, check_history};
 use wattle_mesh_net::Mesh;
 use wattle_node_api::ApplyRequest;
 
@@ -16,10 +18,8 @@ use crate::artifacts::ProviderFileError;
 enum MigrationsRefused {
     #[error(transparent)]
     Files(#[from] ProviderFileError),
-    #[error(
-        "the migration {0}. A database may have applied it, so nothing was changed; if none has, add --new-stores"
-    )]
-    History(#[from] MigrationConflict),
+    #[error(transparent)]
+    History(#[from] RewrittenMigration),
 }
 
 impl Deployer {
@@ -63,12 +63,26 @@ impl Deployer {
         fetched.map_err(ProviderFileError::from)?;
         self.loader.migration_files(&provider, schema).await?;
         let Some(mesh) = self.state.mesh().filter(|_| !request.new_stores) else { return Ok(()) };
-        Ok(check_history(
-            app,
-            name,
-            &mesh.records().versions(&app.name),
-            evidence(mesh, &provider),
-        )?)
+        let history = mesh.records().versions(&app.name);
+        let checked = check_history(app, name, &history, evidence(mesh, &provider));
+        Ok(checked.map_err(RewrittenMigration)?)
+    }
+
+    /// The providers of `app` whose declared migrations have failed, and have succeeded nowhere.
+    pub(crate) fn unmigrated(&self, app: &AppName) -> BTreeSet<LocalName> {
+        let Some(mesh) = self.state.mesh() else { return BTreeSet::new() };
+        let records = mesh.records();
+        let Some(declared) = records.get(&RecordKey::App(app.clone())).and_then(Record::app) else {
+            return BTreeSet::new();
+        };
+        let mut failed = BTreeSet::new();
+        for (name, spec) in &declared.providers {
+            let provider = ComponentId::new(app.clone(), name.clone());
+            if spec.migrations.is_some() && !evidence(mesh, &provider).may_be_applied() {
+                failed.insert(name.clone());
+            }
+        }
+        failed
     }
 }
 

@@ -1,5 +1,7 @@
 //! The history of one record key.
 
+use std::collections::BTreeSet;
+
 use wattle_contracts::record::{App, AppVersion, Record, RecordBody, RecordKey, VersionHealth};
 use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_node_api::{Change, HistoryReply, VersionInfo};
@@ -47,6 +49,10 @@ pub(super) async fn history(
         held_back: records.held_back().filter(|held| held.key == *key).map(change).collect(),
         version: versions.as_ref().map(VersionHistory::number),
         versions: versions.as_ref().map(listed).unwrap_or_default(),
+        unmigrated: match key {
+            RecordKey::App(app) => deployer.unmigrated(app),
+            _ => BTreeSet::new(),
+        },
     }
 }
 
