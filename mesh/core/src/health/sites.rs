@@ -61,6 +61,10 @@ pub(super) fn assess<'a>(
         _ => None,
     });
     let recorded: BTreeSet<HealthFinding> = recorded.collect();
+    let is_running = deployment.parts_of(&app.name).any(|(_, part)| {
+        matches!(part.spec, PartSpec::Component(_))
+            && part.instances.values().any(|instance| !instance.serving.is_empty())
+    });
     let Assessor { sites, findings, premature, .. } = assessor;
     let mut sites: Vec<SiteHealth<'a>> = sites.into_values().collect();
     for health in &mut sites {
@@ -70,11 +74,11 @@ pub(super) fn assess<'a>(
         }
         let oldest = health.declarations.first().zip(app.update.as_ref());
         if oldest.is_some_and(|(oldest, update)| *oldest <= update.since) {
-            health.findings = std::mem::take(&mut health.findings)
-                .into_iter()
-                .filter(|finding| !premature.contains(finding))
-                .map(behind_migrations)
-                .collect();
+            health.findings.retain(|finding| !premature.contains(finding));
+        }
+        if is_running {
+            let all = std::mem::take(&mut health.findings);
+            health.findings = all.into_iter().map(behind_migrations).collect();
         }
         health.findings.extend(parked(health.backlog, ""));
         health.findings.extend(health.site.and_then(observer.update));
@@ -381,7 +385,8 @@ fn is_recorded(instance: &PartInstance<'_>, error: &str) -> bool {
     error.contains(why.as_str()) || why.starts_with(error)
 }
 
-/// A failed migration changes nothing, so the previous version goes on with its database.
+/// A failed migration changes nothing, so the components that run go on with their database, whichever versions they
+/// announce. One that can't start has a failure of its own.
 fn behind_migrations(finding: HealthFinding) -> HealthFinding {
     let is_migration =
         finding.error.as_ref().is_some_and(|why| Reason::MigrationFailed.matches(why));

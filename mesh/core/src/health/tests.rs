@@ -156,6 +156,22 @@ fn a_site_that_is_behind_does_not_wait_for_the_parts_that_the_update_adds() {
     assert_eq!(site(&chain, "north"), (Serving, warning.into()));
 }
 
+#[test]
+fn a_failed_migration_fails_only_a_site_whose_components_do_not_run() {
+    let mut chain = Chain::new(&["north"]);
+    chain.node("north-1").run("till", 2);
+    chain.node("north-2").run("till", 2);
+    chain.node("north-1").fail("shop", "migration failed: 2.sql");
+    let warning = "chain/shop fails on north-1: migration failed: 2.sql";
+    assert_eq!(site(&chain, "north"), (Serving, warning.into()));
+
+    let new = chain.add("east-1", "cell=east,role=till");
+    new.run("shop", 2);
+    new.fail("shop", "migration failed: 2.sql");
+    new.fail("till", "`shop`: migration failed: 2.sql");
+    assert_eq!(site(&chain, "east").0, Failing);
+}
+
 proptest! {
     #[test]
     fn a_site_serves_exactly_if_its_store_and_a_replica_are_alive(alive: [bool; 6]) {
