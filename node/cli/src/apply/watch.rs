@@ -55,7 +55,7 @@ enum NotRunning {
          see: wattle apps"
     )]
     Timeout { app: AppName, components: String, seconds: u64 },
-    #[error("{app}: this version has failed{sites}\n{rest}; to try it again: {retry}")]
+    #[error("{app}: this version has failed{sites}\n{rest}; fix the cause, then run: {retry}")]
     FailedAtSites { app: AppName, sites: String, rest: String, retry: String },
     #[error("`{app}` is declared, but does not run at every site; see: wattle status {app}{sites}")]
     NotAtSites { app: AppName, sites: String },

@@ -136,13 +136,17 @@ fn is_held(all: &SitesUpdateInfo) -> bool {
 
 /// The effect of a failure on the other sites, as a line.
 fn rest(all: &SitesUpdateInfo) -> String {
-    let done = all.sites.iter().filter(|site| site.state == SiteUpdateState::Done).count();
+    let done: Vec<_> = all.sites.iter().filter(|site| site.state == SiteUpdateState::Done).collect();
     let held = if is_held(all) {
         "it failed at a pilot, so the other sites keep their version; "
     } else {
         ""
     };
-    format!("{held}it runs at {done} of {} sites", all.sites.len())
+    match done.as_slice() {
+        [] => format!("{held}it runs at no site"),
+        [only] if only.name.is_none() => format!("{held}only its shared components run"),
+        _ => format!("{held}it runs at {} of {} sites", done.len(), all.sites.len()),
+    }
 }
 
 /// A line for each of the first sites, with its state and the reason.
@@ -186,7 +190,8 @@ mod tests {
         let sites = sites.iter().map(|(name, state, reachable)| {
             let why = ["went-back", "failing"].contains(state).then_some("503");
             json!({
-                "name": name, "state": state, "why": why, "reachable": reachable, "last_contact": 0,
+                "name": (!name.is_empty()).then_some(name), "state": state, "why": why,
+                "reachable": reachable, "last_contact": 0,
                 "selected": *state != "excluded", "serves": *state == "done",
             })
         });
@@ -223,6 +228,9 @@ mod tests {
         let sites = [("north", "went-back", true), ("south", "withheld", true)];
         let error = verdict("went-back", &sites, 0).0.unwrap_err();
         assert!(error.contains("at a pilot") && error.ends_with(": again"), "{error}");
+        let sites = [("", "done", true), ("north", "went-back", true)];
+        let error = verdict("partial", &sites, 0).0.unwrap_err();
+        assert!(error.contains("only its shared components run; fix the cause"), "{error}");
         let sites = [("north", "failing", true)];
         assert_eq!(verdict("partial", &sites, 5).0, Ok(None));
         assert!(verdict("partial", &sites, 16).0.unwrap_err().contains("north: can't start"));
