@@ -177,7 +177,8 @@ async fn check_foreign_keys(transaction: &mut dyn Transaction) -> Result<(), Sql
         return Ok(());
     };
     let why = format!(
-        "FOREIGN KEY constraint failed: a row of `{child}` refers to a missing row of `{parent}`"
+        "FOREIGN KEY constraint failed: a row of `{child}` refers to a missing row of `{parent}`; if the file relies on \
+         ON DELETE actions, begin it with `PRAGMA foreign_keys = ON`"
     );
     Err(SqlError::new(SqlErrorKind::Constraint, why))
 }

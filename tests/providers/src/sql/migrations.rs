@@ -91,6 +91,7 @@ async fn sqlite_applies_migrations_and_rebuilds_tables() {
 
     let why = with(&[("11.sql", "DELETE FROM shelves")]).await.unwrap_err();
     assert!(why.starts_with("11.sql: FOREIGN KEY constraint failed: a row of `items`"), "{why}");
+    assert!(why.contains("`PRAGMA foreign_keys = ON`"), "{why}");
     // One file has the pragmas of SQLite's manual, and the next has none.
     let rebuilds = [
         (
