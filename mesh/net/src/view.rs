@@ -92,6 +92,12 @@ impl View {
         self.nodes.get(&node)
     }
 
+    /// Whether the contact with `node` has ended. That of a node which is just joining has not begun.
+    pub fn has_lost(&self, node: NodeId) -> bool {
+        let known = self.node(node).or_else(|| self.departed.get(&node));
+        known.is_some_and(|known| known.last_contact.is_some())
+    }
+
     /// The nodes other than this one.
     pub fn others(&self) -> impl Iterator<Item = &NodeView> {
         self.nodes.values().filter(|node| !node.is_self)

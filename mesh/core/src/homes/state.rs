@@ -82,10 +82,7 @@ impl HomeState {
             HomeWait::Election(nodes) if nodes.is_empty() => {
                 "it is being elected, which needs contact with another node".into()
             }
-            HomeWait::Election(nodes) => format!(
-                "its election waits for {}; if such a node is gone for good: wattle revoke NODE",
-                listed(nodes)
-            ),
+            HomeWait::Election(nodes) => format!("its election waits for {}", listed(nodes)),
             HomeWait::Occupied(nodes) => format!(
                 "each eligible node ({}) holds other data of this store; add a node, or use that data here: {assign} NODE",
                 listed(nodes)
@@ -105,6 +102,23 @@ impl HomeState {
             ),
         };
         Some(format!("{instance} has no home: {why}"))
+    }
+
+    /// Like [`Self::problem`], with the remedy for an election that waits for a node which `is_lost`.
+    pub fn problem_with_lost(
+        &self,
+        instance: &StoreInstance,
+        is_lost: impl Fn(NodeId) -> bool,
+    ) -> Option<String> {
+        let problem = self.problem(instance)?;
+        let Self::Waiting(HomeWait::Election(nodes)) = self else { return Some(problem) };
+        Some(match nodes.iter().copied().find(|node| is_lost(*node)) {
+            Some(node) => format!(
+                "{problem}; {} can't be reached, and if it is gone for good: wattle revoke NODE",
+                node.short()
+            ),
+            None => problem,
+        })
     }
 }
 

@@ -17,6 +17,7 @@ pub(super) fn locate(
     directory: &HomeDirectory,
     apps: &[App],
 ) -> BTreeMap<StoreInstance, DataLocation> {
+    let view = state.mesh().map(|mesh| mesh.view()).unwrap_or_default();
     let mut all = BTreeMap::new();
     for (app, (name, spec)) in
         apps.iter().flat_map(|app| app.providers.iter().map(move |one| (app, one)))
@@ -25,7 +26,7 @@ pub(super) fn locate(
         if spec.is_elected() {
             let states = directory.states(&store, spec).into_iter();
             all.extend(
-                states.map(|(instance, home)| (instance.clone(), elected(&instance, &home))),
+                states.map(|(instance, home)| (instance.clone(), elected(&instance, &home, &view))),
             );
         } else if let Some(home) = spec.node {
             let location = if state.is_gone(home) {
@@ -39,12 +40,12 @@ pub(super) fn locate(
     all
 }
 
-fn elected(instance: &StoreInstance, state: &HomeState) -> DataLocation {
+fn elected(instance: &StoreInstance, state: &HomeState, view: &View) -> DataLocation {
     match state {
         HomeState::Home(home) => DataLocation::On(*home),
         HomeState::Waiting(HomeWait::NoNode) => DataLocation::Undecided(None),
         HomeState::Waiting(wait) if wait.awaited().is_some() => {
-            DataLocation::Undecided(state.problem(instance))
+            DataLocation::Undecided(state.problem_with_lost(instance, |node| view.has_lost(node)))
         }
         _ => DataLocation::Unusable(state.problem(instance).unwrap_or_default()),
     }
