@@ -145,7 +145,12 @@ impl PlanVerb {
             plan,
             steps,
             unplaced,
-            refusals: [taken_routes(manifest, &apps), invalid_settings(manifest), refused_migrations(&app, &history)?].concat(),
+            refusals: [
+                taken_routes(manifest, &apps),
+                invalid_settings(manifest),
+                refused_migrations(&app, &history)?,
+            ]
+            .concat(),
             warnings: shared_data(&client, manifest, &apps).await?,
             unfinished: unfinished.map(|update| update.text.clone()),
             rehearsal: None,

@@ -6,7 +6,6 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::trust::UnixMillis;
 
-use super::history::check_versions;
 use super::*;
 use crate::desired_state::tests::component;
 use crate::rollout::{InForce, Outcome};

@@ -13,7 +13,9 @@ use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
 use wattle_contracts::record::{App, Migrations, ProviderKind, VersionHealth};
 use wattle_mesh_core::migrations::{RewrittenMigration, check_versions};
 use wattle_mesh_core::sites::nodes_by_site;
-use wattle_node_api::{ClientError, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply, from_manifest};
+use wattle_node_api::{
+    ClientError, HistoryReply, MIGRATIONS_QUESTION, NodeInfo, NodesReply, from_manifest,
+};
 
 use super::SignedApp;
 use crate::data_access::serving_node;

@@ -136,7 +136,8 @@ fn is_held(all: &SitesUpdateInfo) -> bool {
 
 /// The effect of a failure on the other sites, as a line.
 fn rest(all: &SitesUpdateInfo) -> String {
-    let done: Vec<_> = all.sites.iter().filter(|site| site.state == SiteUpdateState::Done).collect();
+    let done: Vec<_> =
+        all.sites.iter().filter(|site| site.state == SiteUpdateState::Done).collect();
     let held = if is_held(all) {
         "it failed at a pilot, so the other sites keep their version; "
     } else {
