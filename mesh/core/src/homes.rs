@@ -11,6 +11,8 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use wattle_contracts::id::{LabelSelector, NodeId};
 use wattle_contracts::record::StoreInstance;
 
@@ -30,6 +32,8 @@ pub struct ElectedStore {
     pub state: HomeState,
     /// The home to which the node sends its calls. In a conflict, that is the one that it had before.
     pub home: Option<NodeId>,
+    /// The nodes that follow the same home as this node, including itself; `None` unless several homes have data.
+    pub own_side: Option<BTreeSet<NodeId>>,
     /// False if only a version that does not run on the node yet declares the store.
     pub is_in_force: bool,
 }

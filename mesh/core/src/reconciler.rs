@@ -240,8 +240,7 @@ impl Reconciler {
         let candidates = nodes.candidates();
         let report = |id: &ComponentId, of| load::report(nodes, id, of, is_called);
         self.assignments.handle_load(now, desired.apps(), &candidates, report);
-        let mut assignments =
-            self.assignments.update(now, nodes.me(), desired.apps(), &candidates, state);
+        let mut assignments = self.assignments.update(now, nodes.me(), desired, &candidates, state);
         let may_run = |id: &ComponentId| matches!(desired.target(id), Ok(Target::Component(spec)) if carries(&spec.on));
         let pinned = desired.updates().flat_map(|update| update.pinned()).filter(may_run);
         assignments.extend(pinned.map(|id| (id, Assignment::Run)));

@@ -144,13 +144,15 @@ impl Machine {
                 };
                 let runs = ingress::runs_caller(desired, caller, origin, member, homes)?;
                 self.serving.callers.check(now, origin, caller, runs)?;
-                ingress::check_site(desired, &route.target, node.labels(origin))
+                ingress::check_site(desired, &route.target, node.labels(origin))?;
+                ingress::check_side(desired, &route.target, origin)
             }
             Source::Gateway => {
                 ingress::check_gateway(desired, route, node.labels(origin))?;
                 let about = node.statements(origin).map(|said| &said.about.about);
                 ingress::check_gateway_node(origin, about, node.remote_member(origin).is_some())?;
-                ingress::check_site(desired, &route.target, node.labels(origin))
+                ingress::check_site(desired, &route.target, node.labels(origin))?;
+                ingress::check_side(desired, &route.target, origin)
             }
             _ => OPERATOR.check(desired, route),
         }

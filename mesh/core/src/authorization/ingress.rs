@@ -88,6 +88,19 @@ pub fn check_site(
     }
 }
 
+/// Checks that the node `origin` follows the same homes as this one, if a store of their site has several. A caller that
+/// is refused retries, as after [`check_site`].
+pub fn check_side(
+    desired: &DesiredState,
+    target: &ComponentId,
+    origin: NodeId,
+) -> Result<(), Denial> {
+    let Some(store) = desired.dividing_store(target, origin) else { return Ok(()) };
+    let what =
+        format!("`{target}` here serves only nodes with the same home of {}", store.instance);
+    Err(Denial::new(Rule::Site, what))
+}
+
 /// Checks that an HTTP route leads to the component that a gateway with the labels `origin` calls.
 pub fn check_gateway(
     desired: &DesiredState,

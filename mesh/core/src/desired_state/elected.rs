@@ -58,6 +58,24 @@ impl DesiredState {
         stores.iter().find(|store| store.is_in_force && store.instance.store == *id)
     }
 
+    /// The store for which `node` follows another home than this node, if that concerns the per-site component `id`. For
+    /// its placement and its calls, such a node is outside the site, so that the data of two homes does not mix.
+    pub fn dividing_store(&self, id: &ComponentId, node: NodeId) -> Option<&ElectedStore> {
+        self.elected_stores().find(|store| {
+            store.own_side.as_ref().is_some_and(|side| !side.contains(&node))
+                && self.may_use(id, &store.instance)
+        })
+    }
+
+    /// Whether `id` is a component with the same sites as `instance`, in its app or in one that links to that.
+    fn may_use(&self, id: &ComponentId, instance: &StoreInstance) -> bool {
+        let Ok(Target::Component(spec)) = self.target(id) else { return false };
+        let (app, mut links) = (&instance.store.app, self.links.iter());
+        instance.site.as_ref().is_some_and(|site| spec.per.as_ref() == Some(&site.label))
+            && (id.app == *app
+                || links.any(|(from, _, link)| from.app == id.app && link.to.app == *app))
+    }
+
     /// The reason why this node knows no home of the embedded store `id`; `None` if it knows one.
     pub fn why_homeless(&self, id: &ComponentId) -> Option<String> {
         let Ok(Target::Provider(spec)) = self.target(id) else { return None };

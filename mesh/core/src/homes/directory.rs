@@ -188,7 +188,28 @@ impl HomeDirectory {
             Some(Err(wait)) => (HomeState::Waiting(wait), None),
             None => (state.clone(), state.home()),
         };
-        ElectedStore { instance, on, state, home, is_in_force: true }
+        let own_side = me.and_then(|me| self.own_side(me, home, &instance));
+        ElectedStore { instance, on, state, home, own_side, is_in_force: true }
+    }
+
+    /// The nodes that use the same data as `me`, which calls `home`; `None` unless `instance` has several homes. A home
+    /// that has left the site still counts, since its followers must not use the other one.
+    fn own_side(
+        &self,
+        me: NodeId,
+        home: Option<NodeId>,
+        instance: &StoreInstance,
+    ) -> Option<BTreeSet<NodeId>> {
+        if self.holders().filter(|(one, _)| *one == instance).count() < 2 {
+            return None;
+        }
+        let holder = |node: NodeId| match self.followed(node, instance) {
+            Some(Ok(holder) | Err(HomeWait::Relabelled(holder))) => Some(holder),
+            _ => None,
+        };
+        let own = home.or_else(|| holder(me));
+        let same = self.nodes.keys().copied().filter(|node| own.is_some() && holder(*node) == own);
+        Some(same.chain([me]).collect())
     }
 
     /// The nodes whose votes an election of `instance` needs, as far as the records know them.

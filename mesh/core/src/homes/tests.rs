@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proptest::prelude::*;
@@ -249,10 +249,14 @@ fn two_homes_of_one_name_keep_their_callers_until_one_resigns() {
     let ElectedStore { instance, state, .. } = sites.nodes[caller].elected();
     assert!(matches!(state, HomeState::Conflict(_)));
     assert!(sites.nodes[caller].election.problems()[0].1.contains("2 homes"));
+    let side = |sites: &TestSites, at: usize| sites.nodes[at].elected().own_side;
+    assert_eq!(side(&sites, 1), Some(BTreeSet::from([first])));
+    assert_eq!(side(&sites, caller), Some(BTreeSet::from([other, sites.nodes[caller].id])));
 
     sites.set_role(second, &instance, HomeRole::Gave { to: first, attempt: None });
     sites.settle(&[0, 1, second, caller]);
     assert_eq!(homes(&sites), [Some(first); 3]);
+    assert_eq!(side(&sites, caller), None);
 }
 
 #[test]

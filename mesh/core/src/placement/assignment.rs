@@ -13,6 +13,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::App;
 
 use super::{Candidate, order, resolved};
+use crate::desired_state::DesiredState;
 use crate::scaling::{ReplicaReport, Scaling};
 use crate::time::Time;
 
@@ -64,21 +65,22 @@ impl Assignments {
         &self.scaling
     }
 
-    /// The assignments of node `me` for the components of `apps`. Components that are left out are to be
+    /// The assignments of node `me` for the components of `desired`. Components that are left out are to be
     /// stopped. `state` returns what each node reports, this one included.
-    pub fn update<'a>(
+    pub fn update(
         &mut self,
         now: Time,
         me: NodeId,
-        apps: impl Iterator<Item = &'a App>,
+        desired: &DesiredState,
         candidates: &[Candidate<'_>],
         state: impl Fn(&ComponentId, NodeId) -> ReplicaState,
     ) -> BTreeMap<ComponentId, Assignment> {
         let (mut assignments, mut underreplicated) = (BTreeMap::new(), BTreeMap::new());
-        for app in apps {
+        for app in desired.apps() {
             for (name, spec) in &app.components {
                 let component = ComponentId::new(app.name.clone(), name.clone());
-                let ranked = order(&component, &spec.on, spec.spread.as_deref(), candidates);
+                let mut ranked = order(&component, &spec.on, spec.spread.as_deref(), candidates);
+                ranked.retain(|node| desired.dividing_store(&component, *node).is_none());
                 let replicas = resolved(self.scaling.replicas(&component, spec), ranked.len());
                 let replicas = usize::try_from(replicas).unwrap_or(usize::MAX);
                 let state = |node| state(&component, node);

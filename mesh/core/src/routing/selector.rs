@@ -54,7 +54,7 @@ impl<V: MeshView> NodeSelector<'_, V> {
             weight: link.options.weight,
             callable: self.desired.call_target(&link.to).is_ok_and(|target| {
                 self.with_own_labels(target, &runs, |own| {
-                    target.is_callable(&link.options, own, self.others())
+                    target.is_callable(&link.options, own, self.others(target.id))
                 })
             }),
         };
@@ -75,14 +75,14 @@ impl<V: MeshView> NodeSelector<'_, V> {
         }
         let Ok(target) = self.desired.call_target(target) else { return false };
         self.with_own_labels(target, runs, |own| {
-            target.is_answered_here(options, own, self.others())
+            target.is_answered_here(options, own, self.others(target.id))
         })
     }
 
     /// Whether another node can be called for `target` along a link with `options`.
     pub fn is_callable_elsewhere(&self, target: &ComponentId, options: &LinkOptions) -> bool {
         let target = self.desired.call_target(target);
-        target.is_ok_and(|target| target.is_callable(options, None, self.others()))
+        target.is_ok_and(|target| target.is_callable(options, None, self.others(target.id)))
     }
 
     /// Fails if `home`, the only node that can serve the target of `link`, lacks the labels that the link requires.
@@ -121,7 +121,7 @@ impl<V: MeshView> NodeSelector<'_, V> {
     ) -> Result<Vec<RouteCandidate>, CallError> {
         let called = self.desired.call_target(target)?;
         let current = self.desired.preferred_declaration(target);
-        let found = called.candidates(current, options, tried, self.others());
+        let found = called.candidates(current, options, tried, self.others(target));
         found.map_err(|LabelsMissing| labels_missing(target, options))
     }
 
@@ -146,15 +146,20 @@ impl<V: MeshView> NodeSelector<'_, V> {
     fn remote_waker(&self, target: &ComponentId, options: &LinkOptions) -> Option<NodeId> {
         let node = self.view.known_node(self.waker(target)?)?;
         let called = self.desired.call_target(target).ok()?;
-        let is_awake =
-            self.view.known_nodes().any(|one| one.is_alive() && called.is_served_by(&one));
+        let is_awake = self.usable(target).any(|one| one.is_alive() && called.is_served_by(&one));
         let is_allowed =
             node.id() != self.me && node.is_reachable() && carries(node.labels(), &options.require);
         (is_allowed && !is_awake).then(|| node.id())
     }
 
-    fn others(&self) -> impl Iterator<Item = impl KnownNode> {
-        self.view.known_nodes().filter(|node| node.id() != self.me)
+    /// The known nodes, except those on which `target` would use another home of its site's store.
+    fn usable(&self, target: &ComponentId) -> impl Iterator<Item = impl KnownNode> {
+        let nodes = self.view.known_nodes();
+        nodes.filter(move |node| self.desired.dividing_store(target, node.id()).is_none())
+    }
+
+    fn others(&self, target: &ComponentId) -> impl Iterator<Item = impl KnownNode> {
+        self.usable(target).filter(move |node| node.id() != self.me)
     }
 
     /// Calls `decide` with the local node's labels, if that serves `target`.
@@ -172,7 +177,7 @@ impl<V: MeshView> NodeSelector<'_, V> {
     }
 
     fn place(&self, target: &ComponentId, spec: &ComponentSpec) -> Placement {
-        let alive: Vec<_> = self.view.known_nodes().filter(KnownNode::is_alive).collect();
+        let alive: Vec<_> = self.usable(target).filter(KnownNode::is_alive).collect();
         let homes =
             alive.iter().map(|one| placement::Candidate { node: one.id(), labels: one.labels() });
         placement::place(target, spec, &homes.collect::<Vec<_>>())
@@ -196,7 +201,7 @@ impl<V: MeshView> NodeSelector<'_, V> {
         }
         let called = self.desired.call_target(target);
         let away: Vec<String> = self
-            .others()
+            .others(target)
             .filter(|node| called.as_ref().is_ok_and(|called| called.is_served_by(node)))
             .map(|node| format!("{} ({})", node.id().short(), node.status().name()))
             .collect();
@@ -204,6 +209,15 @@ impl<V: MeshView> NodeSelector<'_, V> {
             return format!(
                 "`{target}` is on {}, which can't be reached from here now",
                 away.join(", ")
+            );
+        }
+        let conflict = self.view.known_nodes().find_map(|node| {
+            let store = self.desired.dividing_store(target, node.id())?;
+            store.state.problem(&store.instance)
+        });
+        if let Some(why) = conflict {
+            return format!(
+                "`{target}` runs on no node that uses the same data as this one: {why}"
             );
         }
         let placed = match self.desired.target(target) {

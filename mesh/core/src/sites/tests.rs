@@ -208,8 +208,7 @@ fn all_replicas_are_the_live_nodes_of_the_site_and_only_none_is_a_shortfall() {
     assert_eq!((placed(&nodes[2..]).wanted(), placed(&nodes[2..]).missing), (1, 1));
     // A node that is no longer selected stops once the others run.
     let assigned = |me, state| {
-        let all =
-            Assignments::default().update(Time::ZERO, node(me), north.apps(), &nodes, |_, _| state);
+        let all = Assignments::default().update(Time::ZERO, node(me), &north, &nodes, |_, _| state);
         all.get(&id("till")).copied()
     };
     assert_eq!(assigned(1, ReplicaState::Running), Some(Assignment::Run));

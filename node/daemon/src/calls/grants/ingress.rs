@@ -152,12 +152,14 @@ impl CallAuthorizer {
                 };
                 self.check_caller_identity(&desired, origin, caller)?;
                 ingress::check_site(&desired, &route.target, labels)?;
+                ingress::check_side(&desired, &route.target, origin)?;
                 links.into_iter().map(|(contract, link)| (contract.clone(), link.clone())).collect()
             }
             Source::Gateway => {
                 ingress::check_gateway(&desired, route, labels)?;
                 self.check_gateway(origin)?;
                 ingress::check_site(&desired, &route.target, labels)?;
+                ingress::check_side(&desired, &route.target, origin)?;
                 Arc::default()
             }
             Source::Operator => {
