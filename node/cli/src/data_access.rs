@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use serde::Serialize;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::manifest::read_limited;
-use wattle_contracts::record::ProviderSpec;
+use wattle_contracts::record::{ProviderSpec, StoreInstance, StoreSite};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{DataLine, MemberStatus, NodeInfo, NodesReply};
@@ -18,7 +18,8 @@ use wattle_node_local::input::read_file;
 use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
-use crate::site::{SiteArgs, declared_app};
+use crate::site::{SiteArgs, SiteName, declared_app};
+use crate::store::elected_homes;
 
 /// The flags that select the instance of a store, and the node through which it is reached.
 #[derive(Args)]
@@ -44,12 +45,27 @@ impl StoreArgs {
             bail!("no provider `{store}` is declared in this mesh; see: wattle apps");
         };
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let (candidates, place) =
-            match self.site.instance(store, &Target::Provider(spec), &nodes)? {
-                Some(instance) => (instance.nodes, format!(" at {}", instance.site)),
-                None => (nodes.nodes.iter().collect(), String::new()),
-            };
+        let instance = self.site.instance(store, &Target::Provider(spec), &nodes);
+        // A site whose home has left it may have no node.
+        let found = instance.as_ref().ok().and_then(Option::as_ref);
+        let site = found.map(|found| found.site.clone()).or_else(|| self.site.named());
+        let site = site.map(|SiteName { label, value }| StoreSite { label, value });
+        let wanted = StoreInstance { store: store.clone(), site };
+        let elected = if spec.is_elected() { elected_homes(&client).await? } else { Vec::new() };
+        let elected = elected.into_iter().find(|one| one.instance == wanted);
+        let is_divided = elected.as_ref().is_some_and(|one| one.homes.len() > 1);
+        let problem = elected.and_then(|one| one.problem);
+        if let Some(why) = problem.as_deref().filter(|_| is_divided || instance.is_err()) {
+            bail!("{}", shown(why));
+        }
+        let (candidates, place) = match instance? {
+            Some(instance) => (instance.nodes, format!(" at {}", instance.site)),
+            None => (nodes.nodes.iter().collect(), String::new()),
+        };
         let Some(node) = serving_node(store, spec, &candidates) else {
+            if let Some(why) = problem {
+                bail!("{}", shown(&why));
+            }
             bail!("`{store}`{place} can't be reached now: no node that serves it responds");
         };
         let on_node = || format!("`{store}`{place} on {}", shown(&nodes.names().short(node.id)));
