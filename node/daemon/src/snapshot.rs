@@ -102,7 +102,7 @@ impl SnapshotSources {
             view: &view,
             desired: &desired,
             apps: &apps,
-            homes: &homes::by_store(&homes, &view),
+            homes: &homes::by_store(&homes, desired.homes(), &view),
             versions: &|app| are_counted.then(|| records.versions(app)),
             update: &|app, site| match at_sites.get(app) {
                 Some(findings) => {

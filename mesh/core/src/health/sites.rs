@@ -71,6 +71,11 @@ pub(super) fn assess<'a>(
         if health.state == ServiceState::NoContact {
             // Whatever it reported is outdated, unlike what the records say.
             health.findings.retain(|finding| recorded.contains(finding));
+            // No contact can return to a site whose last node has left it with its data.
+            let is_empty = health.site.is_some_and(|site| deployment.nodes_at(site).is_empty());
+            if is_empty && !health.findings.is_empty() {
+                health.state = ServiceState::Failing;
+            }
         }
         let oldest = health.declarations.first().zip(app.update.as_ref());
         if oldest.is_some_and(|(oldest, update)| *oldest <= update.since) {

@@ -82,6 +82,13 @@ fn a_shop_whose_tills_were_all_shut_down_keeps_its_row() {
 }
 
 #[test]
+fn a_shop_whose_only_till_has_left_it_with_the_data_fails() {
+    let mut chain = Chain::new(&["north"]);
+    chain.unusable.push(("south", "its home has left"));
+    assert_eq!(site(&chain, "south"), (Failing, "its home has left".into()));
+}
+
+#[test]
 fn a_shop_that_is_cut_off_serves_unless_it_needs_the_office() {
     let mut chain = Chain::new(&["north"]);
     chain.lose("hq");

@@ -55,8 +55,10 @@ fn elected(instance: &StoreInstance, state: &HomeState, view: &View) -> DataLoca
 /// were all revoked is gone.
 pub(super) fn by_store<'a>(
     locations: &'a BTreeMap<StoreInstance, DataLocation>,
+    directory: &HomeDirectory,
     view: &View,
 ) -> StoreLocations<'a> {
+    let held: BTreeSet<&StoreInstance> = directory.holders().map(|(one, _)| one).collect();
     let labels = super::described(view).flat_map(|node| &node.about.labels);
     let known: BTreeSet<SiteRef<'_>> =
         labels.map(|(label, name)| SiteRef { label, name }).collect();
@@ -64,7 +66,7 @@ pub(super) fn by_store<'a>(
     for (instance, location) in locations {
         let site = instance.site.as_ref().map(|at| SiteRef { label: &at.label, name: &at.value });
         // A leaf may still have the records of sites that it no longer sees.
-        let has_data = matches!(location, DataLocation::On(_)) && !view.is_partial;
+        let has_data = held.contains(instance) && !view.is_partial;
         if has_data || site.is_none_or(|site| known.contains(&site)) {
             stores.entry(instance.store.clone()).or_default().insert(site, location.clone());
         }
