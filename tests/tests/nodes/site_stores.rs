@@ -93,7 +93,7 @@ async fn a_new_shop_gets_one_store_which_moves_within_it_and_outlives_its_app() 
     assert!(said.contains("moved counter/counts of cell=east to"), "{said}");
     assert_eq!([visit(&one).await, visit(&two).await], [3, 4]);
     let refused = office.verb(["store", "mv", STORE, "--to", office.id()]).await.refused();
-    assert!(refused.contains("cell=hq"), "{refused}");
+    assert!(refused.contains("does not carry the labels"), "{refused}");
     eventually("only the new home has the store", PATIENCE, async || {
         let rows: Vec<Value> =
             office.verb(["store", "ls", "--cell", "east", "--json"]).await.json();

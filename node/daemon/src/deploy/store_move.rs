@@ -57,12 +57,7 @@ impl Deployer {
         let labels = view.node(to).map(|node| &node.about.labels);
         let carries = |wanted: &Labels| labels.is_some_and(|labels| carries(labels, wanted));
         if !labels.is_some_and(|labels| spec.on.matches(labels)) {
-            let why = format!(
-                "node {} does not carry the labels that `{store}` asks for, {:#}; change them in the app first",
-                to.short(),
-                spec.on
-            );
-            return Err(unknown(why));
+            return Err(unknown(lacks_labels(store, spec, to)));
         }
         let links = desired.links().iter().filter(|(_, _, target)| target.to == *store);
         let links = links.filter(|(_, _, target)| !carries(&target.options.require));
@@ -88,6 +83,9 @@ fn elected_home(
     to: Option<&NodeView>,
 ) -> Result<(NodeId, Option<StoreSite>), String> {
     let to = to.ok_or_else(|| format!("`{store}` can't move: the new home is not known here"))?;
+    if !spec.on.matches(&to.about.labels) {
+        return Err(lacks_labels(store, spec, to.id));
+    }
     let per = spec.per.as_deref();
     let instance = StoreInstance::of(store.clone(), per, &to.about.labels).ok_or_else(|| {
         let (node, label) = (to.id.short(), per.unwrap_or_default());
@@ -95,10 +93,25 @@ fn elected_home(
     })?;
     match desired.homes().state(&instance, &spec.on) {
         HomeState::Home(home) | HomeState::Waiting(HomeWait::Relabelled(home)) => {
-            Ok((home, instance.site))
+            match desired.homes().held_by(to.id, store).filter(|held| **held != instance) {
+                Some(held) => Err(format!(
+                    "{instance} can't move to node {}, which has the data of {held}: restore that node's label, or \
+                     first move that data to a node of its site",
+                    to.id.short()
+                )),
+                None => Ok((home, instance.site)),
+            }
         }
         state => Err(state.problem(&instance).unwrap_or_default()),
     }
+}
+
+fn lacks_labels(store: &ComponentId, spec: &ProviderSpec, node: NodeId) -> String {
+    format!(
+        "node {} does not carry the labels that `{store}` asks for, {:#}; change them in the app first",
+        node.short(),
+        spec.on
+    )
 }
 
 fn written(labels: &Labels) -> String {
