@@ -33,6 +33,9 @@ pub struct StoreInfo {
     /// Whether damage was found in it. Its size may be incomplete then.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub damaged: bool,
+    /// Whether this is a copy whose data was never handed to another home.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_copy: bool,
     /// The size of the data.
     #[serde(flatten)]
     pub size: StoreSize,

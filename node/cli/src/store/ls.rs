@@ -55,6 +55,9 @@ pub(super) struct Row {
     pub(super) switched_to: Option<ComponentId>,
     /// Whether damage was found in it.
     pub(super) damaged: bool,
+    /// Whether it is a copy whose data was never handed to another home.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) only_copy: bool,
     /// The number of keys, rows or objects; `null` if the node has not reported it.
     pub(super) entries: Option<u64>,
     /// The bytes of keys and values.
@@ -97,6 +100,7 @@ impl Ls {
                 state: StoreState::Home,
                 switched_to: None,
                 damaged: failure.is_some_and(|why| Reason::Damaged.matches(why)),
+                only_copy: false,
                 entries: nothing,
                 bytes: nothing,
             });
@@ -184,7 +188,7 @@ pub(super) async fn stored(
     for (node, answer) in answers {
         match answer.and_then(|answer| answer.map_err(|error: ClientError| error.to_string())) {
             Ok(stores) => rows.extend(stores.into_iter().map(
-                |StoreInfo { store, site, state, switched_to, damaged, size }| {
+                |StoreInfo { store, site, state, switched_to, damaged, only_copy, size }| {
                     let (entries, bytes) =
                         ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
                     Row {
@@ -195,6 +199,7 @@ pub(super) async fn stored(
                         state,
                         switched_to,
                         damaged,
+                        only_copy,
                         entries,
                         bytes,
                     }
@@ -216,6 +221,9 @@ impl Row {
             (StoreState::Home, false) => "its home can't be reached".into(),
             (StoreState::Undeclared, _) => "no app declares it".into(),
             (StoreState::Arriving, _) => "on its way here".into(),
+            (StoreState::Copy, _) if self.only_copy => {
+                "unused data that no home has received".into()
+            }
             (StoreState::Copy, _) => "an old copy".into(),
             (StoreState::Switched, _) => {
                 format!(

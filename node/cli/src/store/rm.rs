@@ -22,7 +22,7 @@ pub(crate) struct Rm {
     /// The store.
     #[arg(value_name = "APP/STORE")]
     store: ComponentId,
-    /// For a declared store, delete the old copies on nodes other than its home.
+    /// For a declared store, delete the old copies and unused data on nodes other than its home.
     #[arg(long)]
     copies: bool,
     /// Don't ask for confirmation.
@@ -97,7 +97,12 @@ impl Rm {
                 let site =
                     row.site.as_ref().map(|site| format!(" of {}", shown(&site.to_string())));
                 let site = site.unwrap_or_default();
-                format!("{entries} entries ({size}){site} on node {}", names.short(row.node))
+                let only = if row.only_copy {
+                    " (the only copy: no home has received this data)"
+                } else {
+                    ""
+                };
+                format!("{entries} entries ({size}){site} on node {}{only}", names.short(row.node))
             })
             .collect();
         let what = format!("this deletes `{}` permanently: {}", self.store, what.join(", "));

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{StoreInstance, StoreSite};
+use wattle_contracts::record::{HomeRole, StoreInstance, StoreSite};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_api::{StoreInfo, StoreState};
 use wattle_node_local::store_report::StoreSize;
@@ -54,7 +54,15 @@ impl StoreAdmin {
                 _ => None,
             };
             let site = self.site_of(&desired, &store);
-            stores.push(StoreInfo { store, site, state, switched_to, damaged, size });
+            stores.push(StoreInfo {
+                store,
+                site,
+                state,
+                switched_to,
+                damaged,
+                only_copy: false,
+                size,
+            });
         }
         let files = &self.provider_files;
         for store in files.providers()?.into_iter().filter(&wanted) {
@@ -74,7 +82,15 @@ impl StoreAdmin {
                 note_damage();
                 0
             });
-            stores.push(StoreInfo { store, site, state, switched_to: None, damaged, size });
+            stores.push(StoreInfo {
+                store,
+                site,
+                state,
+                switched_to: None,
+                damaged,
+                only_copy: false,
+                size,
+            });
         }
         // An elected home stays the home without data, until the store is deleted.
         let held = desired.homes().holders().filter(|(_, node)| *node == self.state.id());
@@ -88,9 +104,16 @@ impl StoreAdmin {
                     state,
                     switched_to: None,
                     damaged: false,
+                    only_copy: false,
                     size,
                 });
             }
+        }
+        // Only a move or a switch hands over the data of an elected store, and both leave a record.
+        for info in stores.iter_mut().filter(|info| info.state == StoreState::Copy) {
+            let is_elected = desired.elected_store(&info.store).is_some()
+                || desired.target(&info.store).is_ok_and(|target| target.per().is_some());
+            info.only_copy = is_elected && tables.handoff(&info.store.to_string())?.is_none();
         }
         Ok(stores)
     }
@@ -106,8 +129,13 @@ impl StoreAdmin {
         }
     }
 
-    /// The site for which this node has the data of `store` as its home.
+    /// The site for which this node has the data of `store`, as its home or as one that has resigned.
     fn site_of(&self, desired: &DesiredState, store: &ComponentId) -> Option<StoreSite> {
-        desired.homes().held_by(self.state.id(), store)?.site.clone()
+        let claims = desired.homes().claims(self.state.id())?;
+        let resigned = claims.roles.iter().find(|(one, role)| {
+            one.store == *store && matches!(role, HomeRole::Gave { attempt: None, .. })
+        });
+        let resigned = resigned.map(|(one, _)| one).filter(|one| one.is_used_by(&claims.labels));
+        claims.held(store).or(resigned)?.site.clone()
     }
 }
