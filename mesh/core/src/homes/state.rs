@@ -69,8 +69,8 @@ impl HomeState {
             Self::Home(_) => return None,
             Self::Conflict(homes) => {
                 return Some(format!(
-                    "{instance} has {} homes with separate data, on {}: relabel the nodes that belong to another site, \
-                     or choose the home that stays: {assign} NODE",
+                    "{instance} has {} homes with separate data, on {}: relabel the nodes that belong to another site \
+                     (with a new invitation, if theirs binds the label), or choose the home that stays: {assign} NODE",
                     homes.len(),
                     listed(homes)
                 ));
