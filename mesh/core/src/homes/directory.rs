@@ -76,10 +76,15 @@ impl<'a> HomeDirectoryBuilder<'a> {
         });
         for (version, claims) in self.claims {
             let node = this.present(version.writer);
-            // A node can't claim its way into another site than the one that it was invited to.
-            if this.invited.get(&node).is_none_or(|bound| bound.matches(&claims.labels)) {
-                this.nodes.insert(node, (version, Arc::clone(claims)));
+            let mut claims = Arc::clone(claims);
+            // A node can't claim its way into another site than the one that it was invited to. Its roles stay: after a
+            // new invitation, it still has the data of its former site.
+            if let Some(bound) = this.invited.get(&node).filter(|it| !it.matches(&claims.labels)) {
+                let claims = Arc::make_mut(&mut claims);
+                claims.labels.extend(bound.clone());
+                (claims.is_introduced, claims.is_relabelled) = (false, true);
             }
+            this.nodes.insert(node, (version, claims));
         }
         this
     }
