@@ -293,6 +293,12 @@ impl Machine {
         cx.wake(cx.now, Wake::Messages);
     }
 
+    /// The reason why the messages of `group` wait, if it is known.
+    pub(crate) fn delivery_problem(&self, group: &Group) -> Option<String> {
+        let mut all = self.messages.outbox.status(OutboxTime(0)).into_iter();
+        all.find(|status| status.group == *group)?.problem
+    }
+
     /// Number of messages waiting in the outbox.
     pub(crate) fn waiting_messages(&self) -> usize {
         let status = self.messages.outbox.status(OutboxTime(0));

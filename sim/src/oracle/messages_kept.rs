@@ -65,8 +65,11 @@ impl Oracle for MessagesKept {
             } else if let (Some(up), Some(calm)) = (up, calm)
                 && now >= calm.max(up).max(*at).plus(within)
             {
+                let why =
+                    scene.mesh.machine(*publisher).and_then(|node| node.delivery_problem(group));
+                let why = why.map(|why| format!(": {why}")).unwrap_or_default();
                 let text = format!(
-                    "message {} of {name} for {group} is not handled {within:?} after the last fault",
+                    "message {} of {name} for {group} is not handled {within:?} after the last fault{why}",
                     id.sequence
                 );
                 self.findings.breach(now, *publisher, None, text);

@@ -147,11 +147,10 @@ async fn an_unlinked_import_is_refused_with_the_available_targets() {
 
     assert!(a.apps().await.apps.is_empty());
 
-    // A store for which no node can be the home.
+    // A store for which no node can be the home waits for one, so the app does not run yet.
     let nowhere = ManifestText::of_example("counter").on("provider.counts", "mars");
     let said = a.apply(&nowhere.write(&mesh, "app.toml").await).await.refused();
-    assert!(said.contains("name=mars") && said.contains("name=a"), "{said}");
-    assert!(a.apps().await.apps.is_empty());
+    assert!(said.contains("is declared, but") && said.contains("name=mars"), "{said}");
 
     // A component that no node can run is accepted with a notice, since such a node may join later.
     let nowhere = ManifestText::of_example("shop").on("component.pricing", "mars");

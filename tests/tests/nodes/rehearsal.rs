@@ -29,7 +29,7 @@ async fn a_run_is_reported_as_text_and_as_html() {
     let file = scenario("hostile-neighbour.toml");
     let said = wattle(["sim", "run", &file, "--report", page.to_str().unwrap()]).await.ok();
     assert!(said.starts_with("A hostile neighbour\nseed 12: 15 min in "), "{said}");
-    assert!(said.contains("\ntrace sha256:") && said.contains("converge        held"), "{said}");
+    assert!(said.contains("\ntrace sha256:") && said.contains("converge           held"), "{said}");
     let page = std::fs::read_to_string(page).unwrap();
     assert!(page.starts_with("<!doctype html>") && page.contains("A hostile neighbour"));
 }

@@ -30,7 +30,9 @@ impl Office {
     /// Invites a till into the shop `cell`, and starts it.
     async fn add_till(&self, name: &'static str, cell: &str, place: Place) -> Machine {
         let labels = format!("cell={cell},role=till");
-        let invitation = self.machine.wattle(&["invite", "--labels", &labels]).await.ok();
+        let office = self.machine.place.join_address();
+        let invitation =
+            self.machine.run(&["invite", "--labels", &labels, "--join", &office]).await.ok();
         let token = invitation.split_whitespace().find(|word| word.starts_with("wattle-invite:"));
         let mut till = Machine::new(&self.folder, name, "office", place);
         till.up(&["--name", name, "--invite", token.unwrap()]).await;

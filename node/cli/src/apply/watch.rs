@@ -51,6 +51,11 @@ enum NotRunning {
     #[error("`{}` is declared, but {id} can't run everywhere it should: {why}", .id.app)]
     Unplaced { id: ComponentId, why: String },
     #[error(
+        "`{}` is declared, but the store {id} waits for a node with the labels {on}; calls to it fail until one has joined",
+        .id.app
+    )]
+    NoHome { id: ComponentId, on: String },
+    #[error(
         "`{app}` is declared, but after {seconds} s these are not running yet: {components}; \
          see: wattle apps"
     )]
@@ -95,6 +100,7 @@ pub(super) async fn until_running(
             }
             let nodes: NodesReply = client.get("/v1/nodes").await.with_context(lost)?;
             check_sleepers(info, &nodes.nodes)?;
+            check_stores(info, &nodes.nodes)?;
             let mut notes: Vec<String> = unreachable_replicas(name, &nodes).into_iter().collect();
             match (state, &info.update) {
                 (State::Paused, Some(UpdateInfo { proven, nodes, .. })) => notes.push(format!(
@@ -130,6 +136,17 @@ fn check_sleepers(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
         if !nodes.iter().any(|node| is_alive(node) && carries(&node.labels, &component.on)) {
             let why = format!("no live node has the labels {}", selector(&component.on));
             return Err(NotRunning::Unplaced { id: component.id.clone(), why });
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a store has no home, and no node that could become one.
+fn check_stores(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
+    let homeless = app.providers.iter().filter(|one| one.is_store && one.home.is_none());
+    for store in homeless.filter(|store| store.per.is_none()) {
+        if !nodes.iter().any(|node| is_alive(node) && carries(&node.labels, &store.on)) {
+            return Err(NotRunning::NoHome { id: store.id.clone(), on: selector(&store.on) });
         }
     }
     Ok(())
