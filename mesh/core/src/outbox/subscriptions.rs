@@ -204,7 +204,8 @@ impl Subscriptions {
 
     /// Whether `group` may be given messages about `subject`.
     pub fn takes(&self, group: &Group, subject: &Subject) -> bool {
-        self.outlets.contains(group) || self.matching(subject).any(|other| other.group == *group)
+        let group = group.declared();
+        self.outlets.contains(&group) || self.matching(subject).any(|other| other.group == group)
     }
 
     /// Whether `component` handles messages about `subject`, for any group.
