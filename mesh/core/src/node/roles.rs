@@ -159,7 +159,15 @@ impl<C: Copy + Ord> MeshNode<C> {
         // Unreachable nodes count too: a cell stays a hub while its server restarts.
         let own = self.membership.nodes().map(MemberState::id);
         let own = own.filter(|node| self.is_near(*node) && self.remote_member(*node).is_none());
-        let own: Vec<NodeId> = own.filter(|node| host.is_member(*node)).collect();
+        // After a restart, the remembered nodes of the office count as near until they are met.
+        let is_known = |node: NodeId| {
+            node == self.config.id
+                || self.cells.announced.contains_key(&node)
+                || self.statements(node).is_some()
+                || self.own_summary.sighting(node).is_some()
+        };
+        let own: Vec<NodeId> =
+            own.filter(|node| host.is_member(*node) && is_known(*node)).collect();
         let joined = |node: NodeId| host.joined_at(node).map_or(u64::MAX, |at| at.0);
         let age = (own.iter().copied().map(joined).min().unwrap_or(u64::MAX), &self.config.cell);
         let hubs = self.cells.cells.hubs().map(|(cell, summary)| {
