@@ -167,8 +167,10 @@ impl Mesh {
             ));
         }
         // An operator may query every node, which is no reason to connect to all of them.
-        let is_operator = matches!(header.route.source, Source::Operator);
-        let known = if is_operator { self.inner.peers.route(to) } else { None };
+        let contract = &header.route.contract;
+        let is_question = matches!(header.route.source, Source::Operator)
+            && (contract.namespace(), contract.package()) == ("wattle", "node");
+        let known = if is_question { self.inner.peers.route(to) } else { None };
         let route = match known.or_else(|| self.inner.peers.route_for_call(to)) {
             Some(route) => route,
             None => {

@@ -32,7 +32,7 @@ use super::{NodeArgs, apps, logs, versions};
 /// The number of log lines that are shown for a failing app.
 const LOG_LINES: usize = 10;
 
-/// Show the status of an app at each site or, without an app, of the nodes.
+/// Show the status of an app at each site, or of the nodes.
 ///
 /// One screen shows whether the app serves, a row for each site (its state, version, last contact, messages and
 /// failures), where each component runs or why it doesn't, the URLs, the location of the data, and the last log lines if
