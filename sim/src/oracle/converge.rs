@@ -24,6 +24,8 @@ pub(super) struct Converge {
     due: BTreeMap<RecordKey, Change>,
     /// The version last found on all nodes, and the start of the fault-free period at that time.
     found: BTreeMap<RecordKey, (Version, Time)>,
+    /// The time of the last write, which may not be acknowledged yet.
+    last_write: Option<Time>,
 }
 
 impl Oracle for Converge {
@@ -37,6 +39,9 @@ impl Oracle for Converge {
     }
 
     fn see(&mut self, event: &TimedEvent, _scene: &mut Scene<'_>) {
+        if matches!(event.what, SimEvent::Wrote { .. }) {
+            self.last_write = Some(event.at);
+        }
         if let SimEvent::Acknowledged { key, version, .. } = &event.what {
             let change = (*version, event.at, event.node);
             self.young.entry(key.clone()).or_default().push_back(change);
@@ -77,7 +82,8 @@ impl Oracle for Converge {
         self.look(scene);
         let within = scene.scenario.expect.converge;
         let now = scene.mesh.now();
-        let is_settled = self.young.values().all(VecDeque::is_empty);
+        let is_settled = self.young.values().all(VecDeque::is_empty)
+            && self.last_write.is_none_or(|at| now >= at.plus(within));
         if !scene.is_calm_for(within) || !is_settled {
             return;
         }

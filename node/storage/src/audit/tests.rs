@@ -153,9 +153,9 @@ fn the_oldest_entries_are_dropped_and_the_log_records_that() {
     let long = "x".repeat(20_000);
     for n in 0..1200 {
         audit.note(stopped(&format!("{n} {long}")));
-        // Not faster than it writes.
-        if n % 100 == 0 {
-            std::thread::sleep(Duration::from_millis(50));
+        // A writer that falls behind writes larger batches, and so fewer and larger files.
+        while n % 100 == 0 && audit.head().borrow().number < n {
+            std::thread::sleep(Duration::from_millis(5));
         }
     }
     audit.close();
