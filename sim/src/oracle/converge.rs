@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use wattle_contracts::record::{RecordKey, Version};
 use wattle_mesh_core::clock::MAX_AHEAD;
+use wattle_mesh_core::records::is_scoped;
 use wattle_mesh_core::time::Time;
 
 use super::{Oracle, OracleFindings, Scene};
@@ -53,8 +54,11 @@ impl Oracle for Converge {
         let (now, Some(calm)) = (scene.mesh.now(), scene.calm) else { return };
         self.mark_due(now, calm, within);
         let nodes = scene.steady(within);
+        // A leaf that has lost its hubs may have become a relay, and needs the time to fetch the reports of other leaves.
+        let mut specs = scene.scenario.apps.iter().flat_map(|one| one.app.components.values());
+        let may_catch_up = specs.any(|spec| spec.per.is_some()) && !scene.is_calm_for(within);
         for (key, (version, at, by)) in &self.due {
-            if self.found.get(key) == Some(&(*version, calm)) {
+            if self.found.get(key) == Some(&(*version, calm)) || (may_catch_up && is_scoped(key)) {
                 continue;
             }
             let holds = |number: &usize| {
