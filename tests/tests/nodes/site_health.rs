@@ -27,14 +27,11 @@ async fn serving_failing_and_no_contact_are_kept_apart() {
     let mesh = TestMesh::new().await;
     let node = |name: &str, cell| mesh.node(name).args(["--name", name]).label("cell", cell).http();
     let till = |name, cell| node(name, cell).label("role", "till");
-    let nodes = [
-        node("office", "hq"),
-        till("n1", "north"),
-        till("n2", "north"),
-        till("s1", "south"),
-        till("s2", "south"),
-    ];
-    let [mut office, n1, n2, s1, s2] = Up::start_all(nodes).await;
+    // An office that runs nothing is the hub only if it is the oldest cell.
+    let mut office = node("office", "hq").start().await;
+    let nodes =
+        [till("n1", "north"), till("n2", "north"), till("s1", "south"), till("s2", "south")];
+    let [n1, n2, s1, s2] = Up::start_all(nodes).await;
     office.sees(&[&n1, &n2, &s1, &s2], PATIENCE).await;
     let per_shop = "on = { role = \"till\" }\nper = \"cell\"";
     let app = ManifestText::of_example("counter")
