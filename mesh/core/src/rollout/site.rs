@@ -111,6 +111,8 @@ impl<'a> Situation<'a> {
         let removed = staged.as_ref().map(|(_, plan, _)| plan.removed).unwrap_or_default();
         let of_unit = verdicts.unit(&app.name, &unit, removed);
         let mut held = of_unit.held();
+        // A neighbour's verdict may arrive before the declaration that it is about.
+        held.retain(|(node, version)| *node == me || version.since <= at);
         if held.is_empty() {
             // The node may have been in another unit.
             let own = verdicts.get(me, &app.name).map(|verdict| (me, verdict));
@@ -156,7 +158,8 @@ impl<'a> Situation<'a> {
             && running.since < previous.since
             && !self.unit.has_rejected(&previous.id);
         // Otherwise the unit goes on as if it had not heard of the update.
-        match self.unit.latest().filter(|latest| latest.since >= running.since) {
+        match self.unit.latest().filter(|latest| (running.since..=self.at).contains(&latest.since))
+        {
             Some(latest) if !catches_up || latest.id == previous.id => (latest.clone(), false),
             _ if catches_up => (previous, false),
             _ => (running.clone(), true),
