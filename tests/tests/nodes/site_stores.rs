@@ -109,9 +109,19 @@ async fn a_new_shop_gets_one_store_which_moves_within_it_and_outlives_its_app() 
     let refused = office.verb(["apply", shared.to_str().unwrap()]).await.refused();
     assert!(refused.contains("changing `per`"), "{refused}");
     office.verb(["rm", "counter"]).await.ok();
+    for till in [&one, &two] {
+        eventually("the shop has removed the app", PATIENCE, async || {
+            let answer = get(till.http().await, "a", "/").await;
+            holds(answer.status == 404, answer)
+        })
+        .await;
+    }
     office.verb(["apply", "--wait", "0", "--at-once", &path]).await.ok();
+    // `--wait 0` returns before the shop has the declaration, so the office stays until it has.
+    let last = visit(&one).await.max(visit(&two).await);
+    assert!(last > 5, "the count started again: {last}");
     drop(office);
-    assert!(visit(&one).await > 4);
+    assert!(visit(&one).await > last);
 }
 
 #[tokio::test]
