@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result};
 use wattle_contracts::id::{AppName, ComponentId};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
-    AppInfo, AppsReply, Client, ComponentInfo, MemberStatus, NodeInfo, NodesReply, Status,
-    UpdateInfo, UpdateState,
+    AppInfo, AppsReply, Client, ComponentInfo, MemberStatus, NodeInfo, NodesReply, ProviderInfo,
+    Status, UpdateInfo, UpdateState,
 };
 
 use super::{Changes, SignedApp, State};
@@ -56,6 +56,11 @@ enum NotRunning {
     )]
     NoHome { id: ComponentId, on: String },
     #[error(
+        "`{app}` is declared, but the nodes have not elected a home for the store {id}; calls to it fail until they \
+         have; see: wattle store ls {app}"
+    )]
+    NotElected { app: AppName, id: ComponentId },
+    #[error(
         "`{app}` is declared, but after {seconds} s these are not running yet: {components}; \
          see: wattle apps"
     )]
@@ -82,6 +87,7 @@ pub(super) async fn until_running(
     let deadline = app.manifest().update.time();
     let mut watch = Watch::new(name.clone(), command.clone(), patience, pause, deadline);
     let (begun, mut checked) = (Instant::now(), Instant::now());
+    let mut electing = None;
     loop {
         let asked = Instant::now();
         let reply: AppsReply = client.get("/v1/apps").await.with_context(lost)?;
@@ -101,6 +107,16 @@ pub(super) async fn until_running(
             let nodes: NodesReply = client.get("/v1/nodes").await.with_context(lost)?;
             check_sleepers(info, &nodes.nodes)?;
             check_stores(info, &nodes.nodes)?;
+            if let Some(store) = homeless_stores(info).next().filter(|_| state != State::Paused) {
+                let waited = electing.get_or_insert_with(Instant::now).elapsed();
+                if patience.map_or(waited > START_TIMEOUT, |patience| begun.elapsed() >= patience) {
+                    return Err(
+                        NotRunning::NotElected { app: name.clone(), id: store.id.clone() }.into()
+                    );
+                }
+                tokio::time::sleep(POLL_INTERVAL.max(queried * 2)).await;
+                continue;
+            }
             let mut notes: Vec<String> = unreachable_replicas(name, &nodes).into_iter().collect();
             match (state, &info.update) {
                 (State::Paused, Some(UpdateInfo { proven, nodes, .. })) => notes.push(format!(
@@ -141,10 +157,14 @@ fn check_sleepers(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
     Ok(())
 }
 
+/// The stores without `per` that have no home yet.
+fn homeless_stores(app: &AppInfo) -> impl Iterator<Item = &ProviderInfo> {
+    app.providers.iter().filter(|one| one.is_store && one.per.is_none() && one.home.is_none())
+}
+
 /// Fails if a store has no home, and no node that could become one.
 fn check_stores(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
-    let homeless = app.providers.iter().filter(|one| one.is_store && one.home.is_none());
-    for store in homeless.filter(|store| store.per.is_none()) {
+    for store in homeless_stores(app) {
         if !nodes.iter().any(|node| is_alive(node) && carries(&node.labels, &store.on)) {
             return Err(NotRunning::NoHome { id: store.id.clone(), on: selector(&store.on) });
         }
