@@ -10,6 +10,7 @@ mod request_error;
 mod sql;
 mod sql_script;
 mod store_access;
+mod stored_value;
 
 pub use blob::{BlobOperation, BlobReply, BlobRequest, ObjectId, ObjectInfo};
 pub use migration::{MigrationSet, MigrationSetError, MigrationStatus};
@@ -19,6 +20,7 @@ pub use sql::{
     SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlRows, SqlStatement, SqlValue,
 };
 pub use sql_script::{ScriptError, ScriptStatement, SqlDialect};
+pub use stored_value::{Counter, CounterError, StoredValue, ValueChange};
 
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +58,105 @@ pub enum KeyValueOperation {
     SetMany(#[serde(with = "wire::at_once")] Vec<(String, Vec<u8>)>),
     /// `batch.delete-many`.
     DeleteMany(Vec<String>),
+    /// `atomics.increment` by a negative number.
+    Decrement(String, u64),
+    /// `atomics.swap`. The reply is `Done` or `Mismatch`.
+    Swap {
+        /// The key.
+        key: String,
+        /// The value that the key must have, or `None` if it must be missing.
+        #[serde(with = "wire::at_once")]
+        expected: Option<Vec<u8>>,
+        /// The new value.
+        #[serde(with = "wire::at_once")]
+        value: Vec<u8>,
+    },
+    /// `expiry.set-expiring`.
+    SetExpiring {
+        /// The key.
+        key: String,
+        /// The value.
+        #[serde(with = "wire::at_once")]
+        value: Vec<u8>,
+        /// The time after which the key expires.
+        ttl_millis: u64,
+    },
+    /// `expiry.expire`. The reply is `Exists`.
+    Expire {
+        /// The key.
+        key: String,
+        /// The time after which the key expires, or `None` to keep it for good.
+        ttl_millis: Option<u64>,
+    },
+    /// `expiry.time-to-live`.
+    TimeToLive(String),
+}
+
+impl KeyValueOperation {
+    /// Whether the operation may change the store.
+    pub fn is_write(&self) -> bool {
+        !matches!(
+            self,
+            Self::Open
+                | Self::Get(_)
+                | Self::Exists(_)
+                | Self::ListKeys(_)
+                | Self::GetMany(_)
+                | Self::TimeToLive(_)
+        )
+    }
+
+    /// Whether the operation sets or reads an expiry.
+    pub fn is_expiry(&self) -> bool {
+        matches!(self, Self::SetExpiring { .. } | Self::Expire { .. } | Self::TimeToLive(_))
+    }
+
+    /// Whether nodes of earlier releases can't decode the operation.
+    pub fn needs_release_0_3(&self) -> bool {
+        self.is_expiry() || matches!(self, Self::Decrement(..) | Self::Swap { .. })
+    }
+
+    /// The key of an operation on one key.
+    pub fn key(&self) -> Option<&String> {
+        match self {
+            Self::Get(key)
+            | Self::Set(key, _)
+            | Self::Delete(key)
+            | Self::Exists(key)
+            | Self::Increment(key, _)
+            | Self::Decrement(key, _)
+            | Self::Swap { key, .. }
+            | Self::SetExpiring { key, .. }
+            | Self::Expire { key, .. }
+            | Self::TimeToLive(key) => Some(key),
+            Self::Open
+            | Self::ListKeys(_)
+            | Self::GetMany(_)
+            | Self::SetMany(_)
+            | Self::DeleteMany(_) => None,
+        }
+    }
+
+    /// All keys that the operation names.
+    pub fn keys(&self) -> impl Iterator<Item = &String> + Clone {
+        let (keys, pairs): (&[String], &[(String, Vec<u8>)]) = match self {
+            Self::GetMany(keys) | Self::DeleteMany(keys) => (keys, &[]),
+            Self::SetMany(pairs) => (&[], pairs),
+            _ => (&[], &[]),
+        };
+        self.key().into_iter().chain(keys).chain(pairs.iter().map(|(key, _)| key))
+    }
+
+    /// The sizes of all values that the operation carries.
+    pub fn value_sizes(&self) -> impl Iterator<Item = usize> + Clone {
+        let (value, expected, pairs): (_, _, &[(String, Vec<u8>)]) = match self {
+            Self::Set(_, value) | Self::SetExpiring { value, .. } => (Some(value), None, &[]),
+            Self::Swap { expected, value, .. } => (Some(value), expected.as_ref(), &[]),
+            Self::SetMany(pairs) => (None, None, pairs),
+            _ => (None, None, &[]),
+        };
+        value.into_iter().chain(expected).chain(pairs.iter().map(|(_, value)| value)).map(Vec::len)
+    }
 }
 
 impl KeyValueRequest {
@@ -71,6 +172,8 @@ impl KeyValueRequest {
     /// The maximum total size of the values that one operation writes or returns, in bytes. Neither
     /// side ever buffers more than one value of the maximum size.
     pub const MAX_VALUES: usize = Self::MAX_VALUE;
+    /// The longest time to live, in milliseconds: 100 years.
+    pub const MAX_TTL_MILLIS: u64 = 36_525 * 24 * 60 * 60 * 1_000;
 
     /// Checks the limits common to all stores. Both the sender and the store check, since the store trusts no caller.
     pub fn check(&self) -> Result<(), RequestError> {
@@ -79,34 +182,23 @@ impl KeyValueRequest {
         if bucket.len() > Self::MAX_BUCKET {
             return Err(RequestError::BucketTooLong);
         }
-        let (count, longest) = match operation {
-            Op::Open | Op::ListKeys(_) => (0, 0),
-            Op::Get(key)
-            | Op::Set(key, _)
-            | Op::Delete(key)
-            | Op::Exists(key)
-            | Op::Increment(key, _) => (1, key.len()),
-            Op::GetMany(keys) | Op::DeleteMany(keys) => (keys.len(), longest(keys.iter())),
-            Op::SetMany(pairs) => (pairs.len(), longest(pairs.iter().map(|(key, _)| key))),
-        };
+        let count = operation.keys().count();
         if count > Self::MAX_KEYS {
             return Err(RequestError::TooManyKeys(count));
         }
-        if longest > Self::MAX_KEY {
+        if longest(operation.keys()) > Self::MAX_KEY {
             return Err(RequestError::KeyTooLong);
         }
-        let (largest, together) = match operation {
-            Op::Set(_, value) => (value.len(), value.len()),
-            Op::SetMany(pairs) => {
-                let sizes = pairs.iter().map(|(_, value)| value.len());
-                (sizes.clone().max().unwrap_or(0), sizes.sum())
-            }
-            _ => (0, 0),
-        };
-        if largest > Self::MAX_VALUE {
+        if let Op::SetExpiring { ttl_millis, .. } | Op::Expire { ttl_millis: Some(ttl_millis), .. } =
+            operation
+            && !(1..=Self::MAX_TTL_MILLIS).contains(ttl_millis)
+        {
+            return Err(RequestError::TimeToLive(*ttl_millis));
+        }
+        if operation.value_sizes().any(|size| size > Self::MAX_VALUE) {
             return Err(RequestError::ValueTooLarge);
         }
-        Self::check_values(together)
+        Self::check_values(operation.value_sizes().sum())
     }
 
     /// Checks the total size of the values in one operation.
@@ -140,6 +232,12 @@ pub enum KeyValueReply {
     NoSuchStore,
     /// The WIT's `error.access-denied`, with the same restriction.
     AccessDenied,
+    /// The number after an increment, if it is negative.
+    Signed(i64),
+    /// A swap did not happen, because the key has this value, or none.
+    Mismatch(#[serde(with = "wire::at_once")] Option<Vec<u8>>),
+    /// The milliseconds until a key expires: `None` if it is missing, and `Some(None)` if it never expires.
+    TimeToLive(Option<Option<u64>>),
 }
 
 impl KeyValueReply {
@@ -148,7 +246,7 @@ impl KeyValueReply {
     pub fn within_bounds(self) -> Self {
         let wrong = |why: String| Self::Failed(format!("the store's response was rejected: {why}"));
         let values = match &self {
-            Self::Value(value) => value.as_ref().map_or(0, Vec::len),
+            Self::Value(value) | Self::Mismatch(value) => value.as_ref().map_or(0, Vec::len),
             Self::Values(values) => values.iter().flatten().map(|(_, value)| value.len()).sum(),
             Self::Keys(keys, _) if keys.len() > KeyValueRequest::MAX_KEYS => {
                 let (count, most) = (keys.len(), KeyValueRequest::MAX_KEYS);

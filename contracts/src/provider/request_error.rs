@@ -27,6 +27,9 @@ pub enum RequestError {
         KeyValueRequest::MAX_VALUES
     )]
     ValuesTooLarge,
+    /// A time to live has this many milliseconds, which is none or too many.
+    #[error("a time to live must be from 1 ms to 100 years, not {0} ms")]
+    TimeToLive(u64),
     /// The name of a container is invalid.
     #[error(
         "`{0}` is not the name of a container: it must have 1 to {max} letters, digits, `-`, `_` \

@@ -15,36 +15,39 @@ static ATOMICS: LazyLock<ContractId> =
 /// The contract of operations on several keys.
 static BATCH: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "batch"));
+/// The contract of keys that expire.
+static EXPIRY: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wattle", "keyvalue", "expiry"));
+
+impl Op {
+    /// The contract and the name of the function, as grants and traces spell it.
+    pub fn function(&self) -> (&'static ContractId, &'static str) {
+        match self {
+            Self::Open => (&*STORE, "open"),
+            Self::Get(_) => (&*STORE, "get"),
+            Self::Set(..) => (&*STORE, "set"),
+            Self::Delete(_) => (&*STORE, "delete"),
+            Self::Exists(_) => (&*STORE, "exists"),
+            Self::ListKeys(_) => (&*STORE, "list-keys"),
+            Self::Increment(..) | Self::Decrement(..) => (&*ATOMICS, "increment"),
+            Self::Swap { .. } => (&*ATOMICS, "swap"),
+            Self::GetMany(_) => (&*BATCH, "get-many"),
+            Self::SetMany(_) => (&*BATCH, "set-many"),
+            Self::DeleteMany(_) => (&*BATCH, "delete-many"),
+            Self::SetExpiring { .. } => (&*EXPIRY, "set-expiring"),
+            Self::Expire { .. } => (&*EXPIRY, "expire"),
+            Self::TimeToLive(_) => (&*EXPIRY, "time-to-live"),
+        }
+    }
+}
 
 impl KeyValueRequest {
     /// The access that the request needs: the contract, the function, the resources and the number of bytes.
     pub fn access(&self) -> (&'static ContractId, &'static str, AccessRequest<'_>, u64) {
-        let (contract, function) = match &self.operation {
-            Op::Open => (&*STORE, "open"),
-            Op::Get(_) => (&*STORE, "get"),
-            Op::Set(..) => (&*STORE, "set"),
-            Op::Delete(_) => (&*STORE, "delete"),
-            Op::Exists(_) => (&*STORE, "exists"),
-            Op::ListKeys(_) => (&*STORE, "list-keys"),
-            Op::Increment(..) => (&*ATOMICS, "increment"),
-            Op::GetMany(_) => (&*BATCH, "get-many"),
-            Op::SetMany(_) => (&*BATCH, "set-many"),
-            Op::DeleteMany(_) => (&*BATCH, "delete-many"),
-        };
-        let (keys, bytes): (Vec<&str>, usize) = match &self.operation {
-            Op::Open | Op::ListKeys(_) => (Vec::new(), 0),
-            Op::Get(key) | Op::Delete(key) | Op::Exists(key) | Op::Increment(key, _) => {
-                (vec![key], key.len())
-            }
-            Op::Set(key, value) => (vec![key], key.len() + value.len()),
-            Op::GetMany(keys) | Op::DeleteMany(keys) => {
-                (keys.iter().map(String::as_str).collect(), keys.iter().map(String::len).sum())
-            }
-            Op::SetMany(pairs) => (
-                pairs.iter().map(|(key, _)| key.as_str()).collect(),
-                pairs.iter().map(|(key, value)| key.len() + value.len()).sum(),
-            ),
-        };
+        let (contract, function) = self.operation.function();
+        let keys: Vec<&str> = self.operation.keys().map(String::as_str).collect();
+        let bytes: usize =
+            keys.iter().map(|key| key.len()).chain(self.operation.value_sizes()).sum();
         (contract, function, AccessRequest::Store { bucket: &self.bucket, keys }, bytes as u64)
     }
 }

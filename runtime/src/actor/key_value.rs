@@ -88,6 +88,11 @@ fn exported(operation: &Op) -> (&'static ContractId, &'static str) {
         Op::Delete(_) => (&STORE, "[method]bucket.delete"),
         Op::Exists(_) => (&STORE, "[method]bucket.exists"),
         Op::ListKeys(_) => (&STORE, "[method]bucket.list-keys"),
+        Op::Decrement(..)
+        | Op::Swap { .. }
+        | Op::SetExpiring { .. }
+        | Op::Expire { .. }
+        | Op::TimeToLive(_) => operation.function(),
         Op::Increment(..) => (&ATOMICS, "increment"),
         Op::GetMany(_) => (&BATCH, "get-many"),
         Op::SetMany(_) => (&BATCH, "set-many"),
@@ -129,6 +134,13 @@ impl Guest<'_> {
             Op::ListKeys(cursor) => {
                 let page: Result<KeyResponse, Error> = self.call((bucket, cursor)).await?;
                 page.map(|KeyResponse { keys, cursor }| KeyValueReply::Keys(keys, cursor))
+            }
+            Op::Decrement(..)
+            | Op::Swap { .. }
+            | Op::SetExpiring { .. }
+            | Op::Expire { .. }
+            | Op::TimeToLive(_) => {
+                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
             }
             Op::Increment(key, delta) => {
                 self.call((bucket, key, delta)).await?.map(KeyValueReply::Number)

@@ -79,18 +79,7 @@ fn rpc(kind: SpanKind, contract: &ContractId, function: &str, target: &Component
 
 /// An operation on a key-value store. Its keys are private to the app, and are omitted.
 pub(crate) fn key_value(bucket: &str, operation: &Op) -> SpanStart {
-    let name = match operation {
-        Op::Open => "open",
-        Op::Get(_) => "get",
-        Op::Set(..) => "set",
-        Op::Delete(_) => "delete",
-        Op::Exists(_) => "exists",
-        Op::ListKeys(_) => "list-keys",
-        Op::Increment(..) => "increment",
-        Op::GetMany(_) => "get-many",
-        Op::SetMany(_) => "set-many",
-        Op::DeleteMany(_) => "delete-many",
-    };
+    let (_, name) = operation.function();
     SpanStart::new(SpanKind::Client, format!("{name} {bucket}"))
         .with("db.system.name", SYSTEM)
         .with("db.operation.name", name)

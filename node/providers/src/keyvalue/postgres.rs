@@ -90,6 +90,13 @@ impl Postgres {
             Op::Delete(key) => self.delete(bucket, std::slice::from_ref(key)).await,
             Op::Exists(key) => self.exists(bucket, key).await.map(KeyValueReply::Exists),
             Op::ListKeys(cursor) => self.list(bucket, *cursor).await,
+            Op::Decrement(..)
+            | Op::Swap { .. }
+            | Op::SetExpiring { .. }
+            | Op::Expire { .. }
+            | Op::TimeToLive(_) => {
+                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
+            }
             Op::Increment(key, delta) => self.increment(bucket, key, *delta).await,
             Op::GetMany(keys) if keys.is_empty() => Ok(KeyValueReply::Values(Vec::new())),
             Op::GetMany(keys) => self.get_many(bucket, keys).await,

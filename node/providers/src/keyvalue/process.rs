@@ -38,6 +38,13 @@ impl Client {
                 let keys = answer.keys.ok_or_else(unexpected)?;
                 Ok(KeyValueReply::Keys(keys, answer.cursor))
             }
+            Op::Decrement(..)
+            | Op::Swap { .. }
+            | Op::SetExpiring { .. }
+            | Op::Expire { .. }
+            | Op::TimeToLive(_) => {
+                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
+            }
             Op::Increment(key, delta) => {
                 let (answer, _) =
                     self.change(Request::Increment { bucket, key, delta }, &[]).await?;

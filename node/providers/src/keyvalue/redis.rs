@@ -191,6 +191,15 @@ impl Redis {
                 return exists.map(KeyValueReply::Exists);
             }
             Op::ListKeys(cursor) => return self.list(connection, &request.bucket, *cursor).await,
+            Op::Decrement(..)
+            | Op::Swap { .. }
+            | Op::SetExpiring { .. }
+            | Op::Expire { .. }
+            | Op::TimeToLive(_) => {
+                return Ok(KeyValueReply::Failed(
+                    "this store does not support the operation".into(),
+                ));
+            }
             Op::Increment(key, delta) => {
                 let delta = i64::try_from(*delta).map_err(|_| Failure::Overflow(key.clone()))?;
                 let sum: i64 = connection.query(cmd("INCRBY").arg(at(key)).arg(delta)).await?;

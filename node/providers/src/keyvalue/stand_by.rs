@@ -235,7 +235,7 @@ impl<S: ReplicatedStore> WithStandBy<S> {
 }
 
 pub(crate) fn is_read(operation: &Op) -> bool {
-    matches!(operation, Op::Open | Op::Get(_) | Op::Exists(_) | Op::ListKeys(_) | Op::GetMany(_))
+    !operation.is_write()
 }
 
 fn note_back(away: &Mutex<Option<AwaySince>>) {

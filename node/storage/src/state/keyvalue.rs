@@ -152,6 +152,13 @@ impl KeyValueTables {
             Op::SetMany(pairs) => self.set(store, bucket, pairs).await,
             Op::Delete(key) => self.delete(store, bucket, vec![key]).await,
             Op::DeleteMany(keys) => self.delete(store, bucket, keys).await,
+            Op::Decrement(..)
+            | Op::Swap { .. }
+            | Op::SetExpiring { .. }
+            | Op::Expire { .. }
+            | Op::TimeToLive(_) => {
+                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
+            }
             Op::Increment(key, delta) => {
                 let bytes = key.len() as u64;
                 let (guard, losses) = (Arc::clone(&self.guard), self.database.losses().clone());

@@ -275,6 +275,13 @@ fn answer(values: &mut BTreeMap<String, Vec<u8>>, operation: Op) -> KeyValueRepl
             let page = rest.by_ref().take(1000).cloned().collect();
             return KeyValueReply::Keys(page, rest.next().map(|_| from + 1000));
         }
+        Op::Decrement(..)
+        | Op::Swap { .. }
+        | Op::SetExpiring { .. }
+        | Op::Expire { .. }
+        | Op::TimeToLive(_) => {
+            return KeyValueReply::Failed("this store does not support the operation".into());
+        }
         Op::Increment(key, delta) => {
             let number = |value: &Vec<u8>| std::str::from_utf8(value).unwrap().parse().unwrap();
             let sum = values.get(&key).map_or(0, number) + delta;

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
+use wattle_contracts::provider::{
+    KeyValueOperation as Op, KeyValueReply, KeyValueRequest, StoredValue, ValueChange,
+};
 
 use super::{SimulatedStore, StoreCall, StoreContext, StoreReply, StoreRequest, StoreResponse};
 
@@ -11,22 +13,20 @@ const PAGE: usize = KeyValueRequest::MAX_KEYS;
 
 /// The values of one store, by bucket and key.
 #[derive(Debug, Default)]
-pub(super) struct SimulatedKeyValue(BTreeMap<String, BTreeMap<String, Vec<u8>>>);
+pub(super) struct SimulatedKeyValue(BTreeMap<String, BTreeMap<String, StoredValue>>);
 
 impl SimulatedStore for SimulatedKeyValue {
     fn is_write(&self, request: &StoreRequest) -> bool {
         let StoreRequest::KeyValue(KeyValueRequest { operation, .. }) = request else {
             return false;
         };
-        matches!(
-            operation,
-            Op::Set(..) | Op::SetMany(_) | Op::Delete(_) | Op::DeleteMany(_) | Op::Increment(..)
-        )
+        operation.is_write()
     }
 
-    fn execute(&mut self, call: &StoreCall, _: &StoreContext<'_>) -> Option<StoreResponse> {
+    fn execute(&mut self, call: &StoreCall, context: &StoreContext<'_>) -> Option<StoreResponse> {
+        let now_millis = u64::try_from(context.wall.as_millis()).unwrap_or(u64::MAX);
         let reply = match &call.request {
-            StoreRequest::KeyValue(request) => self.handle(request.clone()),
+            StoreRequest::KeyValue(request) => self.handle(request.clone(), now_millis),
             _ => KeyValueReply::Failed("this is a key-value store".into()),
         };
         Some(StoreReply::KeyValue(reply).into())
@@ -34,46 +34,44 @@ impl SimulatedStore for SimulatedKeyValue {
 }
 
 impl SimulatedKeyValue {
-    fn handle(&mut self, request: KeyValueRequest) -> KeyValueReply {
+    fn handle(&mut self, request: KeyValueRequest, now_millis: u64) -> KeyValueReply {
         if let Err(why) = request.check() {
             return KeyValueReply::Failed(why.to_string());
         }
         let values = self.0.entry(request.bucket).or_default();
+        if let Some(key) = request.operation.key().cloned() {
+            let (reply, change) = request.operation.apply(values.get(&key).cloned(), now_millis);
+            match change {
+                ValueChange::Keep => {}
+                ValueChange::Put(stored) => _ = values.insert(key, stored),
+                ValueChange::Remove => _ = values.remove(&key),
+            }
+            return reply;
+        }
         match request.operation {
-            Op::Open => {}
-            Op::Get(key) => return KeyValueReply::Value(values.get(&key).cloned()),
-            Op::Exists(key) => return KeyValueReply::Exists(values.contains_key(&key)),
             Op::GetMany(keys) => {
-                let sizes = keys.iter().filter_map(|key| values.get(key).map(Vec::len));
+                let live =
+                    |key: &String| values.get(key).filter(|stored| stored.is_live(now_millis));
+                let sizes = keys.iter().filter_map(live).map(|stored| stored.value.len());
                 if let Err(why) = KeyValueRequest::check_values(sizes.sum()) {
                     return KeyValueReply::Failed(why.to_string());
                 }
-                let one = |key: String| values.get(&key).cloned().map(|value| (key, value));
+                let one = |key: String| live(&key).map(|stored| (key, stored.value.clone()));
                 return KeyValueReply::Values(keys.into_iter().map(one).collect());
             }
             Op::ListKeys(cursor) => {
+                // Expired keys keep their positions, so that a cursor skips no other key.
                 let skip = usize::try_from(cursor.unwrap_or(0)).unwrap_or(usize::MAX);
-                let keys = values.keys().skip(skip).take(PAGE).cloned().collect();
+                let page = values.iter().skip(skip).take(PAGE);
+                let live = page.filter(|(_, stored)| stored.is_live(now_millis));
+                let keys = live.map(|(key, _)| key.clone()).collect();
                 let next = skip.saturating_add(PAGE);
                 return KeyValueReply::Keys(keys, (next < values.len()).then_some(next as u64));
             }
-            Op::Set(key, value) => _ = values.insert(key, value),
-            Op::SetMany(pairs) => values.extend(pairs),
-            Op::Delete(key) => _ = values.remove(&key),
+            Op::SetMany(pairs) => values
+                .extend(pairs.into_iter().map(|(key, value)| (key, StoredValue::permanent(value)))),
             Op::DeleteMany(keys) => keys.iter().for_each(|key| _ = values.remove(key)),
-            Op::Increment(key, delta) => {
-                let old = match values.get(&key) {
-                    None => Some(0),
-                    Some(value) => str::from_utf8(value).ok().and_then(|text| text.parse().ok()),
-                };
-                let Some(sum) = old.and_then(|old: u64| old.checked_add(delta)) else {
-                    return KeyValueReply::Failed(format!(
-                        "the value of `{key}` is not a number that can be incremented"
-                    ));
-                };
-                values.insert(key, sum.to_string().into_bytes());
-                return KeyValueReply::Number(sum);
-            }
+            _ => {}
         }
         KeyValueReply::Done
     }
@@ -87,7 +85,7 @@ mod tests {
     fn a_store_follows_the_contract_and_keeps_buckets_apart() {
         let mut store = SimulatedKeyValue::default();
         let mut ask = |bucket: &str, operation| {
-            store.handle(KeyValueRequest { bucket: bucket.into(), operation })
+            store.handle(KeyValueRequest { bucket: bucket.into(), operation }, 0)
         };
         assert_eq!(ask("b", Op::Get("k".into())), KeyValueReply::Value(None));
         assert_eq!(ask("b", Op::Set("k".into(), b"7".to_vec())), KeyValueReply::Done);
@@ -100,7 +98,8 @@ mod tests {
     #[test]
     fn a_long_list_comes_in_pages() {
         let mut store = SimulatedKeyValue::default();
-        let mut ask = |operation| store.handle(KeyValueRequest { bucket: "b".into(), operation });
+        let mut ask =
+            |operation| store.handle(KeyValueRequest { bucket: "b".into(), operation }, 0);
         for numbers in [0..1000, 1000..1500] {
             let pairs = numbers.map(|n| (format!("{n:04}"), Vec::new())).collect();
             assert_eq!(ask(Op::SetMany(pairs)), KeyValueReply::Done);

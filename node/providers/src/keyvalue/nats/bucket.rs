@@ -90,6 +90,13 @@ impl Bucket {
                 Ok(KeyValueReply::Exists(self.entry(&at(key)?).await?.value.is_some()))
             }
             Op::ListKeys(cursor) => self.list(&request.bucket, *cursor).await,
+            Op::Decrement(..)
+            | Op::Swap { .. }
+            | Op::SetExpiring { .. }
+            | Op::Expire { .. }
+            | Op::TimeToLive(_) => {
+                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
+            }
             Op::Increment(key, delta) => {
                 self.increment(key, &at(key)?, *delta).await.map(KeyValueReply::Number)
             }

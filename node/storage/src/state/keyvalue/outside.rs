@@ -4,7 +4,7 @@
 use anyhow::Result;
 use tokio::sync::OwnedRwLockReadGuard;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueRequest};
+use wattle_contracts::provider::KeyValueRequest;
 
 use super::KeyValueTables;
 use super::guard::Held;
@@ -43,22 +43,16 @@ impl KeyValueTables {
         request: &KeyValueRequest,
     ) -> Result<Outside> {
         let store = &Outside::name(store);
-        let written: Vec<&String> = match &request.operation {
-            Op::Open | Op::Get(_) | Op::Exists(_) | Op::GetMany(_) | Op::ListKeys(_) => Vec::new(),
-            Op::Set(key, _) | Op::Delete(key) | Op::Increment(key, _) => vec![key],
-            Op::SetMany(pairs) => pairs.iter().map(|(key, _)| key).collect(),
-            Op::DeleteMany(keys) => keys.iter().collect(),
-        };
         loop {
             let mut released = self.guard.watch();
             if let Some(Handoff::Switched { to }) = self.handoff(store)? {
                 return Ok(Outside::Switched(to));
             }
-            if written.is_empty() {
+            if !request.operation.is_write() {
                 return Ok(Outside::Ask(None));
             }
             let writing = self.guard.writes_outside(store).read_owned().await;
-            match self.guard.note(store, &request.bucket, written.iter().copied()) {
+            match self.guard.note(store, &request.bucket, request.operation.keys()) {
                 // It may have been switched while this waited.
                 Ok(()) if matches!(self.guard.handoff(store), Some(Handoff::Switched { .. })) => {}
                 Ok(()) => return Ok(Outside::Ask(Some(writing))),
@@ -74,6 +68,7 @@ impl KeyValueTables {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
+    use wattle_contracts::provider::KeyValueOperation as Op;
 
     use super::*;
     use crate::state::Database;
