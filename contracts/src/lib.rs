@@ -7,6 +7,7 @@
 pub mod artifact;
 pub mod audit;
 pub mod call;
+pub mod consensus;
 pub mod control;
 pub mod credential;
 pub mod http;

@@ -16,6 +16,7 @@ mod quantities;
 mod queue_limits;
 mod raw;
 mod replicas;
+mod replication;
 mod route;
 mod timer;
 mod update;
@@ -116,6 +117,8 @@ pub struct ManifestProvider {
     pub migrations: Option<ManifestMigrations>,
     /// The retention and size of a messaging provider's queue.
     pub queue: crate::record::QueueLimits,
+    /// The replicas of an embedded store.
+    pub replication: Option<Box<crate::record::Replication>>,
 }
 
 impl ManifestProvider {
@@ -128,6 +131,7 @@ impl ManifestProvider {
             per: None,
             migrations: None,
             queue: Default::default(),
+replication: None,
         }
     }
 }

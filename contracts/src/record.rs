@@ -26,6 +26,7 @@ mod operator;
 mod publisher;
 mod queue_limits;
 mod replica_range;
+mod replication;
 mod resealed_keys;
 mod revocation;
 mod secret;
@@ -65,6 +66,7 @@ pub use operator::{Accepted, Admin, MembershipRecord, Operator, OperatorsOnlyPol
 pub use publisher::{Publisher, PublisherRule, SignedComponent};
 pub use queue_limits::{QueueLimits, Retention};
 pub use replica_range::ReplicaRange;
+pub use replication::{Replication, ReplicationMode};
 pub use resealed_keys::{ResealedKey, ResealedKeys};
 pub use revocation::{Revocation, Revoked};
 pub use secret::{SealedKey, Secret};

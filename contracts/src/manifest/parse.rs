@@ -205,7 +205,8 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
     let queue = super::queue_limits::parse(at, raw, &kind)?;
     let migrations =
         raw.migrations.as_ref().map(|raw| super::migrations::parse(at, raw, &kind)).transpose()?;
-    Ok(ManifestProvider { kind, position, on: selector(at, &raw.on)?, per, migrations, queue })
+    let replication = super::replication::parse(at, raw, &kind)?;
+    Ok(ManifestProvider { kind, position, on: selector(at, &raw.on)?, per, migrations, queue, replication })
 }
 
 /// Parses a provider that is embedded in every node.

@@ -92,6 +92,10 @@ pub(super) struct RawProvider {
     pub(super) keep: Option<Text>,
     pub(super) max_messages: Option<Spanned<u32>>,
     pub(super) max_size: Option<Text>,
+    pub(super) replicas: Option<Spanned<toml::Value>>,
+    pub(super) during_partition: Option<Text>,
+    pub(super) spread: Option<Text>,
+    pub(super) tiebreaker: Option<Spanned<RawSelector>>,
 }
 
 #[derive(Deserialize)]

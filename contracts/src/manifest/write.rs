@@ -98,6 +98,7 @@ impl Manifest {
             }
             provider.migrations.iter().try_for_each(|one| super::migrations::write(out, one))?;
             super::queue_limits::write(out, &provider.queue)?;
+            provider.replication.iter().try_for_each(|one| super::replication::write(out, one))?;
             selector(out, "on", &provider.on)?;
             per(out, provider.per.as_deref())?;
         }

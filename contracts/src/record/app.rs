@@ -134,6 +134,9 @@ pub struct ProviderSpec {
         with = "super::in_text"
     )]
     pub queue: super::QueueLimits,
+    /// The replicas of an embedded store. Its home then only creates the first one. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub replication: Option<Box<super::Replication>>,
 }
 
 impl ProviderSpec {
@@ -146,6 +149,7 @@ impl ProviderSpec {
             per: None,
             migrations: None,
             queue: Default::default(),
+replication: None,
         }
     }
 }

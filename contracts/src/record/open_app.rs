@@ -185,6 +185,7 @@ impl App {
             || self.providers.values().any(ProviderSpec::is_elected)
             || self.providers.values().any(|spec| spec.migrations.is_some())
             || self.providers.values().any(|spec| !spec.queue.is_empty())
+            || self.providers.values().any(|spec| spec.replication.is_some())
             || self.http.iter().any(|route| !route.on.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
             || self.update.as_ref().is_some_and(|update| update.is_staged())

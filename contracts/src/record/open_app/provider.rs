@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{ConfigName, LabelSelector, NodeId, NodeValueName, SubjectPattern};
-use crate::record::{Backend, Migrations, ProviderKind, ProviderSpec, QueueLimits};
+use crate::record::{Backend, Migrations, ProviderKind, ProviderSpec, QueueLimits, Replication};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct OpenProvider {
@@ -27,11 +27,13 @@ pub(super) struct OpenProvider {
     migrations: Option<Migrations>,
     #[serde(default, skip_serializing_if = "QueueLimits::is_empty")]
     queue: QueueLimits,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    replication: Option<Box<Replication>>,
 }
 
 impl From<ProviderSpec> for OpenProvider {
     fn from(spec: ProviderSpec) -> Self {
-        let ProviderSpec { kind, node, on, per, migrations, queue } = spec;
+        let ProviderSpec { kind, node, on, per, migrations, queue, replication } = spec;
         let contract = kind.contract().to_owned();
         let (mut hosts, mut subjects) = (Vec::new(), Vec::new());
         let (backend, settings, secrets) = match kind {
@@ -57,6 +59,7 @@ impl From<ProviderSpec> for OpenProvider {
             per,
             migrations,
             queue,
+replication,
         }
     }
 }
@@ -75,6 +78,7 @@ impl From<OpenProvider> for ProviderSpec {
             per,
             migrations,
             queue,
+replication,
         } = provider;
         let own = ProviderKind::embedded(&contract).filter(|_| backend == Backend::EMBEDDED);
         let kind = match own {
@@ -88,6 +92,6 @@ impl From<OpenProvider> for ProviderSpec {
                 secrets,
             })),
         };
-        Self { kind, node, on, per, migrations, queue }
+        Self { kind, node, on, per, migrations, queue, replication }
     }
 }

@@ -20,6 +20,8 @@ const MAX_WHY: usize = 400;
 pub struct NodeHoldings {
     /// The message brokers to which it is connected.
     pub brokers: BTreeSet<ComponentId>,
+    /// The replicated stores of its own site of which it has a replica.
+    pub stores: BTreeSet<ComponentId>,
     /// Its stopped replicas that still have calls in flight.
     pub draining: Vec<(ComponentId, Arc<ComponentSpec>)>,
     /// The artifacts that it holds, in any order.
@@ -31,7 +33,7 @@ pub struct NodeHoldings {
 impl ReplicaTable {
     /// The statement of the node `me`, which has these replicas.
     pub fn announcement(&self, me: NodeId, desired: &DesiredState, holdings: NodeHoldings) -> Runs {
-        let NodeHoldings { brokers, draining, mut artifacts, unavailable } = holdings;
+        let NodeHoldings { brokers, stores, draining, mut artifacts, unavailable } = holdings;
         let declared = |id: &ComponentId| desired.declaration(id).unwrap_or_default();
         let mut components = BTreeMap::new();
         for id in self.serving.keys() {
@@ -43,10 +45,10 @@ impl ReplicaTable {
             // The default stands for any earlier declaration.
             components.insert(id.clone(), declaration.unwrap_or_default());
         }
-        let mut current = Vec::new();
+        let mut current = Vec::from_iter(stores);
         for app in desired.apps() {
             let id = |name| ComponentId::new(app.name.clone(), name);
-            let homes = app.providers.iter().filter(|(_, spec)| spec.node == Some(me));
+            let homes = app.providers.iter().filter(|(_, spec)| spec.node == Some(me) && spec.replication.is_none());
             current.extend(homes.map(|(name, _)| id(name.clone())));
             let outlets =
                 app.outlets().filter(|(_, outlet)| brokers.contains(&id(outlet.provider.clone())));

@@ -82,12 +82,15 @@ pub fn before(app: &App, update: &Update) -> App {
     with_homes(&update.previous, app)
 }
 
-/// Another `version` of `app`, with its stores where `app` has them.
+/// Another `version` of `app`, with its stores where `app` has them, and replicated as there.
 pub(super) fn with_homes(version: &App, app: &App) -> App {
     let mut before = version.alone();
     for (name, provider) in &mut before.providers {
         let home = app.providers.get(name).and_then(|provider| provider.node);
         provider.node = home.or(provider.node);
+        if let Some(next) = app.providers.get(name).filter(|next| next.kind == provider.kind) {
+            provider.replication.clone_from(&next.replication);
+        }
     }
     before
 }

@@ -18,6 +18,7 @@ impl Scheduler {
         let outages = self.providers.failing();
         let holdings = NodeHoldings {
             brokers: brokers.filter(|id| self.providers.brokers().is_connected(id)).collect(),
+            stores: Default::default(),
             draining: self.running.ending(),
             artifacts: self.loader.artifacts().list(),
             unavailable: outages.chain(self.known_damage.stores()).collect(),

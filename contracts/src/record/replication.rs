@@ -1,0 +1,56 @@
+//! The replication of an embedded store.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ComponentSpec, ProviderSpec};
+use crate::id::LabelSelector;
+
+/// The declared replicas of a store. Needs Wattle 0.3.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// The number of replicas, or [`Self::ALL`]. A tiebreaker is not counted.
+    pub replicas: u32,
+    /// The behaviour during a network partition.
+    pub mode: ReplicationMode,
+    /// The label whose value should differ between the replicas' nodes, where possible.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread: Option<String>,
+    /// The labels of a node with an additional voter that never serves the store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tiebreaker: Option<LabelSelector>,
+}
+
+/// The replicas that serve a store during a network partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReplicationMode {
+    /// Those on the side with a majority. The store is linearizable.
+    Majority,
+    /// All of them. They merge afterwards.
+    EachSide,
+}
+
+impl Replication {
+    /// The number of replicas that stands for one on each eligible node.
+    pub const ALL: u32 = ComponentSpec::ALL_REPLICAS;
+    /// The maximum number of replicas, other than [`Self::ALL`].
+    pub const MAX_REPLICAS: u32 = 7;
+}
+
+impl fmt::Display for ReplicationMode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Majority => "majority",
+            Self::EachSide => "each-side",
+        })
+    }
+}
+
+impl ProviderSpec {
+    /// The mode of replication, if this declares a replicated store.
+    pub fn replication_mode(&self) -> Option<ReplicationMode> {
+        self.replication.as_ref().map(|replication| replication.mode)
+    }
+}
