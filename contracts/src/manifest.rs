@@ -131,7 +131,7 @@ impl ManifestProvider {
             per: None,
             migrations: None,
             queue: Default::default(),
-replication: None,
+            replication: None,
         }
     }
 }

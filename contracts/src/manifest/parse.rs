@@ -206,7 +206,15 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
     let migrations =
         raw.migrations.as_ref().map(|raw| super::migrations::parse(at, raw, &kind)).transpose()?;
     let replication = super::replication::parse(at, raw, &kind)?;
-    Ok(ManifestProvider { kind, position, on: selector(at, &raw.on)?, per, migrations, queue, replication })
+    Ok(ManifestProvider {
+        kind,
+        position,
+        on: selector(at, &raw.on)?,
+        per,
+        migrations,
+        queue,
+        replication,
+    })
 }
 
 /// Parses a provider that is embedded in every node.

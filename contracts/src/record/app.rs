@@ -149,7 +149,7 @@ impl ProviderSpec {
             per: None,
             migrations: None,
             queue: Default::default(),
-replication: None,
+            replication: None,
         }
     }
 }

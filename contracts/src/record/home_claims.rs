@@ -121,8 +121,8 @@ impl ProviderSpec {
     /// Whether this declares a store whose home the eligible nodes elect.
     pub fn is_elected(&self) -> bool {
         self.kind.is_stateful()
-&& (self.per.is_some() || self.node.is_none())
-&& self.replication_mode() != Some(super::ReplicationMode::EachSide)
+            && (self.per.is_some() || self.node.is_none())
+            && self.replication_mode() != Some(super::ReplicationMode::EachSide)
     }
 }
 

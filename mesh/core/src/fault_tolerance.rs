@@ -176,7 +176,7 @@ pub(crate) mod tests {
             per: None,
             migrations: None,
             queue: Default::default(),
-replication: None,
+            replication: None,
         };
         app.providers.insert("carts".parse().unwrap(), carts);
         app.http.push(HttpRoute {

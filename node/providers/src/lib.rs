@@ -10,4 +10,5 @@ pub mod http;
 pub mod inference;
 pub mod keyvalue;
 pub mod messaging;
+pub mod replication;
 pub mod sql;

@@ -117,7 +117,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
                 per: provider.per,
                 migrations,
                 queue: provider.queue,
-replication: provider.replication.clone(),
+                replication: provider.replication.clone(),
             },
         );
     }

@@ -59,7 +59,7 @@ impl From<ProviderSpec> for OpenProvider {
             per,
             migrations,
             queue,
-replication,
+            replication,
         }
     }
 }
@@ -78,7 +78,7 @@ impl From<OpenProvider> for ProviderSpec {
             per,
             migrations,
             queue,
-replication,
+            replication,
         } = provider;
         let own = ProviderKind::embedded(&contract).filter(|_| backend == Backend::EMBEDDED);
         let kind = match own {

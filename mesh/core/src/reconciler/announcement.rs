@@ -48,7 +48,10 @@ impl ReplicaTable {
         let mut current = Vec::from_iter(stores);
         for app in desired.apps() {
             let id = |name| ComponentId::new(app.name.clone(), name);
-            let homes = app.providers.iter().filter(|(_, spec)| spec.node == Some(me) && spec.replication.is_none());
+            let homes = app
+                .providers
+                .iter()
+                .filter(|(_, spec)| spec.node == Some(me) && spec.replication.is_none());
             current.extend(homes.map(|(name, _)| id(name.clone())));
             let outlets =
                 app.outlets().filter(|(_, outlet)| brokers.contains(&id(outlet.provider.clone())));

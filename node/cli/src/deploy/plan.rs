@@ -147,7 +147,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
                 per: spec.per.clone(),
                 migrations,
                 queue: spec.queue,
-replication: spec.replication.clone(),
+                replication: spec.replication.clone(),
             },
         )
     });

@@ -174,7 +174,7 @@ mod tests {
             per: None,
             migrations: None,
             queue: Default::default(),
-replication: None,
+            replication: None,
         };
         app.providers.insert("db".parse().unwrap(), db);
         app

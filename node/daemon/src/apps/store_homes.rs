@@ -99,7 +99,7 @@ mod tests {
             per: None,
             migrations: None,
             queue: Default::default(),
-replication: None,
+            replication: None,
         };
         app.providers.insert(store.name.clone(), spec);
         let key = RecordKey::App(app.name.clone());

@@ -66,6 +66,11 @@ impl StoreGate {
         gate
     }
 
+    /// A gate that belongs to no folder.
+    pub fn unlisted() -> Arc<Self> {
+        Arc::new(Self { folder: PathBuf::new(), state: watch::Sender::default() })
+    }
+
     /// A pass for work that may be part of a request in progress, and therefore does not wait.
     pub fn pass(self: &Arc<Self>) -> Result<GatePass, StoreSealed> {
         self.pass_if(|phase| matches!(phase, GatePhase::Open | GatePhase::Draining))

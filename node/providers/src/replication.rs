@@ -1,0 +1,56 @@
+//! Stores in `majority` mode: the interface between a kind of store and its replicated log.
+//!
+//! The leader executes each request against its data and the effects that it has proposed so far, and proposes the
+//! *effect*: the bytes that change. No reply leaves before all that it has seen is committed. See `docs/decisions/0048`.
+
+mod tenure;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+
+pub use self::tenure::{Deposed, Pending, Request, Tenure};
+use crate::backends::Service;
+use crate::error::BackendError;
+
+/// The data of one replica. It is kept where the embedded backend keeps it, in the same format.
+///
+/// An effect overwrites, and does not depend on the data, a clock or a version. Replaying the effects from any earlier
+/// index therefore gives the same data. That makes a restart correct, and a copy that is read while the data changes.
+///
+/// The methods are called one at a time. [`BackendError::Damaged`] has the replica repaired from its peers; after any
+/// other error, the call is repeated later.
+pub trait Machine: Send + Sync {
+    /// Prepares the data after a crash, or after the embedded backend has used it. It is the first call. `is_new` means
+    /// that there is no log yet, so that all that the embedded backend has committed must be kept and made durable.
+    fn open(&self, is_new: bool) -> BoxFuture<'_, Result<(), BackendError>>;
+
+    /// Applies committed effects in order, each with its index. A piece of a copy has the index 0. The effects come from
+    /// another node, and are validated. During a tenure, they are exactly the proposed ones, in their order.
+    fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>>;
+
+    /// Makes the applied effects durable. During a tenure it may leave some out, and then returns the index of the first
+    /// of those. It must not wait for a commit.
+    fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>>;
+
+    /// Reads about `size` bytes of the applied data from `cursor`, which is empty at first. Replicas with the same data
+    /// return the same piece, also during a tenure.
+    fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>>;
+
+    /// Deletes all data, durably. It works on damaged data.
+    fn clear(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+
+    /// Begins to serve. All committed effects have been applied.
+    fn lead(&self, tenure: Tenure) -> BoxFuture<'_, Result<Service, BackendError>>;
+
+    /// Ends the tenure: the service fails from now on, and all effects that were not applied are forgotten.
+    fn follow(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+}
+
+/// A piece of a replica's data.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Piece {
+    /// The effect that writes it. It is empty if there is nothing to write.
+    pub effect: Bytes,
+    /// The cursor of the next piece; `None` after the last.
+    pub next: Option<Vec<u8>>,
+}
