@@ -19,6 +19,7 @@ pub mod run;
 pub mod scenario;
 pub mod simulated_mesh;
 pub mod sites;
+pub mod stores;
 pub mod trace;
 pub mod wasm;
 

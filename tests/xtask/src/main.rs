@@ -23,6 +23,7 @@ mod python_package;
 mod seeded;
 mod setup;
 mod skipped;
+mod stores;
 mod test;
 mod threads;
 
@@ -53,6 +54,8 @@ enum Task {
     Parity(parity::Options),
     /// Run the simulator's library of scenarios at full size, with up to 2,000 nodes
     Library,
+    /// Simulate 10,000 seeded schedules of faults for each mode of replicated stores
+    Stores(stores::Options),
     /// Run the benchmarks, with the release profile
     Bench(bench::Options),
     /// Fuzz the parsers of untrusted input
@@ -81,6 +84,7 @@ fn run(task: &Task) -> Result<()> {
         Task::Combine(options) => combine::run(options),
         Task::Parity(options) => parity::run(options),
         Task::Library => test::library(),
+        Task::Stores(options) => stores::run(options),
         Task::Bench(options) => bench::run(options),
         Task::Fuzz(options) => fuzz::run(options),
         Task::Package(options) => package::run(options),

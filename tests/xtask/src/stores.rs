@@ -1,0 +1,26 @@
+//! A long run of the simulations of replicated stores.
+
+use anyhow::{Result, ensure};
+
+use crate::command;
+
+/// Options of `cargo xtask stores`.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// One seed, or a range of them
+    #[arg(long, value_name = "FIRST-LAST", default_value = "1-10000")]
+    seeds: String,
+}
+
+/// Runs the seeds in both modes of replication.
+pub(crate) fn run(Options { seeds }: &Options) -> Result<()> {
+    let (first, last) = seeds.split_once('-').unwrap_or((seeds, seeds));
+    let range = first.parse::<u64>().ok().zip(last.parse::<u64>().ok());
+    ensure!(
+        range.is_some_and(|(first, last)| first <= last),
+        "`{seeds}` is not a seed or a range of seeds; write 17 or 1-10000"
+    );
+    let mut cargo = command::cargo_for_tests();
+    cargo.args(["test", "-p", "wattle-sim", "--lib", "--test", "simulation", "stores::"]);
+    command::run(cargo.args(["--", "--nocapture"]).env("WATTLE_STORE_SEEDS", seeds))
+}
