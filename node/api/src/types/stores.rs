@@ -8,7 +8,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, StoreInstance, StoreSite};
 use wattle_node_local::store_report::{Damage, StoreSize};
 
-use crate::Base64Wire;
+use crate::{Base64Wire, ReplicaSet};
 
 /// The explanation for a store whose home was revoked.
 pub const HOME_IS_GONE: &str = "its home was revoked, so its data is gone; to continue with an empty store: \
@@ -183,6 +183,9 @@ pub struct ElectedHome {
     pub homes: Vec<NodeId>,
     /// The reason why it has no home or several, with the remedy.
     pub problem: Option<String>,
+    /// The replicas, if it is replicated. It then has no `homes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<ReplicaSet>,
 }
 
 /// A request to make a node the home of an elected store. It goes to each other home, and then to that node.

@@ -54,6 +54,7 @@ impl StoreAdmin {
                         per: per.clone(),
                         homes: Vec::new(),
                         problem,
+                        replication: None,
                     });
                 }
                 all.extend(states.into_iter().map(|(instance, state)| ElectedHome {
@@ -61,6 +62,7 @@ impl StoreAdmin {
                     problem: state.problem(&instance),
                     per: per.clone(),
                     instance,
+                    replication: None,
                 }));
             }
         }

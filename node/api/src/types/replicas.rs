@@ -1,0 +1,62 @@
+//! The replicas of a store, and take-overs.
+
+use serde::{Deserialize, Serialize};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::ReplicationMode;
+
+/// The replicas of one store at one site, as they report themselves.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaSet {
+    /// The behaviour during a partition.
+    pub mode: ReplicationMode,
+    /// The number of replicas that it should have, without a tiebreaker: as declared, or the eligible nodes for `"all"`.
+    pub declared: u32,
+    /// The node that serves it. An each-side store has none.
+    pub leader: Option<NodeId>,
+    /// Whether it serves: it has a leader that reaches a majority, or in each-side mode, a replica that is in sync.
+    pub quorum: bool,
+    /// Whether it serves with all the replicas for which nodes exist, and with no others.
+    pub complete: bool,
+    /// The number of take-overs that it has had.
+    pub generation: u64,
+    /// The replicas.
+    pub members: Vec<ReplicaInfo>,
+}
+
+/// One replica of a store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaInfo {
+    /// Its node.
+    pub node: NodeId,
+    /// Its role.
+    pub role: ReplicaRole,
+    /// Whether it counts for the quorum.
+    pub voter: bool,
+    /// Whether its node has responded.
+    pub reachable: bool,
+    /// The number of changes that it lacks, if that is known.
+    pub lag: Option<u64>,
+    /// A problem that it reports.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+}
+
+/// The role of a replica.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReplicaRole {
+    /// It serves a store in majority mode.
+    Leader,
+    /// It has the data, and may become the leader.
+    Follower,
+    /// It serves a store in each-side mode.
+    Replica,
+    /// It has the data, and never serves it.
+    Tiebreaker,
+    /// It is getting the data.
+    Learner,
+    /// It was restored from a backup or is damaged, and waits for a repair or a take-over.
+    Detached,
+    /// It was left behind by a take-over, and waits to be replaced.
+    Fenced,
+}
