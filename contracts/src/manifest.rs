@@ -5,6 +5,7 @@
 
 mod backend;
 mod bridge;
+mod exactly_once;
 mod grant;
 mod messaging;
 mod migrations;
@@ -117,6 +118,8 @@ pub struct ManifestProvider {
     pub migrations: Option<ManifestMigrations>,
     /// The retention and size of a messaging provider's queue.
     pub queue: crate::record::QueueLimits,
+    /// The SQL provider whose transactions publish a messaging provider's durable messages.
+    pub outbox: Option<LocalName>,
     /// The replicas of an embedded store.
     pub replication: Option<Box<crate::record::Replication>>,
 }
@@ -131,6 +134,7 @@ impl ManifestProvider {
             per: None,
             migrations: None,
             queue: Default::default(),
+            outbox: None,
             replication: None,
         }
     }

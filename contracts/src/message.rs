@@ -4,6 +4,8 @@
 //! [`crate::call::Encoding::Message`].
 
 mod site;
+mod stamp;
+mod transactional;
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,6 +13,8 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 pub use self::site::GroupSite;
+pub use self::stamp::Stamp;
+pub use self::transactional::{InboxEntry, Published};
 use crate::id::{AppName, Digest, IdError, LocalName, NodeId, Subject};
 use crate::key::{Purpose, Signature, SigningKey};
 use crate::wire::{self, WireError};
@@ -81,7 +85,8 @@ crate::id::serde_as_text!(Group);
 /// The id of a durable message. It is unique, even across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageId {
-    /// The original id of the node that accepted the message from its publisher.
+    /// The original id of the node that accepted the message from its publisher. For a message from a
+    /// database's outbox, it names the process that wrote the row, and is no node's id.
     pub publisher: NodeId,
     /// A number that increases with each message of that node.
     pub sequence: u64,

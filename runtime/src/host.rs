@@ -5,6 +5,7 @@ mod clock;
 mod config;
 mod filesystem;
 mod http;
+pub(crate) mod inbox;
 mod keyvalue;
 mod logging;
 pub(crate) mod messaging;

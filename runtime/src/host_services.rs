@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
-use wattle_contracts::message::MessageId;
+use wattle_contracts::message::{InboxEntry, MessageId, Published};
 pub use wattle_contracts::provider::PublishError;
 use wattle_contracts::provider::{
     BlobRequest, KeyValueOperation, KeyValueReply, SqlError, SqlErrorKind,
@@ -163,6 +163,19 @@ pub trait HostServices: Send + Sync + 'static {
         })
     }
 
+    /// Publishes a durable message for `source`, which has transactions open on the `databases` of
+    /// these names. The default implementation has no outboxes.
+    fn publish_in<'a>(
+        &'a self,
+        context: CallContext,
+        (source, databases): (&'a ComponentId, Vec<String>),
+        subject: String,
+        body: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Published, PublishError>> {
+        let _ = databases;
+        Box::pin(async move { sent(self.publish(context, source, subject, body, true).await?) })
+    }
+
     /// The current value of `source`'s secret `name`, or `None` if it does not exist. Returns an
     /// error message for users if it exists but can't be opened. The default implementation has no
     /// secrets.
@@ -208,6 +221,12 @@ pub trait HostServices: Send + Sync + 'static {
         let _ = (context, callee, contract, function);
         None
     }
+}
+
+/// The result of a durable message that was published at once.
+pub fn sent(id: Option<MessageId>) -> Result<Published, PublishError> {
+    let missing = || PublishError::Other("the message was not assigned an id".into());
+    id.map(Published::Sent).ok_or_else(missing)
 }
 
 /// Virtual time and randomness for a component.
@@ -294,6 +313,8 @@ pub struct IncomingMessage {
     pub body: Vec<u8>,
     /// None for a live message.
     pub id: Option<MessageId>,
+    /// The entry that commits with the handler's statements, if its subscription has an inbox.
+    pub inbox: Option<InboxEntry>,
 }
 
 /// One firing of a timer, as it is passed to a component.

@@ -41,7 +41,7 @@ pub use host::{CommandEvents, is_host_contract};
 pub use host_services::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpOutError,
     HttpTimeouts, ImportRoute, IncomingMessage, KeyValue, KeyValueError, LocalSpan, LogLevel,
-    OutageWatch, PublishError, Remote, SqlDatabase, SqlTransaction, TimerFiring,
+    OutageWatch, PublishError, Remote, SqlDatabase, SqlTransaction, TimerFiring, sent,
 };
 pub use http_body::{BodyError, HttpBody};
 pub use limits::Limits;

@@ -2,7 +2,7 @@
 
 mod context;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -16,8 +16,9 @@ use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
+use crate::host::inbox::InboxTransaction;
 use crate::host::{CommandOutput, CurrentTrace, InstanceClock};
-use crate::host_services::{CallContext, OutageWatch};
+use crate::host_services::{CallContext, OutageWatch, SqlTransaction};
 
 /// Maximum number of host resources (streams, pollables, headers, buckets …) per instance. They are
 /// held in host memory, which the component's limits don't cover.
@@ -43,6 +44,16 @@ pub(crate) struct ActiveCall {
     outstanding: Arc<()>,
     /// HTTP bodies that the component has begun to write.
     pub(crate) bodies: u32,
+    transactions: CallTransactions,
+}
+
+/// The SQL transactions of one call, which its durable messages may join.
+#[derive(Default)]
+pub(crate) struct CallTransactions {
+    /// The transaction around a message handler.
+    pub(crate) inbox: Option<Arc<InboxTransaction>>,
+    /// Those that the component has begun, each with the name of its database.
+    pub(crate) begun: Vec<(Arc<str>, Weak<dyn SqlTransaction>)>,
 }
 
 impl ActiveCall {
@@ -59,6 +70,7 @@ impl ActiveCall {
             host_calls: 0,
             outstanding: Arc::default(),
             bodies: 0,
+            transactions: CallTransactions::default(),
             actor,
         }
     }
@@ -149,6 +161,10 @@ impl State {
     /// Releases the finished call's outage watch, so that it can be reused.
     pub(crate) fn end_watch(&mut self) {
         self.call.outage = None;
+    }
+
+    pub(crate) fn transactions(&mut self) -> &mut CallTransactions {
+        &mut self.call.transactions
     }
 
     pub(crate) fn actor(&self) -> &Arc<Shared> {

@@ -18,6 +18,7 @@ mod outputs;
 mod pace;
 mod receive;
 mod record_replicator;
+mod relays;
 mod requests;
 mod scheduler;
 mod serve;
@@ -162,6 +163,8 @@ pub(crate) enum Wake {
     Measure,
     Backlog,
     Homes,
+    /// The relays of outboxes in databases are due.
+    Relays,
 }
 
 /// The volatile part of a node.
@@ -201,6 +204,7 @@ pub(crate) struct Machine {
     messages: messages::Messages,
     backlog: backlog::SimBacklog,
     receiving: receive::Receiving,
+    relays: relays::SimRelays,
     timers: timers::TimerRunner,
     updates: updates::Updates,
     homes: homes::Homes,
@@ -280,6 +284,7 @@ impl Machine {
             messages: messages::Messages::load(kept, settings.outbox.clone(), cx.wall),
             backlog: backlog::SimBacklog::default(),
             receiving: receive::Receiving::load(kept),
+            relays: relays::SimRelays::default(),
             timers: timers::TimerRunner::new(id),
             updates: updates::Updates::load(id, kept),
             homes: homes::Homes::new(id),
@@ -335,6 +340,7 @@ impl Machine {
             Wake::Updates => self.step_updates(cx),
             Wake::Measure => self.measure(cx),
             Wake::Backlog => self.sample_backlog(cx),
+            Wake::Relays => self.step_relays(true, cx),
             Wake::Homes => self.step_homes(cx),
         }
         self.settle(cx);
@@ -376,7 +382,10 @@ impl Machine {
             Then::Handled { delivery, message } => {
                 self.handled_written(delivery, message, is_done, cx);
             }
-            Then::Stored(id) => self.resume_store(id, !is_done, cx),
+            Then::Stored(id) => {
+                self.resume_store(id, !is_done, cx);
+                self.step_relays(false, cx);
+            }
         }
         self.settle(cx);
     }
@@ -399,6 +408,7 @@ impl Machine {
             self.reconcile(cx);
             self.step_calls(cx);
             self.step_messages(cx);
+            self.step_relays(false, cx);
             self.step_timers(cx);
             self.step_updates(cx);
             self.step_homes(cx);

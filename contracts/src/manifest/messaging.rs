@@ -59,7 +59,8 @@ pub(super) fn subscriptions(
         let subjects = patterns(at, &raw_subscription.subjects)?;
         let from = raw_subscription.from.as_ref();
         let provider = from.map(|from| broker(names, from)).transpose()?;
-        all.push(SubscriptionSpec { component, subjects, group, provider });
+        let inbox = raw_subscription.inbox.as_ref().map(|name| parsed(at, name)).transpose()?;
+        all.push(SubscriptionSpec { component, subjects, group, provider, inbox });
     }
     Ok(all)
 }

@@ -66,6 +66,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
         raw.http.iter().map(|route| names.route(route)).collect::<Result<_, _>>()?;
     route::check_reachable(at, &raw.http, &http)?;
     let subscriptions = messaging::subscriptions(&names, &raw)?;
+    super::exactly_once::check(&names, &raw, &links, &subscriptions)?;
     let bridges = bridge::bridges(&names, &raw, &subscriptions)?;
     let timers = timer::timers(&names, &raw)?;
     let update = update::policy(at, &raw.update, &http)?;
@@ -206,6 +207,7 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
     let migrations =
         raw.migrations.as_ref().map(|raw| super::migrations::parse(at, raw, &kind)).transpose()?;
     let replication = super::replication::parse(at, raw, &kind)?;
+    let outbox = raw.outbox.as_ref().map(|name| parsed(at, name)).transpose()?;
     Ok(ManifestProvider {
         kind,
         position,
@@ -213,6 +215,7 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
         per,
         migrations,
         queue,
+        outbox,
         replication,
     })
 }

@@ -89,6 +89,7 @@ pub(super) struct RawProvider {
     pub(super) per: Option<Text>,
     pub(super) hosts: Option<Spanned<Vec<Text>>>,
     pub(super) subjects: Option<Spanned<Vec<Text>>>,
+    pub(super) outbox: Option<Text>,
     pub(super) keep: Option<Text>,
     pub(super) max_messages: Option<Spanned<u32>>,
     pub(super) max_size: Option<Text>,
@@ -143,6 +144,7 @@ pub(super) struct RawSubscription {
     pub(super) from: Option<Text>,
     pub(super) subjects: Spanned<Vec<Text>>,
     pub(super) group: Option<Text>,
+    pub(super) inbox: Option<Text>,
 }
 
 #[derive(Deserialize)]

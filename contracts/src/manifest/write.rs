@@ -97,6 +97,9 @@ impl Manifest {
                 }
             }
             provider.migrations.iter().try_for_each(|one| super::migrations::write(out, one))?;
+            if let Some(outbox) = &provider.outbox {
+                writeln!(out, "outbox = {}", quoted(outbox.as_str()))?;
+            }
             super::queue_limits::write(out, &provider.queue)?;
             provider.replication.iter().try_for_each(|one| super::replication::write(out, one))?;
             selector(out, "on", &provider.on)?;
@@ -131,6 +134,9 @@ impl Manifest {
             writeln!(out, "subjects = {}", list(&subscription.subjects))?;
             if subscription.group.as_str() != self.app.as_str() {
                 writeln!(out, "group = {}", quoted(subscription.group.as_str()))?;
+            }
+            if let Some(inbox) = &subscription.inbox {
+                writeln!(out, "inbox = {}", quoted(inbox.as_str()))?;
             }
         }
         for BridgeSpec { provider, direction, subjects } in &self.bridges {
@@ -469,8 +475,7 @@ mod tests {
                     component: name("back"),
                     subjects: vec!["a.>".parse().unwrap()],
                     group: name("back"),
-                    provider: is_of_broker.then(|| name("broker")),
-                }],
+                    provider: is_of_broker.then(|| name("broker")), inbox: None }],
                 bridges: [BridgeDirection::Out, BridgeDirection::In]
                     .map(|direction| BridgeSpec {
                         provider: name("broker"),

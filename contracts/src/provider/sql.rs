@@ -173,6 +173,11 @@ impl SqlStatement {
     /// The maximum number of parameters, which is SQLite's highest parameter number.
     pub const MAX_PARAMETERS: usize = 32_766;
 
+    /// A statement that returns the number of changed rows.
+    pub fn change(text: &str, parameters: Vec<SqlValue>) -> Self {
+        Self { text: text.into(), parameters, returns_rows: false }
+    }
+
     /// The size of the text and the parameters, in bytes.
     pub fn size(&self) -> usize {
         self.text.len() + self.parameters.iter().map(SqlValue::size).sum::<usize>()

@@ -134,6 +134,9 @@ pub struct ProviderSpec {
         with = "super::in_text"
     )]
     pub queue: super::QueueLimits,
+    /// The SQL provider whose transactions publish a messaging provider's durable messages. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub outbox: Option<LocalName>,
     /// The replicas of an embedded store. Its home then only creates the first one. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub replication: Option<Box<super::Replication>>,
@@ -149,6 +152,7 @@ impl ProviderSpec {
             per: None,
             migrations: None,
             queue: Default::default(),
+            outbox: None,
             replication: None,
         }
     }
@@ -304,6 +308,9 @@ pub struct SubscriptionSpec {
     /// part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub provider: Option<LocalName>,
+    /// The SQL provider that records each durable message with its handler's changes. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub inbox: Option<LocalName>,
 }
 
 impl SubscriptionSpec {

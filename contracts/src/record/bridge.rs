@@ -124,6 +124,7 @@ mod tests {
             subjects: vec!["orders.>".parse().unwrap()],
             group: "books".parse().unwrap(),
             provider: Some("news".parse().unwrap()),
+            inbox: None,
         });
         assert_eq!(RecordBody::of_app(app.clone()).app().as_deref(), Some(&app));
         let RecordBody::Open(open) = RecordBody::of_app(plain) else { panic!("a new form") };

@@ -186,6 +186,8 @@ impl App {
             || self.providers.values().any(|spec| spec.migrations.is_some())
             || self.providers.values().any(|spec| !spec.queue.is_empty())
             || self.providers.values().any(|spec| spec.replication.is_some())
+            || self.providers.values().any(|spec| spec.outbox.is_some())
+            || self.subscriptions.iter().any(|spec| spec.inbox.is_some())
             || self.http.iter().any(|route| !route.on.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
             || self.update.as_ref().is_some_and(|update| update.is_staged())

@@ -138,6 +138,7 @@ fn app() -> App {
             subjects,
             group: "shop".parse().unwrap(),
             provider: None,
+            inbox: None,
         }],
         bridges: Vec::new(),
         timers: Vec::new(),

@@ -176,6 +176,7 @@ pub(crate) mod tests {
             per: None,
             migrations: None,
             queue: Default::default(),
+            outbox: None,
             replication: None,
         };
         app.providers.insert("carts".parse().unwrap(), carts);

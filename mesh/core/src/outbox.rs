@@ -22,6 +22,9 @@
 //! A per-site subscriber has one queue for each site ([`MessageRouter`]). All queues share one
 //! copy of a message.
 //!
+//! A message that is published in a transaction is a row of its database first ([`OutboxWriter`]),
+//! which a [`Relay`] copies into the outbox.
+//!
 //! This module does no I/O: the driver writes to disk, sends, and reports the outcome. A message
 //! counts as settled only once that is on disk ([`Outbox::settled`]), so the floor sent to a
 //! receiver never decreases, whatever crashes. After a restore from a backup, the node continues in
@@ -29,6 +32,7 @@
 
 mod age;
 mod call;
+mod copies;
 mod directory;
 mod epoch;
 mod handling;
@@ -37,11 +41,13 @@ mod limits;
 mod queue;
 mod reach;
 mod refused;
+mod relay;
 mod router;
 mod sequence_map;
 mod space;
 mod status;
 mod subscriptions;
+mod transactional;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -53,6 +59,7 @@ use wattle_contracts::trust::UnixMillis;
 
 pub use self::age::{AgeClock, BootTime, ClockNote, OutboxTime};
 pub use self::call::{CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, call_header};
+pub use self::copies::Copies;
 pub use self::directory::SiteDirectory;
 pub use self::epoch::Epoch;
 pub use self::handling::{Conditions, Handling, Next};
@@ -61,12 +68,14 @@ pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};
 pub use self::refused::{Refused, check_delivery, is_from_publisher, is_passed_on};
+pub use self::relay::{RELAY_INTERVAL, Relay, RelayedMessage, SkippedRow};
 pub use self::router::{MessageRouter, PublishedFrom, SitePublishError};
 use self::sequence_map::SequenceMap;
 pub use self::space::{Full, PublishedThrough, is_within_share};
 use self::space::{Held, Space};
 pub use self::status::{GroupStatus, ParkedMessage};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
+pub use self::transactional::{OutboxWriter, inbox_entry};
 use super::time::Time;
 
 /// Estimated disk overhead of a message besides its body and its subject, in bytes.
@@ -80,6 +89,7 @@ pub struct Outbox {
     next: u64,
     space: Space,
     messages: SequenceMap<Held>,
+    copies: Copies,
     /// The groups of the messages that are not on disk yet.
     writing: BTreeMap<u64, BTreeSet<Group>>,
     queues: BTreeMap<Group, Queue>,
@@ -194,6 +204,7 @@ impl Outbox {
             next,
             space: Space::default(),
             messages: SequenceMap::default(),
+            copies: Copies::default(),
             writing: BTreeMap::new(),
             queues: BTreeMap::new(),
             changed: BTreeSet::new(),
@@ -218,6 +229,9 @@ impl Outbox {
         let recipients = groups.iter().map(|(group, _)| group.clone()).collect();
         let account = self.space.account(through.as_ref());
         self.hold(sequence, (account, cost(&subject, size)), taken, &recipients);
+        if !groups.is_empty() {
+            self.copies.hold(sequence, through.and_then(|through| through.relayed));
+        }
         for (group, parked) in groups {
             let queue = self.queues.entry(group).or_default();
             match parked {
@@ -258,12 +272,16 @@ impl Outbox {
         groups: &BTreeSet<Group>,
         through: Option<&PublishedThrough>,
     ) -> Result<u64, Full> {
+        let relayed = through.and_then(|through| through.relayed);
         if groups.is_empty() {
+            self.copies.hold(self.next, relayed);
+            self.copies.release(self.next, true);
             self.next += 1;
             return Ok(self.next - 1);
         }
         let account = self.space.account(through);
         self.check_room(account, cost(subject, size), groups)?;
+        self.copies.hold(self.next, relayed);
         Ok(self.accept(time, account, subject, size, groups.clone()))
     }
 
@@ -289,6 +307,9 @@ impl Outbox {
 
     /// Reports whether an accepted message has reached the disk. If not, it is dropped.
     pub fn written(&mut self, sequence: u64, on_disk: bool) {
+        if !on_disk {
+            self.copies.release(sequence, false);
+        }
         for group in self.writing.remove(&sequence).unwrap_or_default() {
             let Some(queue) = self.queues.get_mut(&group) else { continue };
             if on_disk {
@@ -401,6 +422,7 @@ impl Outbox {
             let (Some(held), Some(subject)) = (self.messages.get(old), subject) else { continue };
             let body = u64::from(held.size).saturating_sub(cost(&subject, 0));
             let body = usize::try_from(body).unwrap_or(usize::MAX);
+            self.copies.hold(self.next, self.copies.id_of(old));
             moved.push((
                 old,
                 self.accept(time, held.account, &subject, body, [group.clone()].into()),
@@ -462,6 +484,11 @@ impl Outbox {
         self.messages.is_empty()
     }
 
+    /// The messages that are copies of rows in databases.
+    pub fn copies(&mut self) -> &mut Copies {
+        &mut self.copies
+    }
+
     /// The queues of `group`: its own, and those of its instances.
     pub fn queues_of(&self, group: &Group) -> Vec<Group> {
         let from = self.queues.range(group..).map(|(queue, _)| queue);
@@ -478,6 +505,7 @@ impl Outbox {
         self.space.remove(sequence, held, group);
         if held.queues == 0 {
             self.messages.remove(sequence);
+            self.copies.release(sequence, true);
         }
     }
 }

@@ -28,10 +28,11 @@ use rand::rngs::SmallRng;
 use tokio::sync::Notify;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId, Subject};
-use wattle_contracts::message::{Group, MAX_BODY, MessageId};
+use wattle_contracts::message::{Group, MAX_BODY, MessageId, Stamp};
 use wattle_mesh_core::outbox::{
-    AgeClock, CONTRACT, Config, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, Outbox, OutboxTime,
-    ParkedMessage, PublishedFrom, SitePublishError, StoredMessage, Subscriptions, call_header,
+    AgeClock, CONTRACT, Config, Copies, DELIVERY_FUNCTION, Full, GroupStatus, Inbox, Outbox,
+    OutboxTime, ParkedMessage, PublishedFrom, SitePublishError, StoredMessage, Subscriptions,
+    call_header,
 };
 use wattle_mesh_core::time::Time;
 
@@ -219,7 +220,12 @@ impl Messenger {
         body: Vec<u8>,
         trace: TraceContext,
     ) -> Result<BoxFuture<'static, Result<MessageId, MeshPublishError>>, MeshPublishError> {
-        check_size(&body)?;
+        let body = if from.is_relayed() {
+            body
+        } else {
+            check_size(&body)?;
+            Stamp::escape(body)
+        };
         let reach = self.reach();
         let groups = reach.recipients(from, subject)?;
         let through = from.through.clone();
@@ -254,6 +260,22 @@ impl Messenger {
             write.await.unwrap_or_else(stopped).map_err(MeshPublishError::Disk)?;
             Ok(id)
         }))
+    }
+
+    /// Checks a message that a relay is to [keep](Self::keep) later.
+    pub fn check(
+        &self,
+        from: &PublishedFrom,
+        subject: &Subject,
+        body: &[u8],
+    ) -> Result<(), MeshPublishError> {
+        check_size(body)?;
+        self.reach().recipients(from, subject).map(drop)
+    }
+
+    /// Gives a relay the state of the messages that it has kept. The outbox is locked meanwhile.
+    pub fn with_copies<T>(&self, work: impl FnOnce(&mut Copies) -> T) -> T {
+        work(self.outbox().0.copies())
     }
 
     /// Re-evaluates deliveries, after a local subscriber has started or stopped.

@@ -31,6 +31,9 @@ mod sql;
 
 use std::sync::Arc;
 
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use wattle_mesh_core::outbox::OutboxWriter;
 use wattle_node_providers::http::http_client::HttpClient;
 
 pub(crate) use self::call_executor::CallExecutor;
@@ -62,6 +65,7 @@ pub(crate) struct CallRouter {
     http_client: HttpClient,
     tracer: Tracer,
     logs: Arc<Logs>,
+    outbox_writer: OutboxWriter,
 }
 
 impl CallRouter {
@@ -95,6 +99,7 @@ impl CallRouter {
             http_client,
             tracer,
             logs,
+            outbox_writer: OutboxWriter::new(SmallRng::from_os_rng().random()),
         }
     }
 

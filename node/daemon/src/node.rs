@@ -37,7 +37,7 @@ use crate::inbound::InboundDispatcher;
 use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
 use crate::prefetch::{self, Prefetcher};
-use crate::providers::{ProviderHost, brokers, check_backends, follow_migrations};
+use crate::providers::{ProviderHost, brokers, check_backends, follow_migrations, follow_outboxes};
 use crate::questions::QuestionService;
 use crate::refresh::{StateRefresher, follow_records};
 use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
@@ -386,6 +386,8 @@ impl Node {
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(messenger::run(messenger.clone(), mesh.clone(), stop.clone()));
+        let (providers, relayed) = (self.providers.clone(), messenger.clone());
+        tasks.spawn(follow_outboxes(providers, mesh.clone(), relayed, stop.clone()));
         tasks.spawn(brokers::run(
             self.providers.clone(),
             mesh.clone(),

@@ -6,6 +6,7 @@ pub(crate) mod brokers;
 mod migrations;
 mod moving_stores;
 mod outage;
+mod relays;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -26,6 +27,8 @@ use self::brokers::Brokers;
 use self::migrations::MigrationJobs;
 pub(crate) use self::migrations::follow_migrations;
 pub(crate) use self::moving_stores::StoreEntry;
+use self::relays::Relays;
+pub(crate) use self::relays::follow_outboxes;
 use crate::apps::{Running, home_in};
 use crate::artifacts::ArtifactLoader;
 use crate::peers::not_running;
@@ -52,6 +55,7 @@ pub(crate) struct ProviderHost {
     /// The elected stores that have no home or several, each with the reason.
     home_problems: Mutex<Vec<(ComponentId, String)>>,
     migrations: MigrationJobs,
+    relays: Relays,
 }
 
 impl ProviderHost {
@@ -85,6 +89,7 @@ impl ProviderHost {
             brokers: Brokers::default(),
             home_problems: Mutex::default(),
             migrations: MigrationJobs::default(),
+            relays: Relays::default(),
         }
     }
 

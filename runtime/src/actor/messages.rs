@@ -1,14 +1,17 @@
 //! Messages into a component: `wattle:messaging/incoming-handler`.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use wasmtime::PoolConcurrencyLimitError;
 use wasmtime::component::{ComponentNamedList, ComponentType, Lower};
-use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::ContractId;
+use wattle_contracts::message::InboxEntry;
+use wattle_contracts::provider::SqlError;
 
 use super::{Actor, Export};
-use crate::host_services::{CallContext, IncomingMessage, OutageWatch};
+use crate::host::inbox::InboxTransaction;
+use crate::host_services::{CallContext, IncomingMessage, OutageWatch, SqlTransaction as _};
 
 /// The handler interface, in the version that is called.
 static HANDLER: LazyLock<Option<ContractId>> =
@@ -43,12 +46,16 @@ impl Actor {
         message: IncomingMessage,
     ) -> Result<(), CallError> {
         let export = self.export(HANDLER.as_ref(), "handle")?;
-        let IncomingMessage { subject, body, id } = message;
+        let IncomingMessage { subject, body, id, inbox } = message;
         let id =
             id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
         let message = Message { subject, body, id };
         let watch = OutageWatch::begin(&mut context);
-        let handled = self.call_handler(context, export, (message,), "the message").await;
+        let handled = match inbox {
+            None => self.call_handler(context, export, (message,), "the message", None).await,
+            // Boxed, to keep each message's future small.
+            Some(entry) => Box::pin(self.handle_once(context, export, message, entry)).await,
+        };
         let outage = watch.end();
         handled.map_err(|error| {
             // A failed call of another component traps the handler with that call's error.
@@ -60,6 +67,30 @@ impl Actor {
         })
     }
 
+    /// Handles a message in one transaction with its `entry` in the inbox, unless that exists.
+    async fn handle_once(
+        &self,
+        context: CallContext,
+        export: &Export,
+        message: Message,
+        entry: InboxEntry,
+    ) -> Result<(), CallError> {
+        let id = self.id();
+        let own = CallContext { source: Source::Component(id.clone()), ..context.clone() };
+        let failed = |error: SqlError| {
+            own.note_sql(&error);
+            let message = format!("{id} could not record the message in its inbox: {error}");
+            CallError::new(ErrorKind::Trapped, message)
+        };
+        let database = self.shared.host_services.sql(id, &entry.database).map_err(failed)?;
+        let opened = InboxTransaction::open(&*database, &own, entry).await;
+        let Some(inbox) = opened.map_err(failed)? else { return Ok(()) };
+        let joined = Some(Arc::clone(&inbox));
+        let handled = self.call_handler(context, export, (message,), "the message", joined).await;
+        let ended = inbox.end(&own, handled.is_ok()).await;
+        handled.and_then(|()| ended.map_err(failed))
+    }
+
     /// Calls a handler that returns nothing or an error text. `what` names its input in the error,
     /// whose kind shows whether the handler started, as in [`Actor::handle_message`].
     pub(super) async fn call_handler<P>(
@@ -68,12 +99,14 @@ impl Actor {
         export: &Export,
         arguments: P,
         what: &str,
+        inbox: Option<Arc<InboxTransaction>>,
     ) -> Result<(), CallError>
     where
         P: ComponentNamedList + Lower + Send + Sync + 'static,
     {
         let _in_flight = self.shared.enter()?;
         let mut seat = self.instances.seat(&self.shared, context)?;
+        seat.store.data_mut().transactions().inbox = inbox;
         let deadline = seat.store.data().deadline();
         let called = self.in_time(deadline, async {
             let instance = seat.instance(self.instances.pre()).await?;

@@ -1,11 +1,12 @@
 //! `wattle:messaging/producer`, backed by the node's messaging.
 
 use wasmtime::component::{HasData, Linker};
+use wattle_contracts::message::Published;
 
 use self::wattle::messaging::producer;
 use self::wattle::messaging::types;
 pub(crate) use self::wattle::messaging::types::{Error, MessageId};
-use crate::host_services::PublishError;
+use crate::host_services::{PublishError, sent};
 use crate::state::State;
 
 wasmtime::component::bindgen!({
@@ -79,15 +80,31 @@ impl producer::Host for State {
         body: Vec<u8>,
     ) -> Outcome<types::MessageId> {
         let context = self.outbound()?;
-        let actor = self.actor();
-        let published = actor.host_services.publish(context, &actor.id, subject, body, true).await;
+        let (databases, open): (Vec<_>, Vec<_>) = self.open_transactions().into_iter().unzip();
+        let (host, source) = (&self.actor().host_services, &self.actor().id);
+        let published = if open.is_empty() {
+            host.publish(context.clone(), source, subject, body, true).await.and_then(sent)
+        } else {
+            host.publish_in(context.clone(), (source, databases), subject, body).await
+        };
         self.note_refusal(&published);
-        Ok(match published {
-            Ok(Some(id)) => {
-                Ok(types::MessageId { publisher: id.publisher.to_string(), sequence: id.sequence })
+        let id = match published {
+            Ok(Published::Sent(id)) => id,
+            Ok(Published::Staged { id, transaction, statements }) => {
+                let Some(transaction) = open.get(transaction) else {
+                    return Ok(Err(Error::Other("internal: an unknown transaction".into())));
+                };
+                for statement in statements {
+                    if let Err(error) = transaction.run(&context, statement).await {
+                        context.note_sql(&error);
+                        let why = format!("failed to add the message to the transaction: {error}");
+                        return Ok(Err(Error::Other(why)));
+                    }
+                }
+                id
             }
-            Ok(None) => Err(types::Error::Other("the message was not assigned an id".into())),
-            Err(error) => Err(error.into()),
-        })
+            Err(error) => return Ok(Err(error.into())),
+        };
+        Ok(Ok(types::MessageId { publisher: id.publisher.to_string(), sequence: id.sequence }))
     }
 }

@@ -9,6 +9,7 @@ use wattle_contracts::provider::{
 
 use self::wattle::sql::database;
 pub(crate) use self::wattle::sql::database::{Answer, Error, Value};
+use super::inbox::InboxTransaction;
 use crate::host_services::{CallContext, SqlDatabase, SqlTransaction};
 use crate::state::State;
 
@@ -35,10 +36,10 @@ impl HasData for HasState {
     type Data<'a> = &'a mut State;
 }
 
-/// A database that a component has open.
+/// A database that a component has open, and its name.
 #[derive(Clone)]
 #[expect(unreachable_pub, reason = "the generated code exports it again, inside this module")]
-pub struct Connection(Arc<dyn SqlDatabase>);
+pub struct Connection(Arc<dyn SqlDatabase>, Arc<str>);
 
 /// A transaction that a component has open.
 #[derive(Clone)]
@@ -148,14 +149,32 @@ fn changed(reply: SqlReply) -> Option<u64> {
 }
 
 impl State {
+    /// The open transactions of this call, each with the name of its database, the newest last.
+    pub(super) fn open_transactions(&mut self) -> Vec<(String, Arc<dyn SqlTransaction>)> {
+        let all = self.transactions();
+        let inbox = all.inbox.clone();
+        let inbox = inbox.map(|inbox| (inbox.database.clone(), inbox as Arc<dyn SqlTransaction>));
+        let begun = all.begun.iter();
+        let begun = begun.filter_map(|(name, open)| Some((name.to_string(), open.upgrade()?)));
+        inbox.into_iter().chain(begun).collect()
+    }
+
+    fn inbox_on(&mut self, database: &str) -> Option<Arc<InboxTransaction>> {
+        self.transactions().inbox.clone().filter(|inbox| inbox.database == database)
+    }
+
     async fn run_alone(
         &mut self,
         connection: &Resource<Connection>,
         statement: SqlStatement,
     ) -> wasmtime::Result<Result<SqlReply, SqlError>> {
         let context = self.outbound()?;
-        let Connection(database) = self.table().get(connection)?.clone();
-        Ok(noted(&context, database.run(&context, statement).await))
+        let Connection(database, name) = self.table().get(connection)?.clone();
+        let reply = match self.inbox_on(&name) {
+            Some(inbox) => inbox.run(&context, statement).await,
+            None => database.run(&context, statement).await,
+        };
+        Ok(noted(&context, reply))
     }
 
     async fn run_in(
@@ -185,7 +204,7 @@ impl database::HostConnection for State {
         let opened =
             SqlRequest::check_name(&name).and_then(|()| actor.host_services.sql(&actor.id, &name));
         match opened.inspect_err(|error| self.context().note_sql(error)) {
-            Ok(database) => Ok(Ok(self.table().push(Connection(database))?)),
+            Ok(database) => Ok(Ok(self.table().push(Connection(database, name.into()))?)),
             Err(error) => Ok(Err(error.into())),
         }
     }
@@ -212,9 +231,18 @@ impl database::HostConnection for State {
 
     async fn begin(&mut self, connection: Resource<Connection>) -> Outcome<Resource<Transaction>> {
         let context = self.outbound()?;
-        let Connection(database) = self.table().get(&connection)?.clone();
-        match database.begin(&context).await.inspect_err(|error| context.note_sql(error)) {
-            Ok(transaction) => Ok(Ok(self.table().push(Transaction(transaction))?)),
+        let Connection(database, name) = self.table().get(&connection)?.clone();
+        let begun = match self.inbox_on(&name) {
+            Some(inbox) => inbox.begin(&context).await,
+            None => database.begin(&context).await,
+        };
+        match begun.inspect_err(|error| context.note_sql(error)) {
+            Ok(transaction) => {
+                let begun = &mut self.transactions().begun;
+                begun.retain(|(_, open)| open.strong_count() > 0);
+                begun.push((name, Arc::downgrade(&transaction)));
+                Ok(Ok(self.table().push(Transaction(transaction))?))
+            }
             Err(error) => Ok(Err(error.into())),
         }
     }

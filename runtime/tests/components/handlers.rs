@@ -11,7 +11,12 @@ const NEXT: &str = "test:step/next";
 
 fn message() -> IncomingMessage {
     let id = MessageId { publisher: NodeId::from_bytes([1; 32]), sequence: 7 };
-    IncomingMessage { subject: "orders.placed".into(), body: b"tea".to_vec(), id: Some(id) }
+    IncomingMessage {
+        subject: "orders.placed".into(),
+        body: b"tea".to_vec(),
+        id: Some(id),
+        inbox: None,
+    }
 }
 
 #[tokio::test]

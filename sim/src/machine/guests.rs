@@ -6,10 +6,10 @@ use std::time::Duration;
 use rand::Rng as _;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, Subject};
-use wattle_contracts::message::MessageId;
+use wattle_contracts::message::{MAX_BODY, Published, Stamp};
 use wattle_contracts::record::{ComponentSpec, LimitSpec, ProviderKind};
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::{CONTRACT, DELIVERY_FUNCTION};
+use wattle_mesh_core::outbox::{CONTRACT, DELIVERY_FUNCTION, OutboxWriter};
 use wattle_mesh_core::timers::Firing;
 
 use super::calls::Calling;
@@ -207,19 +207,33 @@ impl Machine {
     fn guest_publishes(
         &mut self,
         asked_by: (u64, u64),
-        QueuedPublication { from, subject, body, durable }: QueuedPublication,
+        publication: QueuedPublication,
         cx: &mut Cx<'_>,
     ) -> Result<(), CallError> {
+        let QueuedPublication { from: source, subject, body, durable, databases } = publication;
         let subject = subject.parse::<Subject>();
         let subject = subject.map_err(|e| CallError::new(ErrorKind::NotLinked, e.to_string()))?;
-        let Some(from) = self.authorize_publish(&from, &subject, durable, body.len(), cx.now)
+        let Some(from) = self.authorize_publish(&source, &subject, durable, body.len(), cx.now)
         else {
             return Err(CallError::new(ErrorKind::NotAllowed, "no link lets it publish that"));
         };
         if !durable {
             return Err(CallError::new(ErrorKind::Internal, "only durable messages are rehearsed"));
         }
-        if !self.publish((&from, &subject), 0, Some(body.into()), Some(asked_by), cx) {
+        if !databases.is_empty() {
+            let new = || OutboxWriter::new(cx.rng.random());
+            let writer = self.relays.writer.get_or_insert_with(new);
+            let staged = writer.stage(&self.desired, (&source, &databases), &from, &subject, &body);
+            if let Some(staged) = staged {
+                let (router, is_partial) = (self.message_router(), self.node.cell_plan().is_leaf);
+                let is_valid = body.len() <= MAX_BODY
+                    && router.checked_recipients(&from, &subject, &self.node, is_partial).is_ok();
+                self.guest_published(asked_by, is_valid.then_some(staged), cx);
+                return Ok(());
+            }
+        }
+        if !self.publish((&from, &subject), 0, Some(Stamp::escape(body).into()), Some(asked_by), cx)
+        {
             self.guest_published(asked_by, None, cx);
         }
         Ok(())
@@ -229,12 +243,12 @@ impl Machine {
     pub(super) fn guest_published(
         &mut self,
         asked_by: (u64, u64),
-        id: Option<MessageId>,
+        published: Option<Published>,
         cx: &mut Cx<'_>,
     ) {
         let full = || CallError::new(ErrorKind::Overloaded, "this node's outbox does not take it");
-        let answer = id.ok_or_else(full).and_then(|id| {
-            wire::encode(&id).map_err(|e| CallError::new(ErrorKind::Internal, e.to_string()))
+        let answer = published.ok_or_else(full).and_then(|published| {
+            wire::encode(&published).map_err(|e| CallError::new(ErrorKind::Internal, e.to_string()))
         });
         self.answer_guest(asked_by, answer, cx);
     }

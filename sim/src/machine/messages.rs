@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::{DeliveryReply, Group, GroupSite, MessageId};
+use wattle_contracts::message::{DeliveryReply, Group, GroupSite, MessageId, Published};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::{
     Action, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, MessageRouter,
@@ -126,7 +126,7 @@ impl Machine {
         if groups.is_empty() {
             cx.happens(SimEvent::Published { id, groups });
             if let Some(asked_by) = asked_by {
-                self.guest_published(asked_by, Some(id), cx);
+                self.guest_published(asked_by, Some(Published::Sent(id)), cx);
             }
             return true;
         }
@@ -146,12 +146,15 @@ impl Machine {
         cx: &mut Cx<'_>,
     ) {
         self.messages.outbox.written(sequence, is_done);
+        if !is_done && self.relays.rewind() {
+            cx.wake(cx.now.plus(DISK_RETRY_DELAY), Wake::Relays);
+        }
         let id = MessageId { publisher: self.me, sequence };
         let event =
             if is_done { SimEvent::Published { id, groups } } else { SimEvent::PublishRefused };
         cx.happens(event);
         if let Some(asked_by) = self.messages.publishing.remove(&sequence) {
-            self.guest_published(asked_by, is_done.then_some(id), cx);
+            self.guest_published(asked_by, is_done.then_some(Published::Sent(id)), cx);
         }
         self.step_changed_queues(cx);
     }

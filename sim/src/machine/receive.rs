@@ -7,7 +7,8 @@ use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, MessageId};
 use wattle_mesh_core::outbox::{
-    Conditions, Handling, Inbox, Next, SendOutcome, Sending, check_delivery, is_from_publisher,
+    Conditions, Handling, Inbox, Next, SendOutcome, Sending, check_delivery, inbox_entry,
+    is_from_publisher,
 };
 
 use super::frame::ResponseBody;
@@ -146,7 +147,12 @@ impl Machine {
             }
         };
         let subject = one.handling.subject().to_string();
-        let message = Message { subject, body, id: Some(message) };
+        let (stamp, body) = one.handling.open(message, body);
+        let inbox = match inbox_entry(&self.desired, &component, one.handling.group(), stamp) {
+            Ok(inbox) => inbox,
+            Err(error) => return self.handled_with(id, Err(error), cx),
+        };
+        let message = Message { subject, body, id: Some(stamp.id), inbox };
         if !self.begin_handling(id, &component, message, cx) {
             cx.wake(cx.now.plus(self.behaviour_of(&component).takes), Wake::Handle(id));
         }

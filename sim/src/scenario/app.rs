@@ -117,6 +117,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
                 per: provider.per,
                 migrations,
                 queue: provider.queue,
+                outbox: provider.outbox,
                 replication: provider.replication.clone(),
             },
         );

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use rand::Rng as _;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
-use wattle_contracts::message::MessageId;
+use wattle_contracts::message::{MessageId, Published};
 use wattle_contracts::provider::{BlobRequest, SqlError};
 use wattle_contracts::record::FromNode;
 use wattle_contracts::wire;
@@ -61,6 +61,8 @@ pub(crate) struct QueuedPublication {
     pub(crate) subject: String,
     pub(crate) body: Vec<u8>,
     pub(crate) durable: bool,
+    /// The databases on which the component has transactions open.
+    pub(crate) databases: Vec<String>,
 }
 
 /// The clocks of a node while one of its components is polled.
@@ -182,6 +184,17 @@ impl Shared {
         StoreClient { queue: self.clone(), source: source.clone() }
     }
 
+    async fn queue_message(&self, message: QueuedPublication) -> Result<Published, PublishError> {
+        let refused = |error: CallError| match error.kind {
+            ErrorKind::NotAllowed => PublishError::NotAllowed(error.message),
+            ErrorKind::NotLinked => PublishError::BadSubject(error.message),
+            ErrorKind::Overloaded => PublishError::Full(error.message),
+            _ => PublishError::Other(error.message),
+        };
+        let bytes = self.ask(HostCall::Publish(message)).await.map_err(refused)?;
+        wire::decode(&bytes).map_err(|error| PublishError::Other(error.to_string()))
+    }
+
     /// Queues a call, and waits for its answer.
     pub(super) async fn ask(&self, call: HostCall) -> Result<Vec<u8>, CallError> {
         let request = self.lock().push(call);
@@ -301,19 +314,30 @@ impl HostServices for Shared {
         body: Vec<u8>,
         durable: bool,
     ) -> BoxFuture<'a, Result<Option<MessageId>, PublishError>> {
+        let (from, databases) = (source.clone(), Vec::new());
         Box::pin(async move {
-            let message = QueuedPublication { from: source.clone(), subject, body, durable };
-            let refused = |error: CallError| match error.kind {
-                ErrorKind::NotAllowed => PublishError::NotAllowed(error.message),
-                ErrorKind::NotLinked => PublishError::BadSubject(error.message),
-                ErrorKind::Overloaded => PublishError::Full(error.message),
-                _ => PublishError::Other(error.message),
-            };
-            let bytes = self.ask(HostCall::Publish(message)).await.map_err(refused)?;
-            let id =
-                wire::decode(&bytes).map_err(|error| PublishError::Other(error.to_string()))?;
+            let message = QueuedPublication { from, subject, body, durable, databases };
+            let (Published::Sent(id) | Published::Staged { id, .. }) =
+                self.queue_message(message).await?;
             Ok(Some(id))
         })
+    }
+
+    fn publish_in<'a>(
+        &'a self,
+        _: CallContext,
+        (source, databases): (&'a ComponentId, Vec<String>),
+        subject: String,
+        body: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Published, PublishError>> {
+        let from = source.clone();
+        Box::pin(self.queue_message(QueuedPublication {
+            from,
+            subject,
+            body,
+            durable: true,
+            databases,
+        }))
     }
 
     /// Real secrets are never used in a simulation: a secret's name serves as its value.

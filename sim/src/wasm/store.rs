@@ -47,6 +47,11 @@ pub trait SimulatedStore: Send {
         ))
     }
 
+    /// The names of its SQL databases.
+    fn databases(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Drops the state that a restart of the node loses.
     fn restart(&mut self) {}
 }

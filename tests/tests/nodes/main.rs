@@ -33,6 +33,7 @@ mod databases;
 mod detours;
 mod dev;
 mod discovery;
+mod exactly_once;
 mod examples;
 mod exit_status;
 mod file_moves;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ConfigName, LabelSelector, NodeId, NodeValueName, SubjectPattern};
+use crate::id::{ConfigName, LabelSelector, LocalName, NodeId, NodeValueName, SubjectPattern};
 use crate::record::{Backend, Migrations, ProviderKind, ProviderSpec, QueueLimits, Replication};
 
 #[derive(Serialize, Deserialize)]
@@ -28,12 +28,14 @@ pub(super) struct OpenProvider {
     #[serde(default, skip_serializing_if = "QueueLimits::is_empty")]
     queue: QueueLimits,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    outbox: Option<LocalName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     replication: Option<Box<Replication>>,
 }
 
 impl From<ProviderSpec> for OpenProvider {
     fn from(spec: ProviderSpec) -> Self {
-        let ProviderSpec { kind, node, on, per, migrations, queue, replication } = spec;
+        let ProviderSpec { kind, node, on, per, migrations, queue, outbox, replication } = spec;
         let contract = kind.contract().to_owned();
         let (mut hosts, mut subjects) = (Vec::new(), Vec::new());
         let (backend, settings, secrets) = match kind {
@@ -59,6 +61,7 @@ impl From<ProviderSpec> for OpenProvider {
             per,
             migrations,
             queue,
+            outbox,
             replication,
         }
     }
@@ -78,6 +81,7 @@ impl From<OpenProvider> for ProviderSpec {
             per,
             migrations,
             queue,
+            outbox,
             replication,
         } = provider;
         let own = ProviderKind::embedded(&contract).filter(|_| backend == Backend::EMBEDDED);
@@ -92,6 +96,6 @@ impl From<OpenProvider> for ProviderSpec {
                 secrets,
             })),
         };
-        Self { kind, node, on, per, migrations, queue, replication }
+        Self { kind, node, on, per, migrations, queue, outbox, replication }
     }
 }

@@ -81,7 +81,13 @@ impl Chain {
         let (component, on) = (id("till").name, Default::default());
         app.http.push(HttpRoute { host: None, path: "/".into(), component, on });
         let (component, group) = (id("office").name, id("office").name);
-        app.subscriptions.push(SubscriptionSpec { component, subjects, group, provider: None });
+        app.subscriptions.push(SubscriptionSpec {
+            component,
+            subjects,
+            group,
+            provider: None,
+            inbox: None,
+        });
         let mut chain = Self {
             app,
             nodes: Vec::new(),

@@ -6,7 +6,7 @@ use std::vec;
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{NodeId, Subject};
-use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, MessageId};
+use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, MessageId, Stamp};
 use wattle_contracts::wire::reasons::Reason;
 
 use super::{Inbox, Refused};
@@ -28,6 +28,7 @@ pub struct Handling {
     /// The original id of the publisher's node.
     publisher: NodeId,
     subject: Subject,
+    floor: u64,
     messages: vec::IntoIter<(u64, Vec<u8>)>,
     begun: Time,
     /// The message that the component is handling.
@@ -71,6 +72,7 @@ impl Handling {
             group,
             publisher,
             subject,
+            floor,
             messages: messages.into_iter(),
             begun: now,
             current: None,
@@ -112,6 +114,12 @@ impl Handling {
         }
         self.current = Some(sequence);
         Next::Handle(self.id(sequence), body)
+    }
+
+    /// The identity and the body of a message from [`Handling::next`], as its publisher gave them.
+    pub fn open(&self, id: MessageId, body: Vec<u8>) -> (Stamp, Vec<u8>) {
+        let (stamp, body) = Stamp::split(body);
+        (stamp.unwrap_or(Stamp { id, floor: self.floor }), body)
     }
 
     /// Records that the component has handled its message. Returns the message's id and the floor,

@@ -157,6 +157,7 @@ mod tests {
             subjects: vec!["orders.>".parse().unwrap()],
             group: target.name.clone(),
             provider: None,
+            inbox: None,
         });
         let (subscriptions, nothing) = (Subscriptions::new([&app]), Subscriptions::default());
         let other: ComponentId = "shop/web".parse().unwrap();

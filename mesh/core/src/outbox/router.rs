@@ -63,6 +63,11 @@ impl PublishedFrom {
         Self { origin: MessageOrigin::Mesh, site, through: None }
     }
 
+    /// Whether the message comes from a database's outbox, and so has a stamp.
+    pub fn is_relayed(&self) -> bool {
+        self.through.as_ref().is_some_and(|through| through.relayed.is_some())
+    }
+
     /// A message of `publisher` through `provider`. If either is per-site, it is confined to this node's site.
     pub fn of(
         desired: &DesiredState,
@@ -83,7 +88,7 @@ impl PublishedFrom {
             Ok(Target::Provider(spec)) => spec.queue,
             _ => Default::default(),
         };
-        let through = Some(PublishedThrough { provider: provider.clone(), limits });
+        let through = Some(PublishedThrough { provider: provider.clone(), limits, relayed: None });
         Ok(Self { origin, site: site.transpose()?, through })
     }
 }

@@ -11,7 +11,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, ComponentId};
-use wattle_contracts::message::Group;
+use wattle_contracts::message::{Group, MessageId};
 use wattle_contracts::record::QueueLimits;
 
 use super::{Config, MessageRouter, Outbox, OutboxTime};
@@ -35,6 +35,8 @@ pub struct PublishedThrough {
     pub provider: ComponentId,
     /// Its limits at that time. They apply if it is no longer declared.
     pub limits: QueueLimits,
+    /// The stable id of a message from the provider's outbox in a database. Its body is stamped.
+    pub relayed: Option<MessageId>,
 }
 
 /// A message that is held; its body is on disk.
@@ -325,7 +327,7 @@ mod tests {
                     let chosen = (0..5).filter(|bit| (choice >> bit) & 1 == 1).map(|bit| GROUPS[bit]);
                     let groups = chosen.map(|group| group.parse().unwrap()).collect();
                     let provider = format!("a/p{step}").parse().unwrap();
-                    let through = PublishedThrough { provider, limits: QueueLimits::default() };
+                    let through = PublishedThrough { provider, limits: QueueLimits::default(), relayed: None };
                     if let Ok(sequence) = outbox.publish(OutboxTime(0), &subject, size, &groups, Some(&through)) {
                         outbox.written(sequence, true);
                         held.push((crate::outbox::cost(&subject, size), groups));

@@ -256,16 +256,20 @@ impl Subscriptions {
         groups: impl IntoIterator<Item = &'g Group>,
         config: &super::Config,
     ) -> Option<PublishedThrough> {
-        if let Some(PublishedThrough { provider, limits }) = through {
+        if let Some(PublishedThrough { provider, limits, relayed }) = through {
             let limits = self.limits(&provider).unwrap_or(limits);
-            return Some(PublishedThrough { provider, limits });
+            return Some(PublishedThrough { provider, limits, relayed });
         }
         let apps: BTreeSet<&AppName> = groups.into_iter().map(|group| &group.app).collect();
         let covering = self.providers.iter().filter(|(id, (subjects, _))| {
             apps.contains(&id.app) && subjects.iter().any(|pattern| pattern.matches(subject))
         });
         let longest = covering.max_by_key(|(_, (_, limits))| limits.max_age(config.max_age));
-        longest.map(|(id, (_, limits))| PublishedThrough { provider: id.clone(), limits: *limits })
+        longest.map(|(id, (_, limits))| PublishedThrough {
+            provider: id.clone(),
+            limits: *limits,
+            relayed: None,
+        })
     }
 
     /// The patterns to which `provider` must subscribe at its broker.
@@ -302,6 +306,7 @@ mod tests {
                 subjects: vec![subject.parse().unwrap()],
                 group: "ledger".parse().unwrap(),
                 provider: None,
+                inbox: None,
             });
             app
         };
@@ -335,6 +340,7 @@ mod tests {
                 subjects: subjects.iter().map(|text| text.parse().unwrap()).collect(),
                 group: group.parse().unwrap(),
                 provider: None,
+                inbox: None,
             });
         }
         let all = Subscriptions::new([&app]);
@@ -374,6 +380,7 @@ mod tests {
                 subjects: vec![">".parse().unwrap()],
                 group: component.parse().unwrap(),
                 provider: provider.map(|name| name.parse().unwrap()),
+                inbox: None,
             });
         }
         app.bridges = [BridgeDirection::Out, BridgeDirection::In]

@@ -250,7 +250,10 @@ impl Messenger {
         if self.inner.deliveries.is_stopping() {
             return Err(CallError::new(ErrorKind::Unreachable, "this node is shutting down"));
         }
-        self.inner.handler.handle(target, DeliveredMessage { subject, body, id: None, trace }).await
+        self.inner
+            .handler
+            .handle(target, DeliveredMessage { subject, body, id: None, queue: None, trace })
+            .await
     }
 }
 

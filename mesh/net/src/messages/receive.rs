@@ -140,8 +140,10 @@ impl Messenger {
                 }
                 Next::End => break,
             };
-            let message =
-                DeliveredMessage { subject: handling.subject().clone(), body, id: Some(id), trace };
+            let (stamp, body) = handling.open(id, body);
+            let (subject, queue) = (handling.subject().clone(), handling.group().clone());
+            let (id, queue) = (Some(stamp.id), Some((queue, stamp.floor)));
+            let message = DeliveredMessage { subject, body, id, queue, trace };
             if let Err(error) = self.inner.handler.handle(component, message).await {
                 if handling.not_handled(&error) {
                     one_more(&self.inner.counters.failed);

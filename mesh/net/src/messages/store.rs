@@ -116,6 +116,8 @@ pub struct DeliveredMessage {
     pub body: Vec<u8>,
     /// None for a live message.
     pub id: Option<MessageId>,
+    /// The group of a durable message, and the sequence below which its publisher's messages are settled.
+    pub queue: Option<(Group, u64)>,
     /// The trace of the call that published it, or the default if none is recorded.
     pub trace: TraceContext,
 }

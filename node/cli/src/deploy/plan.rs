@@ -147,6 +147,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
                 per: spec.per.clone(),
                 migrations,
                 queue: spec.queue,
+                outbox: spec.outbox.clone(),
                 replication: spec.replication.clone(),
             },
         )

@@ -174,6 +174,7 @@ mod tests {
             per: None,
             migrations: None,
             queue: Default::default(),
+            outbox: None,
             replication: None,
         };
         app.providers.insert("db".parse().unwrap(), db);

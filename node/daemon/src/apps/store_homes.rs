@@ -99,6 +99,7 @@ mod tests {
             per: None,
             migrations: None,
             queue: Default::default(),
+            outbox: None,
             replication: None,
         };
         app.providers.insert(store.name.clone(), spec);

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use wattle_contracts::call::{Encoding, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
-use wattle_contracts::message::MessageId;
+use wattle_contracts::message::{MessageId, Published};
 use wattle_contracts::provider::{BlobRequest, SqlError};
 use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind, ProviderSpec};
 use wattle_mesh_core::authorization::egress::EgressCall;
@@ -19,7 +19,7 @@ use wattle_node_providers::http::http_message::{self, OUTGOING};
 use wattle_node_providers::http::outgoing;
 use wattle_runtime::{
     BlobAnswer, BlobData, CallContext, HostServices, HttpBody, HttpOutError, HttpTimeouts,
-    ImportRoute, KeyValue, KeyValueError, LocalSpan, LogLevel, PublishError, SqlDatabase,
+    ImportRoute, KeyValue, KeyValueError, LocalSpan, LogLevel, PublishError, SqlDatabase, sent,
 };
 
 use super::import_route::LinkedImport;
@@ -139,14 +139,21 @@ impl HostServices for NodeHostServices {
         durable: bool,
     ) -> BoxFuture<'a, Result<Option<MessageId>, PublishError>> {
         Box::pin(async move {
-            let router =
-                upgrade(&self.router).map_err(|error| PublishError::Other(error.to_string()))?;
-            let (context, span) =
-                router.tracer.span_of_part(&context, || call_spans::publish(&subject));
-            let publication = Publication { subject, body, durable, trace: context.trace };
-            let published = router.publish_for(&context, source, publication).await;
-            end_span(span, &published);
-            published
+            let published = self.publish_traced(context, (source, &[]), subject, body, durable);
+            Ok(published.await?.map(|(Published::Sent(id) | Published::Staged { id, .. })| id))
+        })
+    }
+
+    fn publish_in<'a>(
+        &'a self,
+        context: CallContext,
+        (source, databases): (&'a ComponentId, Vec<String>),
+        subject: String,
+        body: Vec<u8>,
+    ) -> BoxFuture<'a, Result<Published, PublishError>> {
+        Box::pin(async move {
+            let published = self.publish_traced(context, (source, &databases), subject, body, true);
+            published.await?.map_or_else(|| sent(None), Ok)
         })
     }
 
@@ -181,6 +188,26 @@ impl HostServices for NodeHostServices {
             call_spans::end_http_out(span, &answer);
             answer
         })
+    }
+}
+
+impl NodeHostServices {
+    async fn publish_traced(
+        &self,
+        context: CallContext,
+        publisher: (&ComponentId, &[String]),
+        subject: String,
+        body: Vec<u8>,
+        durable: bool,
+    ) -> Result<Option<Published>, PublishError> {
+        let router =
+            upgrade(&self.router).map_err(|error| PublishError::Other(error.to_string()))?;
+        let (context, span) =
+            router.tracer.span_of_part(&context, || call_spans::publish(&subject));
+        let publication = Publication { subject, body, durable, trace: context.trace };
+        let published = router.publish_for(&context, publisher, publication).await;
+        end_span(span, &published);
+        published
     }
 }
 

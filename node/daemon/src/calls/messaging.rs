@@ -7,11 +7,11 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Subject};
-use wattle_contracts::message::{GroupSite, MessageId};
+use wattle_contracts::message::{GroupSite, MessageId, Published, Stamp};
 use wattle_contracts::provider::PublishRequest;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
-use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom};
-use wattle_mesh_net::{DeliveredMessage, MeshPublishError, MessageHandler};
+use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom, inbox_entry};
+use wattle_mesh_net::{DeliveredMessage, MeshPublishError, MessageHandler, Messenger};
 use wattle_runtime::{CallContext, IncomingMessage, PublishError};
 
 use super::CallRouter;
@@ -36,13 +36,14 @@ pub(crate) struct Publication {
 }
 
 impl CallRouter {
-    /// Publishes for a component, which may do so only along a link.
+    /// Publishes for a component, which may do so only along a link. It has transactions open on the `databases` of these
+    /// names. A live message has no result.
     pub(super) async fn publish_for(
         &self,
         context: &CallContext,
-        source: &ComponentId,
+        (source, databases): (&ComponentId, &[String]),
         publication: Publication,
-    ) -> Result<Option<MessageId>, PublishError> {
+    ) -> Result<Option<Published>, PublishError> {
         let not_allowed = |error: CallError| PublishError::NotAllowed(error.message);
         let subject = subject(&publication)?;
         let desired = self.state.desired();
@@ -65,12 +66,21 @@ impl CallRouter {
                 let Publication { body, durable, .. } = publication;
                 let request = PublishRequest { subject, body, durable };
                 // Boxed to keep each message's future small.
-                return Box::pin(self.publish_by_component(context, link, request)).await;
+                let id = Box::pin(self.publish_by_component(context, link, request)).await?;
+                return Ok(id.map(Published::Sent));
             }
             MessageSink::Broker => MessageOrigin::Component(target.clone()),
         };
         let from = PublishedFrom::of(&desired, origin, source, target);
-        self.publish(&from.map_err(|error| refused(error.into()))?, &subject, publication).await
+        let (from, body) = (from.map_err(|error| refused(error.into()))?, &publication.body);
+        if !databases.is_empty()
+            && let Some(staged) =
+                self.outbox_writer.stage(&desired, (source, databases), &from, &subject, body)
+        {
+            self.messenger()?.check(&from, &subject, body).map_err(refused)?;
+            return Ok(Some(staged));
+        }
+        Ok(self.publish(&from, &subject, publication).await?.map(Published::Sent))
     }
 
     /// Publishes for an operator: to the per-site subscribers of one `site`, or of all.
@@ -89,8 +99,7 @@ impl CallRouter {
         subject: &Subject,
         publication: Publication,
     ) -> Result<Option<MessageId>, PublishError> {
-        let starting = || PublishError::Other("this node is still starting".into());
-        let messenger = self.state.messenger().ok_or_else(starting)?;
+        let messenger = self.messenger()?;
         let Publication { body, durable, trace, .. } = publication;
         if !durable {
             let groups = messenger.pass_live(from, subject, body, trace).map_err(refused)?;
@@ -103,6 +112,11 @@ impl CallRouter {
         }
         let kept = messenger.keep(from, subject, body, trace).map_err(refused)?;
         kept.await.map(Some).map_err(refused)
+    }
+
+    fn messenger(&self) -> Result<&Messenger, PublishError> {
+        let starting = || PublishError::Other("this node is still starting".into());
+        self.state.messenger().ok_or_else(starting)
     }
 
     /// Why a live message can't go to the broker of `provider`.
@@ -167,8 +181,11 @@ impl MessageHandler for LocalHandlers {
             };
             let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
             let context = CallContext { trace, ..context };
-            let DeliveredMessage { subject, body, id, .. } = message;
-            let message = IncomingMessage { subject: subject.to_string(), body, id };
+            let DeliveredMessage { subject, body, id, queue, .. } = message;
+            let inbox = id.zip(queue).map_or(Ok(None), |(id, (group, floor))| {
+                inbox_entry(&router.state.desired(), component, &group, Stamp { id, floor })
+            })?;
+            let message = IncomingMessage { subject: subject.to_string(), body, id, inbox };
             let call = async move { actor.handle_message(context, message).await };
             let handled = router.executor.run(component, call).await;
             end_span(span, &handled);

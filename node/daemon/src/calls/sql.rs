@@ -169,7 +169,12 @@ impl CallRouter {
         let transactions = self.providers.backends().transactions();
         let databases =
             ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions };
-        databases.execute(caller, (provider, server), request, until).await
+        let is_commit = matches!(request.operation, Op::Commit(_));
+        let reply = databases.execute(caller, (provider, server), request, until).await;
+        if is_commit {
+            self.providers.notify_relay(provider);
+        }
+        reply
     }
 
     /// Answers an operation that has come from another node.

@@ -52,6 +52,7 @@ impl ProviderHost {
     pub(crate) fn close_store(&self, store: &ComponentId) {
         self.backends.retain(|provider| provider != store);
         self.migrations.forget(store);
+        self.relays.forget(store);
     }
 
     /// Checks that this node may open the files of `provider`. No move begins its last phase until the pass is dropped.

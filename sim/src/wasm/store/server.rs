@@ -31,6 +31,9 @@ const REQUEST_TIME: Duration = Duration::from_micros(100);
 /// The pause before a request that waits for a lock is tried again.
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 
+/// The contract in the key of an SQL store.
+const SQL_CONTRACT: &str = "wattle:sql";
+
 /// A provider and its contract. An update may give the same name to another kind of store.
 type StoreKey = (ComponentId, String);
 
@@ -110,6 +113,25 @@ impl StoreServer {
             PendingRequest { store: key, call: Arc::clone(call), schema, arrived, deadline },
         );
         if is_write { StoreStep::Flush } else { StoreStep::Resume(Duration::ZERO) }
+    }
+
+    /// The names of the SQL databases that `provider` has on this disk.
+    pub(crate) fn databases(&self, provider: &ComponentId) -> Vec<String> {
+        let key = (provider.clone(), SQL_CONTRACT.to_owned());
+        self.stores.lock().get(&key).map(|store| store.databases()).unwrap_or_default()
+    }
+
+    /// Executes a statement of the node's own at once. Returns `None` if it waits for a lock.
+    pub(crate) fn run_sql(
+        &self,
+        provider: &ComponentId,
+        call: &StoreCall,
+        context: &StoreContext<'_>,
+    ) -> Option<SqlReply> {
+        let key = (provider.clone(), SQL_CONTRACT.to_owned());
+        let response = self.stores.lock().get_mut(&key)?.execute(call, context)?;
+        let StoreReply::Sql(reply) = response.reply else { return None };
+        Some(reply)
     }
 
     /// Tries to execute the request `id`, whose flush may have failed. Sets the call's times in `context`.

@@ -74,6 +74,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         ],
     },
     Guest {
+        file: "clerk.wasm",
+        source: Source::Rust("clerk"),
+        may_import: &["wasi:", "wattle:"],
+        exports: &["wattle:messaging/incoming-handler@0.1.0", "example:stores/script@0.1.0"],
+    },
+    Guest {
         file: "command.wasm",
         source: Source::Rust("command"),
         may_import: &["wasi:"],

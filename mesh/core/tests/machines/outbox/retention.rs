@@ -8,7 +8,7 @@ use super::*;
 const DAY: u64 = 24 * 3600 * 1000;
 
 fn through(limits: QueueLimits) -> PublishedThrough {
-    PublishedThrough { provider: "shop/sales".parse().unwrap(), limits }
+    PublishedThrough { provider: "shop/sales".parse().unwrap(), limits, relayed: None }
 }
 
 fn keeping(keep: Retention) -> QueueLimits {

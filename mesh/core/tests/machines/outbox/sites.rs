@@ -114,6 +114,7 @@ fn chain(subject: &str) -> App {
             subjects: vec![subject.parse().unwrap()],
             group: name.parse().unwrap(),
             provider: None,
+            inbox: None,
         });
     }
     app

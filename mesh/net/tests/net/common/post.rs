@@ -262,6 +262,7 @@ pub async fn subscribe_to(mesh: &Mesh, pattern: &str) {
         subjects: vec![pattern.parse().unwrap()],
         group: id.name.clone(),
         provider: None,
+        inbox: None,
     });
     let body = RecordBody::App(Box::new(app));
     mesh.put_record(RecordKey::App(id.app), body).await.unwrap();

@@ -149,6 +149,10 @@ impl SimulatedStore for SimulatedSql {
         Some((outcome, takes))
     }
 
+    fn databases(&self) -> Vec<String> {
+        self.databases.names().unwrap_or_default()
+    }
+
     fn restart(&mut self) {
         self.open.clear();
         self.migrated.clear();

@@ -97,6 +97,7 @@ impl Keeper {
                 through: Some(PublishedThrough {
                     provider: provider.clone(),
                     limits: Default::default(),
+                    relayed: None,
                 }),
             },
             mark: self.mesh.mesh_id().to_string(),

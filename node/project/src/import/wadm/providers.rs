@@ -132,6 +132,7 @@ pub(super) fn subscribe(
             subjects,
             group,
             provider: None,
+            inbox: None,
         });
     }
 }

@@ -139,6 +139,10 @@ impl Databases for MemoryDatabases {
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(ready(Ok(())))
     }
+
+    fn names(&self) -> Option<Vec<String>> {
+        Some(self.open.lock().keys().cloned().collect())
+    }
 }
 
 impl Transaction for MemoryTransaction {

@@ -149,7 +149,7 @@ async fn sites_share_one_body_and_settle_it_one_by_one() {
     let names = ["shop/office", "shop/till:cell=north", "shop/till:cell=south"];
     let [office, north, south] = names.map(|name| name.parse::<Group>().unwrap());
     let provider = "shop/prices".parse().unwrap();
-    let through = Some(PublishedThrough { provider, limits: Default::default() });
+    let through = Some(PublishedThrough { provider, limits: Default::default(), relayed: None });
     tables.keep(7, KeptMessage { through: through.clone(), ..kept(&names) }).await.unwrap();
     let parked = (south.clone(), 7, Settled::Parked("no".into()));
     tables.settle(vec![(office, 7, Settled::Handled), parked]).await.unwrap();

@@ -1,0 +1,77 @@
+//! The stamp that carries the id of a message from a database's outbox to its subscribers.
+//!
+//! A delivery numbers its messages by the node that holds them, which changes in a failover. The stable id therefore
+//! travels in front of the body.
+
+use super::MessageId;
+use crate::id::NodeId;
+
+/// The prefix of a stamped or escaped body. Its bytes are random.
+const MAGIC: &[u8] = b"\xf7\x9c\x1e\xa4\x03\xd8\x6b\x52\xe1\x90\x3f\xbc\x47\x0a\x85\xce";
+const ESCAPED: u8 = 0;
+const STAMPED: u8 = 1;
+
+/// The identity of a durable message, as its handler and its inbox see it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Stamp {
+    /// Its id.
+    pub id: MessageId,
+    /// The publisher's messages with a lower sequence are settled, and any copy of them is a duplicate.
+    pub floor: u64,
+}
+
+impl Stamp {
+    /// Puts the stamp in front of `body`.
+    pub fn wrap(&self, body: &[u8]) -> Vec<u8> {
+        let (sequence, floor) = (self.id.sequence.to_be_bytes(), self.floor.to_be_bytes());
+        [MAGIC, &[STAMPED], self.id.publisher.as_bytes(), &sequence, &floor, body].concat()
+    }
+
+    /// Prepares a body without a stamp, so that its publisher can't forge one.
+    pub fn escape(body: Vec<u8>) -> Vec<u8> {
+        if body.starts_with(MAGIC) { [MAGIC, &[ESCAPED], &body].concat() } else { body }
+    }
+
+    /// Splits a delivered body into its stamp, if it has one, and the body that was published.
+    pub fn split(body: Vec<u8>) -> (Option<Self>, Vec<u8>) {
+        let parts = match body.strip_prefix(MAGIC) {
+            Some([ESCAPED, rest @ ..]) => Some((None, rest.to_vec())),
+            Some([STAMPED, rest @ ..]) => {
+                Self::read(rest).map(|(stamp, rest)| (Some(stamp), rest.to_vec()))
+            }
+            _ => None,
+        };
+        parts.unwrap_or((None, body))
+    }
+
+    fn read(bytes: &[u8]) -> Option<(Self, &[u8])> {
+        let (publisher, rest) = bytes.split_first_chunk()?;
+        let (sequence, rest) = rest.split_first_chunk()?;
+        let (floor, rest) = rest.split_first_chunk()?;
+        let (publisher, sequence) = (NodeId::from_bytes(*publisher), u64::from_be_bytes(*sequence));
+        let id = MessageId { publisher, sequence };
+        Some((Self { id, floor: u64::from_be_bytes(*floor) }, rest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stamp_arrives_with_its_body_and_cannot_be_forged() {
+        let id = MessageId { publisher: NodeId::from_bytes([7; 32]), sequence: 300 };
+        let stamp = Stamp { id, floor: 2 };
+        let stamped = stamp.wrap(b"tea");
+        let golden = format!(
+            "f79c1ea403d86b52e1903fbc470a85ce01{}000000000000012c0000000000000002746561",
+            "07".repeat(32)
+        );
+        assert_eq!(hex::encode(&stamped), golden);
+        for length in 0..=stamped.len() {
+            let body = stamped[..length].to_vec();
+            assert_eq!(Stamp::split(stamp.wrap(&body)), (Some(stamp), body.clone()));
+            assert_eq!(Stamp::split(Stamp::escape(body.clone())), (None, body));
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Ties durable messages to transactions: the rows that a publisher adds to a database's outbox, and the entries of a
+//! subscriber's inbox. A [`Relay`](super::Relay) delivers the rows.
+
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{AppName, ComponentId, ContractId, Digest, NodeId, Subject};
+use wattle_contracts::message::{Group, InboxEntry, MessageId, Published, Stamp};
+use wattle_contracts::provider::{SqlStatement, SqlValue};
+
+use super::{Epoch, PublishedFrom};
+use crate::desired_state::DesiredState;
+use crate::links::Import;
+
+/// `position` is the order of the commits, and is never reused.
+const CREATE: &str = "CREATE TABLE IF NOT EXISTS wattle_outbox (\
+     position integer PRIMARY KEY AUTOINCREMENT, writer text NOT NULL, sequence integer NOT NULL, \
+     provider text NOT NULL, site text NOT NULL, subject text NOT NULL, body blob NOT NULL, \
+     UNIQUE (writer, sequence))";
+const INSERT: &str = "INSERT INTO wattle_outbox (writer, sequence, provider, site, subject, body) \
+     VALUES ($1, $2, $3, $4, $5, $6)";
+
+/// Number of hexadecimal digits in the name of a writer.
+const WRITER_DIGITS: usize = 24;
+
+/// Numbers the messages that one process adds to outboxes.
+///
+/// The numbers don't come from the database, which would repeat them after a restore. They still commit in order, since a
+/// transaction holds the write lock from its start.
+#[derive(Debug)]
+pub struct OutboxWriter {
+    nonce: u128,
+    last: AtomicI64,
+}
+
+impl OutboxWriter {
+    /// Creates a writer. `nonce` must be random.
+    pub fn new(nonce: u128) -> Self {
+        Self { nonce, last: AtomicI64::new(0) }
+    }
+
+    /// Stages an authorized message of `source`, if one of the `databases` with an open transaction belongs to the outbox
+    /// of the message's provider. The last such transaction takes it.
+    pub fn stage(
+        &self,
+        desired: &DesiredState,
+        (source, databases): (&ComponentId, &[String]),
+        from: &PublishedFrom,
+        subject: &Subject,
+        body: &[u8],
+    ) -> Option<Published> {
+        let provider = &from.through.as_ref()?.provider;
+        let outbox = desired.app(&provider.app)?.providers.get(&provider.name)?.outbox.as_ref()?;
+        let store = ComponentId::new(provider.app.clone(), outbox.clone());
+        let links = sql_links(desired, source)?;
+        let is_of_store = |name: &String| links.named(name).is_some_and(|link| link.to == store);
+        let transaction = databases.iter().rposition(is_of_store)?;
+        // A floor covers one table, so each has its own writer.
+        let table = format!("{} {store} {}", self.nonce, databases.get(transaction)?);
+        let writer: String =
+            Digest::of(table.as_bytes()).hex().chars().take(WRITER_DIGITS).collect();
+        let sequence = self.last.fetch_add(1, Ordering::Relaxed) + 1;
+        let id = message_id(&store.app, &writer, sequence);
+        let row = vec![
+            SqlValue::Text(writer),
+            SqlValue::Integer(sequence),
+            SqlValue::Text(provider.name.to_string()),
+            SqlValue::Text(from.site.as_ref().map(ToString::to_string).unwrap_or_default()),
+            SqlValue::Text(subject.to_string()),
+            SqlValue::Blob(body.to_vec()),
+        ];
+        let statements =
+            vec![SqlStatement::change(CREATE, Vec::new()), SqlStatement::change(INSERT, row)];
+        Some(Published::Staged { id, transaction, statements })
+    }
+}
+
+/// The id of a row. An app can write any row, so the hash keeps it from using the ids of another app or of a node.
+pub(super) fn message_id(app: &AppName, writer: &str, sequence: i64) -> MessageId {
+    let publisher = Digest::of(format!("outbox {app} {writer}").as_bytes());
+    let publisher = NodeId::from_bytes(*publisher.as_bytes());
+    MessageId { publisher, sequence: sequence.unsigned_abs() }
+}
+
+/// The entry that `component` must record for a message of `group`; `None` if the group has no inbox.
+pub fn inbox_entry(
+    desired: &DesiredState,
+    component: &ComponentId,
+    group: &Group,
+    Stamp { id, floor }: Stamp,
+) -> Result<Option<InboxEntry>, CallError> {
+    let subscriptions = desired.app(&component.app).into_iter().flat_map(|app| &app.subscriptions);
+    let mut of_group = subscriptions.filter(|subscription| subscription.group == group.name);
+    let Some(inbox) = of_group.find_map(|subscription| subscription.inbox.as_ref()) else {
+        return Ok(None);
+    };
+    let store = ComponentId::new(component.app.clone(), inbox.clone());
+    let mut links = sql_links(desired, component).into_iter().flat_map(Import::targets);
+    let link = links.find(|link| link.to == store).ok_or_else(|| {
+        let message = format!(
+            "`{component}` has no link to its inbox `{store}`: see `wattle link ls`, and restore \
+             the link or remove `inbox`"
+        );
+        CallError::new(ErrorKind::NotLinked, message)
+    })?;
+    // A floor counts only within its epoch.
+    let first = *Epoch::of(id.sequence).sequences().start();
+    let number = |sequence: u64| i64::try_from(sequence - first).unwrap_or(i64::MAX);
+    let floor = if (first..=id.sequence).contains(&floor) { floor } else { first };
+    Ok(Some(InboxEntry {
+        database: link.name.to_string(),
+        stream: format!("{group} {} {first}", id.publisher),
+        sequence: number(id.sequence),
+        floor: number(floor),
+    }))
+}
+
+fn sql_links<'a>(desired: &'a DesiredState, source: &ComponentId) -> Option<&'a Import> {
+    desired.import(source, &ContractId::fixed("wattle", "sql", "database")).ok()
+}
