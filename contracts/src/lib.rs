@@ -14,6 +14,7 @@ pub mod http;
 pub mod id;
 pub mod key;
 pub mod manifest;
+pub mod merge;
 pub mod message;
 pub mod provider;
 pub mod quantity;

@@ -11,6 +11,7 @@ use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, NodeView, PeerService, R
 use wattle_node_storage::state::ArtifactStore;
 
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration};
+use crate::each_side::{EACH_SIDE, EachSideHost};
 use crate::peers::{is_question, not_running};
 use crate::questions::QuestionService;
 use crate::secrets::SecretService;
@@ -26,6 +27,7 @@ pub(crate) struct InboundDispatcher {
     pub(crate) secrets: Arc<SecretService>,
     pub(crate) stores: Arc<StoreAdmin>,
     pub(crate) questions: Arc<QuestionService>,
+    pub(crate) each_side: Arc<EachSideHost>,
     pub(crate) artifacts: ArtifactStore,
     pub(crate) executor: Arc<CallExecutor>,
     pub(crate) tracer: Tracer,
@@ -140,6 +142,10 @@ impl InboundDispatcher {
         if is_transfer(&header.route) {
             let (caller, store) = (header.origin(from), &header.route.target);
             return Box::pin(self.stores.serve_transfer(caller, store, payload, body)).await;
+        }
+        if header.route.contract == *EACH_SIDE {
+            let (caller, store) = (header.origin(from), &header.route.target);
+            return Box::pin(self.each_side.serve(caller, store, payload, body)).await;
         }
         if is_migration(&header.route) {
             return Box::pin(self.router.serve_migration(&header.route.target, &payload)).await;

@@ -11,6 +11,7 @@ pub mod backup;
 mod calls;
 mod data_access;
 mod deploy;
+mod each_side;
 mod exporters;
 mod gateway;
 mod inbound;

@@ -31,6 +31,7 @@ use crate::artifacts::{ArtifactLoader, PublisherPolicy};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
 use crate::data_access::DataAccess;
 use crate::deploy::Deployer;
+use crate::each_side;
 use crate::exporters::MetricSources;
 use crate::gateway::RequestHandler;
 use crate::inbound::InboundDispatcher;
@@ -250,6 +251,7 @@ impl Node {
             secrets: secrets.clone(),
             stores: stores.clone(),
             questions: questions.clone(),
+            each_side: providers.each_side().clone(),
             artifacts,
             executor: executor.clone(),
             tracer: tracer.clone(),
@@ -384,6 +386,7 @@ impl Node {
         tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
         tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
+        tasks.spawn(each_side::run(self.providers.each_side().clone(), mesh.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(messenger::run(messenger.clone(), mesh.clone(), stop.clone()));
         let (providers, relayed) = (self.providers.clone(), messenger.clone());

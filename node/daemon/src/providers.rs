@@ -31,6 +31,7 @@ use self::relays::Relays;
 pub(crate) use self::relays::follow_outboxes;
 use crate::apps::{Running, home_in};
 use crate::artifacts::ArtifactLoader;
+use crate::each_side::EachSideHost;
 use crate::peers::not_running;
 use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
@@ -55,6 +56,7 @@ pub(crate) struct ProviderHost {
     /// The elected stores that have no home or several, each with the reason.
     home_problems: Mutex<Vec<(ComponentId, String)>>,
     migrations: MigrationJobs,
+    each_side: Arc<EachSideHost>,
     relays: Relays,
 }
 
@@ -73,7 +75,14 @@ impl ProviderHost {
         logs: Arc<Logs>,
         tracer: Tracer,
     ) -> Self {
+        let each_side = Arc::new(EachSideHost::new(
+            state.clone(),
+            refresher.clone(),
+            keyvalue.clone(),
+            provider_files.clone(),
+        ));
         Self {
+            each_side,
             state,
             refresher,
             secrets,
@@ -91,6 +100,11 @@ impl ProviderHost {
             migrations: MigrationJobs::default(),
             relays: Relays::default(),
         }
+    }
+
+    /// The replicas of stores in `each-side` mode.
+    pub(crate) fn each_side(&self) -> &Arc<EachSideHost> {
+        &self.each_side
     }
 
     /// The connections to message brokers.
