@@ -182,6 +182,10 @@ const WITHOUT_MATCH: [(&str, &str); 3] = [
     ("spin:sqlite/sqlite", "use its version 3.0.0"),
 ];
 
+/// The imports for which a component gets the host's `wasi:keyvalue@0.2.0-draft2`. Any other one keeps the adapter, with
+/// which nodes of version 0.2 can run it too.
+const NATIVE_KEY_VALUE: [&str; 2] = ["wasi:keyvalue/atomics@0.2.0-draft2", "wattle:keyvalue/expiry@"];
+
 impl Adapter {
     /// The built-in adapter with this digest, if this version of Wattle has it.
     pub fn built_in(digest: &Digest) -> Option<Self> {
@@ -195,7 +199,8 @@ impl Adapter {
         let is_given = |import: &str| given.iter().any(|names| names.serving(import).is_some());
         let is_called = |export: &str| given.iter().any(|names| names.imports.contains(export));
         let names = InterfaceNames::of(component);
-        let imports = names.imports.iter().filter(|import| !is_given(import) && !is_served(import));
+        let is_native = NATIVE_KEY_VALUE.iter().any(|one| names.imports.iter().any(|import| import.starts_with(one)));
+        let imports = names.imports.iter().filter(|import| !is_given(import) && !is_served(import, is_native));
         let giving = imports.filter_map(|import| BuiltIn::find(|one| one.exports, import));
         let exports = names.exports.iter().filter(|export| !is_called(export));
         let calling = exports.filter_map(|export| BuiltIn::find(|one| one.calls, export));
@@ -238,9 +243,9 @@ pub fn instead_of(contract: &ContractId) -> Option<&'static str> {
 }
 
 /// Whether the host serves this interface in this version directly.
-fn is_served(name: &str) -> bool {
+fn is_served(name: &str, has_draft2: bool) -> bool {
     let contract: Option<ContractId> = name.parse().ok();
-    contract.is_some_and(|contract| {
+    contract.filter(|contract| has_draft2 || !contract.is_key_value_draft2()).is_some_and(|contract| {
         HostInterface::find(&contract).is_some_and(|interface| interface.serves(&contract))
     })
 }
@@ -268,7 +273,7 @@ mod tests {
     fn a_component_gets_adapters_for_imports_that_the_host_lacks() {
         let needed = |interface: &str| Adapter::needed_by(&importing(interface), &[]).len();
         for one in BUILT_IN.iter().flat_map(|one| one.exports) {
-            assert_eq!(needed(one), 1, "{one}");
+            assert_eq!(needed(one), usize::from(!NATIVE_KEY_VALUE.contains(one)), "{one}");
         }
         for other in ["wasi:config/store@0.2.0-rc.1", "wasi:io/poll@0.2.0", "example:shop/price"] {
             assert_eq!(needed(other), 0, "{other}");

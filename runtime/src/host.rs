@@ -30,6 +30,7 @@ pub(crate) use self::clock::InstanceClock;
 #[cfg(feature = "wasi-0-3")]
 pub(crate) use self::http::SERVICE;
 pub(crate) use self::http::{REQUEST_HANDLER, takes_requests};
+use self::keyvalue::draft2;
 pub use self::pipe::CommandEvents;
 pub(crate) use self::pipe::CommandOutput;
 pub(crate) use self::stdio::{CurrentTrace, LogStream};
@@ -159,11 +160,15 @@ pub(crate) const INTERFACES: &[HostInterface] = interfaces! {
     "wasi:keyvalue/store" keyvalue::VERSION => keyvalue::add_store;
     "wasi:keyvalue/atomics" keyvalue::VERSION => keyvalue::add_atomics;
     "wasi:keyvalue/batch" keyvalue::VERSION => keyvalue::add_batch;
+    "wasi:keyvalue/store" draft2::VERSION => draft2::add_store;
+    "wasi:keyvalue/atomics" draft2::VERSION => draft2::add_atomics;
+    "wasi:keyvalue/batch" draft2::VERSION => draft2::add_batch;
     "wasi:blobstore/types" blobstore::VERSION => blobstore::add_types;
     "wasi:blobstore/container" blobstore::VERSION => blobstore::add_container;
     "wasi:blobstore/blobstore" blobstore::VERSION => blobstore::add_blobstore;
     "wasi:config/store" config::VERSION => config::add;
     "wasi:logging/logging" logging::VERSION => logging::add;
+    "wattle:keyvalue/expiry" draft2::EXPIRY_VERSION => draft2::add_expiry;
     "wattle:messaging/producer" messaging::VERSION => messaging::add;
     "wattle:secrets/store" secrets::VERSION => secrets::add;
     "wattle:sql/database" sql::VERSION => sql::add;
@@ -183,7 +188,8 @@ mod tests {
         assert!(serves("wasi:io/poll@0.2.99"));
         assert!(!serves("wasi:io/poll@0.3.0"));
         assert!(serves("wasi:keyvalue/store@0.2.0-draft"));
-        assert!(!serves("wasi:keyvalue/store@0.2.0-draft2"));
+        assert!(serves("wasi:keyvalue/store@0.2.0-draft2"));
+assert!(!serves("wasi:keyvalue/store@0.2.0-draft3"));
         assert!(serves("wasi:logging/logging"));
         assert!(!serves("shop:pricing/price"));
     }

@@ -206,6 +206,16 @@ impl State {
         Some(CallError::new(ErrorKind::Trapped, message))
     }
 
+    /// Counts data that the host holds for the component towards its memory limit. Returns false if it does not fit.
+    pub(crate) fn take_memory(&mut self, bytes: usize) -> bool {
+        self.memory_left.checked_sub(bytes).map(|left| self.memory_left = left).is_some()
+    }
+
+    /// Reverses [`State::take_memory`].
+    pub(crate) fn return_memory(&mut self, bytes: usize) {
+        self.memory_left += bytes;
+    }
+
     pub(crate) fn memory_refused(&self) -> bool {
         self.memory_refused
     }

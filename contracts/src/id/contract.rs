@@ -77,6 +77,21 @@ impl ContractId {
                 _ => true,
             }
     }
+
+    /// Whether a component that exports `self` can serve `import`. Nodes translate between the drafts of `wasi:keyvalue`.
+    pub fn serves(&self, import: &ContractId) -> bool {
+        self.covers(import) || (import.is_key_value() && self.covers(&import.unversioned()))
+    }
+
+    /// Whether it belongs to `wasi:keyvalue`, in any version.
+    pub fn is_key_value(&self) -> bool {
+        (self.namespace(), self.package()) == ("wasi", "keyvalue")
+    }
+
+    /// Whether it belongs to `wasi:keyvalue@0.2.0-draft2`, which earlier releases serve only through an adapter.
+    pub fn is_key_value_draft2(&self) -> bool {
+        self.is_key_value() && self.version().is_some_and(|version| version.pre.as_str() == "draft2")
+    }
 }
 
 /// Whether something offered at one version serves a component built against another, by the

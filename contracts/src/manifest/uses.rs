@@ -77,7 +77,7 @@ impl Manifest {
         for (from, component) in &mut self.components {
             for to in std::mem::take(&mut component.uses) {
                 let exports = &of(&to).exports;
-                let is_exported = |import: &&ContractId| exports.iter().any(|e| e.covers(import));
+                let is_exported = |import: &&ContractId| exports.iter().any(|e| e.serves(import));
                 let contracts: BTreeSet<ContractId> =
                     of(from).imports.iter().filter(is_exported).map(linked_as).collect();
                 if contracts.is_empty() {

@@ -15,12 +15,12 @@ static ATOMICS: LazyLock<ContractId> =
 /// The contract of operations on several keys.
 static BATCH: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "batch"));
-/// The contract of keys that expire.
-static EXPIRY: LazyLock<ContractId> =
-    LazyLock::new(|| ContractId::fixed("wattle", "keyvalue", "expiry"));
 
 impl Op {
-    /// The contract and the name of the function, as grants and traces spell it.
+    /// The functions that earlier releases reject in a grant.
+    pub const FUNCTIONS_OF_0_3: [&str; 4] = ["swap", "set-expiring", "expire", "time-to-live"];
+
+    /// The contract and the name of the function, as grants and traces spell it. Expiry uses the link of its bucket.
     pub fn function(&self) -> (&'static ContractId, &'static str) {
         match self {
             Self::Open => (&*STORE, "open"),
@@ -34,9 +34,9 @@ impl Op {
             Self::GetMany(_) => (&*BATCH, "get-many"),
             Self::SetMany(_) => (&*BATCH, "set-many"),
             Self::DeleteMany(_) => (&*BATCH, "delete-many"),
-            Self::SetExpiring { .. } => (&*EXPIRY, "set-expiring"),
-            Self::Expire { .. } => (&*EXPIRY, "expire"),
-            Self::TimeToLive(_) => (&*EXPIRY, "time-to-live"),
+            Self::SetExpiring { .. } => (&*STORE, "set-expiring"),
+            Self::Expire { .. } => (&*STORE, "expire"),
+            Self::TimeToLive(_) => (&*STORE, "time-to-live"),
         }
     }
 }

@@ -21,6 +21,7 @@ use super::{
     ProviderSpec, Record, RecordBody, RecordKey, SubscriptionSpec, TimerSpec, Update,
 };
 use crate::id::{AppName, IdError, LocalName};
+use crate::provider::KeyValueOperation;
 
 /// The kind of this payload.
 const KIND: &str = "app";
@@ -188,9 +189,19 @@ impl App {
             || self.providers.values().any(|spec| spec.replication.is_some())
             || self.providers.values().any(|spec| spec.outbox.is_some())
             || self.subscriptions.iter().any(|spec| spec.inbox.is_some())
+            || self.uses_key_value_of_0_3()
             || self.http.iter().any(|route| !route.on.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
             || self.update.as_ref().is_some_and(|update| update.is_staged())
+    }
+
+    /// Whether a component imports compare-and-swap or expiry, or a link to a store grants them.
+    fn uses_key_value_of_0_3(&self) -> bool {
+        let mut imports = self.components.values().flat_map(|spec| &spec.imports);
+        let links = self.links.iter().filter(|link| link.contract.is_key_value());
+        let mut granted = links.flat_map(|link| &link.options.grant.functions);
+        imports.any(|import| import.contract.is_key_value_draft2())
+            || granted.any(|name| KeyValueOperation::FUNCTIONS_OF_0_3.contains(&name.as_str()))
     }
 
     /// Checks that version 0.1 can read the whole app.

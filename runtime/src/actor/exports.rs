@@ -70,6 +70,11 @@ impl Exports {
         compatible.find_map(|(_, functions)| functions.get(function))
     }
 
+    /// The version of an interface that an unversioned `contract` selects.
+    pub(super) fn first_of(&self, contract: &ContractId) -> Option<&ContractId> {
+        self.interfaces.keys().find(|own| own.covers(contract))
+    }
+
     /// The function that runs it as a program.
     pub(super) fn command(&self) -> Option<&Export> {
         let is_command = |contract: &ContractId| contract.unversioned().to_string() == COMMAND;

@@ -4,6 +4,8 @@
 //! the instance that serves it. Instances stay as short-lived as for other calls, any node that
 //! runs the component can serve the next request, and losing a node loses no state.
 
+mod draft2;
+
 use std::sync::{Arc, LazyLock};
 
 use wasmtime::component::{ComponentNamedList, ComponentType, Lift, Lower, ResourceAny};
@@ -19,8 +21,8 @@ static STORE: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "store"));
 static ATOMICS: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "atomics"));
-static BATCH: LazyLock<ContractId> =
-    LazyLock::new(|| ContractId::fixed("wasi", "keyvalue", "batch"));
+static EXPIRY: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wattle", "keyvalue", "expiry"));
 
 /// `store.error`.
 #[derive(ComponentType, Lift)]
@@ -40,6 +42,18 @@ enum Error {
 struct KeyResponse {
     keys: Vec<String>,
     cursor: Option<u64>,
+}
+
+/// `expiry.lifetime`.
+#[derive(ComponentType, Lift)]
+#[component(variant)]
+enum Lifetime {
+    #[component(name = "missing")]
+    Missing,
+    #[component(name = "permanent")]
+    Permanent,
+    #[component(name = "millis")]
+    Millis(u64),
 }
 
 impl From<Error> for KeyValueReply {
@@ -63,14 +77,23 @@ impl Actor {
             return Ok(KeyValueReply::Failed(why.to_string()));
         }
         let KeyValueRequest { bucket, operation } = request;
+        if operation.is_expiry() && !self.exports.has("wattle:keyvalue/expiry") {
+            let why = format!("{} does not support expiry: it must export wattle:keyvalue/expiry", self.id());
+            return Ok(KeyValueReply::Failed(why));
+        }
+        let is_draft2 = self.exports.first_of(&STORE).is_some_and(ContractId::is_key_value_draft2);
         let mut session = Session::begin(self, context)?;
         let opened: Result<ResourceAny, Error> = session.call((&STORE, "open"), (bucket,)).await?;
         let reply = match opened {
             Ok(bucket) => {
-                let guest = Guest { session: &mut session, function: exported(&operation) };
-                let reply = guest.operate(bucket, operation).await?;
+                let mut guest = Guest { session: &mut session, function: exported(&operation) };
+                let answer = if is_draft2 {
+                    guest.operate_draft2(bucket, operation).await?
+                } else {
+                    guest.operate(bucket, operation).await?
+                };
                 session.release(bucket).await?;
-                reply
+                answer.unwrap_or_else(Into::into)
             }
             Err(error) => error.into(),
         };
@@ -82,21 +105,13 @@ impl Actor {
 /// The interface and the function of an operation, as a component exports it.
 fn exported(operation: &Op) -> (&'static ContractId, &'static str) {
     match operation {
-        Op::Open => (&STORE, "open"),
         Op::Get(_) => (&STORE, "[method]bucket.get"),
         Op::Set(..) => (&STORE, "[method]bucket.set"),
         Op::Delete(_) => (&STORE, "[method]bucket.delete"),
         Op::Exists(_) => (&STORE, "[method]bucket.exists"),
         Op::ListKeys(_) => (&STORE, "[method]bucket.list-keys"),
-        Op::Decrement(..)
-        | Op::Swap { .. }
-        | Op::SetExpiring { .. }
-        | Op::Expire { .. }
-        | Op::TimeToLive(_) => operation.function(),
-        Op::Increment(..) => (&ATOMICS, "increment"),
-        Op::GetMany(_) => (&BATCH, "get-many"),
-        Op::SetMany(_) => (&BATCH, "set-many"),
-        Op::DeleteMany(_) => (&BATCH, "delete-many"),
+        Op::SetExpiring { .. } | Op::Expire { .. } | Op::TimeToLive(_) => (&EXPIRY, operation.function().1),
+        _ => operation.function(),
     }
 }
 
@@ -118,12 +133,8 @@ impl Guest<'_> {
         self.session.call(self.function, arguments).await
     }
 
-    /// Executes `operation` on an open bucket.
-    async fn operate(
-        mut self,
-        bucket: ResourceAny,
-        operation: Op,
-    ) -> Result<KeyValueReply, CallError> {
+    /// Executes `operation` on an open bucket, with the types of the first draft.
+    async fn operate(&mut self, bucket: ResourceAny, operation: Op) -> Answer<KeyValueReply> {
         let done = |()| KeyValueReply::Done;
         let answer = match operation {
             Op::Open => Ok(KeyValueReply::Done),
@@ -135,13 +146,23 @@ impl Guest<'_> {
                 let page: Result<KeyResponse, Error> = self.call((bucket, cursor)).await?;
                 page.map(|KeyResponse { keys, cursor }| KeyValueReply::Keys(keys, cursor))
             }
-            Op::Decrement(..)
-            | Op::Swap { .. }
-            | Op::SetExpiring { .. }
-            | Op::Expire { .. }
-            | Op::TimeToLive(_) => {
-                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
+            Op::Decrement(..) | Op::Swap { .. } => Err(Error::Other(format!(
+                "{} does not support negative increments and compare-and-swap: it must export wasi:keyvalue@0.2.0-draft2",
+                self.session.actor().id()
+            ))),
+            Op::SetExpiring { key, value, ttl_millis } => {
+                self.call((bucket, key, value, ttl_millis)).await?.map(done)
             }
+            Op::Expire { key, ttl_millis } => {
+                self.call((bucket, key, ttl_millis)).await?.map(KeyValueReply::Exists)
+            }
+            Op::TimeToLive(key) => self.call((bucket, key)).await?.map(|lifetime: Lifetime| {
+                KeyValueReply::TimeToLive(match lifetime {
+                    Lifetime::Missing => None,
+                    Lifetime::Permanent => Some(None),
+                    Lifetime::Millis(millis) => Some(Some(millis)),
+                })
+            }),
             Op::Increment(key, delta) => {
                 self.call((bucket, key, delta)).await?.map(KeyValueReply::Number)
             }
@@ -149,6 +170,6 @@ impl Guest<'_> {
             Op::SetMany(pairs) => self.call((bucket, pairs)).await?.map(done),
             Op::DeleteMany(keys) => self.call((bucket, keys)).await?.map(done),
         };
-        Ok(answer.unwrap_or_else(Into::into))
+        Ok(answer)
     }
 }

@@ -1,5 +1,8 @@
 //! `wasi:keyvalue` over whatever [`KeyValue`] the node links a component to.
 
+pub(super) mod draft2;
+
+use std::fmt::Display;
 use std::sync::Arc;
 
 use wasmtime::component::{HasData, Linker, Resource};
@@ -71,8 +74,17 @@ impl State {
         operation: Op,
         read: impl FnOnce(KeyValueReply) -> Option<T> + Send,
     ) -> Outcome<T> {
+        let bucket = self.table().get(bucket)?.clone();
+        self.ask_store(bucket, operation, read).await
+    }
+
+    async fn ask_store<T>(
+        &mut self,
+        Bucket { name, store }: Bucket,
+        operation: Op,
+        read: impl FnOnce(KeyValueReply) -> Option<T> + Send,
+    ) -> Outcome<T> {
         let context = self.outbound()?;
-        let Bucket { name, store } = self.table().get(bucket)?.clone();
         let reply = store.handle(&context, &name, operation).await;
         let result = reply.and_then(|reply| result(reply, read));
         Ok(result.inspect_err(|error| context.note_failure(error)).map_err(Into::into))
@@ -96,6 +108,13 @@ fn result<T>(
 
 fn done(reply: KeyValueReply) -> Option<()> {
     (reply == KeyValueReply::Done).then_some(())
+}
+
+/// The error for a counter that only the other draft can return.
+fn out_of_range(sum: impl Display) -> store::Error {
+    store::Error::Other(format!(
+        "the increment was applied, but this version of wasi:keyvalue can't return the result, {sum}"
+    ))
 }
 
 /// Whether there is one entry per key, and each value carries the matching key.
@@ -180,10 +199,11 @@ impl atomics::Host for State {
         delta: u64,
     ) -> Outcome<u64> {
         let read = |reply| match reply {
-            KeyValueReply::Number(sum) => Some(sum),
+            KeyValueReply::Number(sum) => Some(Ok(sum)),
+KeyValueReply::Signed(sum) => Some(Err(out_of_range(sum))),
             _ => None,
         };
-        self.ask(&bucket, Op::Increment(key, delta), read).await
+        self.ask(&bucket, Op::Increment(key, delta), read).await.map(Result::flatten)
     }
 }
 

@@ -131,12 +131,12 @@ async fn a_variable_of_spin_is_a_configuration_value_or_a_secret() {
 }
 
 #[tokio::test]
-async fn the_second_key_value_draft_is_served_except_for_compare_and_swap() {
+async fn the_second_key_value_draft_is_served_with_compare_and_swap() {
     let (_, probe) = probe();
     let said = lines(ask(&probe, "draft-store", &["default"]).await);
     let expected = [
         "list-keys: Ok((2500, 3))",
-        r#"wrong cursor: Err(Error::Other("the cursor is none that this store has given out"))"#,
+        r#"wrong cursor: Err(Error::Other("the cursor is not one that this store returned"))"#,
         "set: Ok(())",
         r#"get: Ok(Some("one"))"#,
         "exists: Ok(true)",
@@ -146,8 +146,11 @@ async fn the_second_key_value_draft_is_served_except_for_compare_and_swap() {
         "delete-many: Ok(())",
         "increment: Ok(2)",
         "increment: Ok(42)",
-        r#"count down: Err(Error::Other("a counter of this store can't be counted down"))"#,
-        r#"compare and swap: Err(Error::Other("this store has no compare and swap"))"#,
+        "count down: Ok(-8)",
+        "first swap: Ok(())",
+        r#"stale swap: Err(Ok(Some("first")))"#,
+        "retried swap: Ok(())",
+        r#"get: Ok(Some("retried"))"#,
     ];
     assert_eq!(said, expected);
 }
@@ -167,7 +170,10 @@ fn a_component_imports_what_its_adapters_do_and_no_more() {
     let engine = engine();
     let all = imports(&adapted(&engine, &guest_bytes("adapted")));
     assert!(all.iter().all(|name| name.starts_with("wasi:") || name.starts_with("wattle:")));
-    assert!(!all.iter().any(|name| name.contains("draft2")), "{all:?}");
+    assert!(all.iter().any(|name| name == "wasi:keyvalue/atomics@0.2.0-draft2"), "{all:?}");
+    // Without `atomics` and expiry, the second draft is adapted to the first, which earlier releases serve.
+    let all = imports(&adapted(&engine, &wat::parse_str(r#"(component (import "wasi:keyvalue/store@0.2.0-draft2" (instance)))"#).unwrap()));
+    assert_eq!(all, ["wasi:keyvalue/store@0.2.0-draft"]);
     // A component that only reads variables needs no link to a store.
     let reader = wat::parse_str(
         r#"(component (import "fermyon:spin/variables@2.0.0" (instance

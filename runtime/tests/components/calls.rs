@@ -233,7 +233,7 @@ fn an_import_that_cannot_be_linked_is_named() {
     let error = refused(r#"(import "run" (func))"#);
     assert!(matches!(error, BindError::NotAnInterface { .. }), "{error}");
 
-    let error = refused(r#"(import "wasi:keyvalue/store@0.2.0-draft2" (instance))"#);
+    let error = refused(r#"(import "wasi:keyvalue/store@0.2.0-draft3" (instance))"#);
     assert!(matches!(error, BindError::Version { available: "0.2.0-draft", .. }), "{error}");
 
     let error = refused(

@@ -163,6 +163,10 @@ impl Grant {
                 "get-many",
                 "set-many",
                 "delete-many",
+"swap",
+"set-expiring",
+"expire",
+"time-to-live",
             ],
             // Granting `begin` includes commit and rollback.
             Some(kind) if kind.is_sql() => &["open", "query", "execute", "begin"],

@@ -77,7 +77,7 @@ pub(crate) fn check_target(
     to: &ComponentId,
     target: &ComponentSpec,
 ) -> Result<(), LinkMismatch> {
-    let has = |wanted: &ContractId| target.exports.iter().any(|export| export.covers(wanted));
+    let has = |wanted: &ContractId| target.exports.iter().any(|export| export.serves(wanted));
     let denial: Vec<String> = covered
         .iter()
         .filter(|import| !has(&import.contract))
@@ -117,7 +117,8 @@ pub(crate) fn check_granted(
     exports: &[Interface],
     options: &LinkOptions,
 ) -> Result<(), LinkMismatch> {
-    let exports = || exports.iter().filter(|export| contract.covers(&export.contract));
+    let is_expiry = |export: &ContractId| contract.is_key_value() && export.package() == "keyvalue" && is_built_in(export);
+    let exports = || exports.iter().filter(|one| contract.covers(&one.contract) || is_expiry(&one.contract));
     let known = || exports().flat_map(|export| &export.functions).map(|f| plain(&f.name));
     let Some(name) = options.grant.functions.iter().find(|name| !known().any(|f| f == *name))
     else {
@@ -141,8 +142,8 @@ pub(crate) fn is_built_in(contract: &ContractId) -> bool {
             "blobstore" | "http" => contract.interface() == Some("types"),
             _ => is_host_contract(contract),
         },
-        // Secrets are put for one component by name.
-        "wattle" => contract.package() == "secrets" && is_host_contract(contract),
+        // Secrets are put for one component by name, and expiry uses the link of its bucket.
+        "wattle" => matches!(contract.package(), "secrets" | "keyvalue") && is_host_contract(contract),
         _ => false,
     }
 }

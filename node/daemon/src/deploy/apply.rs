@@ -308,7 +308,7 @@ impl Deployer {
                     }
                     continue;
                 };
-                if !found.exports.iter().any(|export| export.covers(contract)) {
+                if !found.exports.iter().any(|export| export.serves(contract)) {
                     return Err(format!(
                         "it imports `{contract}` and is linked to `{}`, which does not export it; \
                          the app declares {}",

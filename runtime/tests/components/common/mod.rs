@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::MessageId;
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, SqlError};
+use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, StoredValue, ValueChange, SqlError};
 use wattle_runtime::{
     Actor, ActorConfig, BindError, CallContext, Component, Destination, Engine, EngineConfig,
     HostServices, HttpBody, HttpOutError, HttpTimeouts, ImportRoute, KeyValue, KeyValueError,
@@ -275,18 +275,16 @@ fn answer(values: &mut BTreeMap<String, Vec<u8>>, operation: Op) -> KeyValueRepl
             let page = rest.by_ref().take(1000).cloned().collect();
             return KeyValueReply::Keys(page, rest.next().map(|_| from + 1000));
         }
-        Op::Decrement(..)
-        | Op::Swap { .. }
-        | Op::SetExpiring { .. }
-        | Op::Expire { .. }
-        | Op::TimeToLive(_) => {
-            return KeyValueReply::Failed("this store does not support the operation".into());
+        Op::SetExpiring { .. } | Op::Expire { .. } | Op::TimeToLive(_) => {
+            return KeyValueReply::Failed("no expiry".into());
         }
-        Op::Increment(key, delta) => {
-            let number = |value: &Vec<u8>| std::str::from_utf8(value).unwrap().parse().unwrap();
-            let sum = values.get(&key).map_or(0, number) + delta;
-            values.insert(key, sum.to_string().into_bytes());
-            return KeyValueReply::Number(sum);
+        operation @ (Op::Increment(..) | Op::Decrement(..) | Op::Swap { .. }) => {
+            let key = operation.key().unwrap().clone();
+            let (reply, change) = operation.apply(values.get(&key).cloned().map(StoredValue::permanent), 0);
+            if let ValueChange::Put(stored) = change {
+                values.insert(key, stored.value);
+            }
+            return reply;
         }
         Op::GetMany(keys) => {
             let pair = |key: String| values.get(&key).cloned().map(|value| (key, value));

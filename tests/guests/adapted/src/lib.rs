@@ -14,7 +14,9 @@ use bindings::fermyon::spin::key_value::Store;
 use bindings::fermyon::spin::rdbms_types::ParameterValue;
 use bindings::fermyon::spin::{mqtt, postgres, redis, sqlite, variables};
 use bindings::wasi::config::runtime;
-use bindings::wasi::keyvalue::{atomics, batch, store};
+use bindings::wasi::keyvalue::atomics::{self, Cas, CasError};
+use bindings::wasi::keyvalue::{batch, store};
+use bindings::wattle::keyvalue::expiry::{self, Lifetime};
 
 struct Probe;
 
@@ -196,7 +198,7 @@ impl Guest for Probe {
             let found = found.into_iter().map(|(key, value)| Ok((key, text(Ok(value))?)));
             found.collect::<Result<Vec<_>, store::Error>>()
         };
-        vec![
+        let mut lines = vec![
             report("list-keys", listed),
             report("wrong cursor", bucket.list_keys(Some("x")).map(|page| page.keys)),
             report("set", bucket.set("a", b"one")),
@@ -208,12 +210,31 @@ impl Guest for Probe {
             report("delete-many", batch::delete_many(&bucket, &names)),
             report("increment", atomics::increment(&bucket, "n", 2)),
             report("increment", atomics::increment(&bucket, "n", 40)),
-            report("count down", atomics::increment(&bucket, "n", -1)),
-            report(
-                "compare and swap",
-                atomics::Cas::new(&bucket, "n").map(|cas| text(cas.current())),
-            ),
-        ]
+            report("count down", atomics::increment(&bucket, "n", -50)),
+        ];
+        let (first, stale) = match (Cas::new(&bucket, "n"), Cas::new(&bucket, "n")) {
+            (Ok(first), Ok(stale)) => (first, stale),
+            (Err(error), _) | (_, Err(error)) => return vec![report("cas", error)],
+        };
+        lines.push(report("first swap", atomics::swap(first, b"first")));
+        match atomics::swap(stale, b"stale") {
+            Err(CasError::CasFailed(retry)) => {
+                lines.push(report("stale swap", Err::<(), _>(text(retry.current()))));
+                lines.push(report("retried swap", atomics::swap(retry, b"retried")));
+            }
+            other => lines.push(report("stale swap", other)),
+        }
+        lines.push(report("get", text(bucket.get("n"))));
+        lines
+    }
+
+    fn lifetime(key: String) -> Result<Option<u64>, String> {
+        let lifetime = store::open("default").and_then(|bucket| expiry::time_to_live(&bucket, &key));
+        match lifetime.map_err(|error| format!("{error:?}"))? {
+            Lifetime::Missing => Err("missing".to_owned()),
+            Lifetime::Permanent => Ok(None),
+            Lifetime::Millis(millis) => Ok(Some(millis)),
+        }
     }
 
     fn old_config(name: String) -> Result<(Option<String>, u32), String> {

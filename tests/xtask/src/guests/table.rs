@@ -27,7 +27,7 @@ pub(crate) const GUESTS: &[Guest] = &[
     Guest {
         file: "adapted.wasm",
         source: Source::Rust("adapted"),
-        may_import: &["fermyon:spin/", "wasi:"],
+        may_import: &["fermyon:spin/", "wasi:", "wattle:keyvalue/"],
         exports: &["example:adapted/probe@0.1.0"],
     },
     Guest {
@@ -174,6 +174,17 @@ pub(crate) const GUESTS: &[Guest] = &[
         source: Source::Rust("pricing"),
         may_import: &["example:shop/types@", "wasi:"],
         exports: &["example:shop/pricing@0.1.0"],
+    },
+    Guest {
+        file: "passthrough.wasm",
+        source: Source::Rust("passthrough"),
+        may_import: &["wasi:", "wattle:keyvalue/"],
+        exports: &[
+            "wasi:keyvalue/store@0.2.0-draft2",
+            "wasi:keyvalue/atomics@0.2.0-draft2",
+            "wasi:keyvalue/batch@0.2.0-draft2",
+            "wattle:keyvalue/expiry@0.1.0",
+        ],
     },
     Guest {
         file: "relay.wasm",
