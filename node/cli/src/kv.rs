@@ -4,12 +4,14 @@ use std::ffi::OsString;
 use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::KeyValueRequest;
+use wattle_contracts::quantity;
 use wattle_node_api::{Base64Bytes, DataLine, KEY_VALUE_QUESTION, KeyValueAction, KeyValueQuery};
 
 use crate::data_access::{StoreArgs, read_input};
@@ -57,6 +59,9 @@ pub(super) struct KvPut {
     /// Read the value from this file.
     #[arg(long, short, value_name = "FILE", conflicts_with = "value")]
     file: Option<PathBuf>,
+    /// Let the key expire after this time, such as 90s or 12h. Default: never.
+    #[arg(long, value_name = "DURATION", value_parser = quantity::duration)]
+    ttl: Option<Duration>,
 }
 
 #[derive(Args)]
@@ -75,14 +80,19 @@ impl KvVerb {
     pub(super) async fn run(self) -> Result<()> {
         match self {
             Self::Get(at) => at.get().await,
-            Self::Put(KvPut { at, value, file }) => {
+            Self::Put(KvPut { at, value, file, ttl }) => {
                 let value = match value {
                     Some(value) => value.into_vec(),
                     None => {
                         read_input(&file.unwrap_or_else(|| "-".into()), KeyValueRequest::MAX_VALUE)?
                     }
                 };
-                at.change(KeyValueAction::Put(at.key.clone(), Base64Bytes(value)), "set").await
+                let (key, value) = (at.key.clone(), Base64Bytes(value));
+                let action = match ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)) {
+                    Some(millis) => KeyValueAction::PutExpiring(key, value, millis),
+                    None => KeyValueAction::Put(key, value),
+                };
+                at.change(action, "set").await
             }
             Self::Ls(verb) => verb.run().await,
             Self::Rm(at) => at.change(KeyValueAction::Rm(at.key.clone()), "deleted").await,

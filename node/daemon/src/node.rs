@@ -45,7 +45,7 @@ use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
 use crate::secrets::{SecretService, Secrets, fetch_site_secrets};
 use crate::snapshot::SnapshotSources;
 use crate::state::NodeState;
-use crate::stores::{StoreAdmin, check_stores, elect_homes, recover_moves};
+use crate::stores::{StoreAdmin, check_stores, elect_homes, recover_moves, sweep_stores};
 use crate::telemetry::{Logs, Telemetry, Tracer};
 use crate::timers::{self, TimerHost};
 use crate::updates::{self, UpdateDriver};
@@ -387,6 +387,7 @@ impl Node {
         tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(each_side::run(self.providers.each_side().clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(sweep_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(messenger::run(messenger.clone(), mesh.clone(), stop.clone()));
         let (providers, relayed) = (self.providers.clone(), messenger.clone());

@@ -13,6 +13,7 @@ mod move_task;
 mod questions;
 mod requests;
 mod sessions;
+mod sweep;
 mod transfer_protocol;
 
 use std::sync::Arc;
@@ -30,6 +31,7 @@ pub(crate) use self::check::check_stores;
 pub(crate) use self::election::elect_homes;
 pub(crate) use self::home_lookup::find_switched;
 pub(crate) use self::move_recovery::recover_moves;
+pub(crate) use self::sweep::sweep_stores;
 pub(crate) use self::requests::{check_moves, keeps_date};
 use self::sessions::StoreSessions;
 pub(crate) use self::transfer_protocol::STORE_TRANSFER;

@@ -13,6 +13,7 @@
 mod adapters;
 mod api_tcp;
 mod apply;
+mod atomics;
 mod audit;
 mod authority_rotation;
 mod backends;

@@ -46,6 +46,8 @@ pub enum KeyValueAction {
     Get(String),
     /// Sets the value of a key.
     Put(String, Base64Bytes),
+    /// Sets the value of a key, which expires after this many milliseconds.
+    PutExpiring(String, Base64Bytes, u64),
     /// Deletes a key.
     Rm(String),
     /// Lists the keys that begin with a prefix.

@@ -43,7 +43,7 @@ impl DataAccess {
         KeyValueRequest { bucket: bucket.clone(), operation: Op::Open }.check().map_err(invalid)?;
         let operation = match action {
             KeyValueAction::Get(_) => "get",
-            KeyValueAction::Put(..) => "put",
+            KeyValueAction::Put(..) | KeyValueAction::PutExpiring(..) => "put",
             KeyValueAction::Rm(_) => "rm",
             KeyValueAction::Ls(_) => "ls",
         };
@@ -70,6 +70,9 @@ impl OperatorBucket {
         let operation = match action {
             KeyValueAction::Get(key) => Op::Get(key.clone()),
             KeyValueAction::Put(key, value) => Op::Set(key.clone(), value.0.clone()),
+            KeyValueAction::PutExpiring(key, value, ttl_millis) => {
+                Op::SetExpiring { key: key.clone(), value: value.0.clone(), ttl_millis: *ttl_millis }
+            }
             KeyValueAction::Rm(key) => match self.ask(Op::Exists(key.clone())).await? {
                 KeyValueReply::Exists(false) => return Ok((vec![DataLine::NoSuchKey], None)),
                 _ => Op::Delete(key.clone()),

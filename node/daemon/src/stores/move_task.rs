@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{HomeRole, Record, RecordKey, Version};
+use wattle_contracts::wire::RELEASE_0_3;
 use wattle_mesh_net::PutError;
 use wattle_node_api::{Base64Wire, MoveStatus};
 use wattle_node_local::store_report::StoreSize;
@@ -340,7 +341,18 @@ impl Move {
     }
 
     async fn send_message(&self, rows: Vec<Row>) -> Result<()> {
-        self.ask(&Transfer::Rows { attempt: self.attempt, rows }).await
+        let attempt = self.attempt;
+        if rows.iter().all(|row| row.expires_at_millis.is_none()) {
+            return self.ask(&Transfer::Rows { attempt, rows }).await;
+        }
+        let behind = self.stores.state.mesh_started()?.behind_once_reported(RELEASE_0_3).await;
+        ensure!(
+            !behind.contains(&self.to),
+            "it has keys that expire, which needs Wattle 0.3 on node {}: update that node",
+            self.to.short()
+        );
+        let rows = rows.into_iter().map(|row| (row.expires_at_millis, row)).collect();
+        self.ask(&Transfer::ExpiringRows { attempt, rows }).await
     }
 
     /// Sends a request to the other node, and retries if it can't have been delivered.

@@ -74,6 +74,8 @@ pub(super) enum Transfer {
     HasData,
     /// Write a part of the copy's files.
     Files { attempt: u64, pieces: Vec<FilePiece> },
+    /// Write a part of the copy, with the deadline of each row.
+    ExpiringRows { attempt: u64, rows: Vec<(Option<u64>, Row)> },
 }
 
 /// A response of the transfer protocol.
@@ -167,6 +169,10 @@ impl StoreAdmin {
             Transfer::HasData => return Ok(Answer::Is(self.has_data(store).await?)),
             Transfer::Rows { attempt, rows } => {
                 tables.receive_rows(&name, sender(attempt), rows).await?;
+            }
+            Transfer::ExpiringRows { attempt, rows } => {
+                let row = |(expires_at_millis, row)| Row { expires_at_millis, ..row };
+                tables.receive_rows(&name, sender(attempt), rows.into_iter().map(row).collect()).await?;
             }
             Transfer::Files { attempt, pieces } => {
                 let is_of_store = |piece: &FilePiece| {

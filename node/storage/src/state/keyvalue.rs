@@ -3,29 +3,32 @@
 
 mod departure;
 mod error;
+mod expiry;
 mod guard;
 mod handoff;
 mod list;
 mod outside;
 mod receive;
+mod rows;
 mod spacer;
 mod transfer;
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Error, Result, bail};
-use redb::{ReadOnlyTable, ReadableTable, Table, TableDefinition, TableError, WriteTransaction};
+use anyhow::{Context as _, Error, Result};
+use redb::{ReadOnlyTable, Table, TableDefinition, WriteTransaction};
 use tokio::sync::{Mutex, Semaphore};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
+use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest, StoredValue, ValueChange};
 
 use self::guard::{Guard, Held};
 use self::list::Marks;
-use super::database::SharedLosses;
-use super::{Database, ProviderFiles, catch_damage};
+use self::rows::{RowReader, RowWriter, WriteChecks, now_millis, open_if_exists};
+use super::{Database, ProviderFiles};
 
 pub use self::departure::Departure;
 pub use self::error::StoreReadError;
+pub(super) use self::expiry::{EXPIRIES, store_of_expiry};
 pub(super) use self::guard::HANDOFFS;
 pub use self::guard::KeyOf;
 pub use self::handoff::{Access, Handoff, Sender, StoreAway};
@@ -134,13 +137,8 @@ impl KeyValueTables {
         let bucket = request.bucket;
         match request.operation {
             Op::Open => Ok(KeyValueReply::Done),
-            Op::Get(key) => {
-                let get = || self.get(&store, &bucket, &key);
-                Database::read_again(get).map(KeyValueReply::Value)
-            }
-            Op::Exists(key) => {
-                let exists = || self.exists(&store, &bucket, &key);
-                Database::read_again(exists).map(KeyValueReply::Exists)
+            operation @ (Op::Get(_) | Op::Exists(_) | Op::TimeToLive(_)) => {
+                Database::read_again(|| self.read(&store, &bucket, &operation))
             }
             Op::GetMany(keys) => {
                 self.bulk_read(move |tables| tables.get_many(&store, &bucket, &keys)).await
@@ -152,24 +150,11 @@ impl KeyValueTables {
             Op::SetMany(pairs) => self.set(store, bucket, pairs).await,
             Op::Delete(key) => self.delete(store, bucket, vec![key]).await,
             Op::DeleteMany(keys) => self.delete(store, bucket, keys).await,
-            Op::Decrement(..)
+            operation @ (Op::Increment(..)
+            | Op::Decrement(..)
             | Op::Swap { .. }
             | Op::SetExpiring { .. }
-            | Op::Expire { .. }
-            | Op::TimeToLive(_) => {
-                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
-            }
-            Op::Increment(key, delta) => {
-                let bytes = key.len() as u64;
-                let (guard, losses) = (Arc::clone(&self.guard), self.database.losses().clone());
-                let add = move |transaction: &WriteTransaction| {
-                    guard.write(&store, &bucket, [&key])?;
-                    let mut table = open_to_write(transaction, &losses, &store, &bucket, [&key])?;
-                    increment(&mut table, &store, &bucket, &key, delta)
-                };
-                let sum = self.database.write_with_room(bytes, add).await?;
-                Ok(KeyValueReply::Number(sum))
-            }
+            | Op::Expire { .. }) => self.update(store, bucket, operation).await,
         }
     }
 
@@ -183,32 +168,32 @@ impl KeyValueTables {
 
     /// The table, or `None` if nothing was written yet.
     fn all_values(&self) -> Result<Option<Values>> {
-        match self.database.read()?.open_table(VALUES) {
-            Ok(table) => Ok(Some(table)),
-            Err(TableError::TableDoesNotExist(_)) => Ok(None),
-            Err(error) => Err(error.into()),
+        open_if_exists(&self.database.read()?, VALUES)
+    }
+
+    /// Executes an operation that reads one key.
+    fn read(&self, store: &str, bucket: &str, operation: &KeyValueOperation) -> Result<KeyValueReply> {
+        let name = (store, bucket, operation.key().map_or("", String::as_str));
+        let mut current = None;
+        if let Some(rows) = RowReader::open(self, store)?
+            && let Some(found) = rows.values.get(name)?
+        {
+            let is_needed = matches!(operation, KeyValueOperation::Get(_));
+            let value = if is_needed { found.value().to_vec() } else { Vec::new() };
+            current = Some(StoredValue { value, expires_at_millis: rows.deadline(name)? });
         }
-    }
-
-    fn get(&self, store: &str, bucket: &str, key: &str) -> Result<Option<Vec<u8>>> {
-        let Some(table) = self.values(store)? else { return Ok(None) };
-        Ok(table.get((store, bucket, key))?.map(|value| value.value().to_vec()))
-    }
-
-    fn exists(&self, store: &str, bucket: &str, key: &str) -> Result<bool> {
-        let Some(table) = self.values(store)? else { return Ok(false) };
-        Ok(table.get((store, bucket, key))?.is_some())
+        Ok(operation.clone().apply(current, now_millis()).0)
     }
 
     /// Fails as soon as the values exceed the limit, so that memory stays bounded.
     fn get_many(&self, store: &str, bucket: &str, keys: &[String]) -> Result<KeyValueReply> {
-        let Some(table) = self.values(store)? else {
+        let Some(rows) = RowReader::open(self, store)? else {
             return Ok(KeyValueReply::Values(vec![None; keys.len()]));
         };
         let mut values = Vec::with_capacity(keys.len());
         let mut bytes = 0;
         for key in keys {
-            let Some(value) = table.get((store, bucket, key.as_str()))? else {
+            let Some(value) = rows.live((store, bucket, key))? else {
                 values.push(None);
                 continue;
             };
@@ -241,19 +226,39 @@ impl KeyValueTables {
         pairs: Vec<(String, Vec<u8>)>,
     ) -> Result<KeyValueReply> {
         let bytes: u64 = pairs.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum();
-        let (guard, losses) = (Arc::clone(&self.guard), self.database.losses().clone());
-        self.database
-            .write_with_room(bytes, move |transaction| {
-                guard.write(&store, &bucket, pairs.iter().map(|(key, _)| key))?;
-                let keys = pairs.iter().map(|(key, _)| key);
-                let mut table = open_to_write(transaction, &losses, &store, &bucket, keys)?;
-                spacer::insert(&mut table, &store, pairs.len())?;
-                for (key, value) in &pairs {
-                    table.insert((&*store, &*bucket, &**key), value.as_slice())?;
+        let checks = WriteChecks::of(self);
+        let set = move |transaction: &WriteTransaction| {
+            let keys = pairs.iter().map(|(key, _)| key);
+            let mut rows = RowWriter::open(transaction, &checks, &store, &bucket, keys)?;
+            rows.put(pairs.iter().map(|(key, value)| (key.as_str(), value.as_slice(), None)))?;
+            Ok(KeyValueReply::Done)
+        };
+        self.database.write_with_room(bytes, set).await
+    }
+
+    /// Executes a write that depends on the current value of its key, or on the time.
+    async fn update(
+        &self,
+        store: String,
+        bucket: String,
+        operation: KeyValueOperation,
+    ) -> Result<KeyValueReply> {
+        let key = operation.key().cloned().unwrap_or_default();
+        let bytes = (key.len() + operation.value_sizes().sum::<usize>()) as u64;
+        let checks = WriteChecks::of(self);
+        let update = move |transaction: &WriteTransaction| {
+            let mut rows = RowWriter::open(transaction, &checks, &store, &bucket, [&key])?;
+            let (reply, change) = operation.apply(rows.get(&key)?, now_millis());
+            match change {
+                ValueChange::Keep => {}
+                ValueChange::Put(StoredValue { value, expires_at_millis }) => {
+                    rows.put([(key.as_str(), value.as_slice(), expires_at_millis)].into_iter())?;
                 }
-                Ok(KeyValueReply::Done)
-            })
-            .await
+                ValueChange::Remove => _ = rows.remove(&key)?,
+            }
+            Ok(reply)
+        };
+        self.database.write_with_room(bytes, update).await
     }
 
     async fn delete(
@@ -262,16 +267,10 @@ impl KeyValueTables {
         bucket: String,
         keys: Vec<String>,
     ) -> Result<KeyValueReply> {
-        let (guard, losses) = (Arc::clone(&self.guard), self.database.losses().clone());
+        let checks = WriteChecks::of(self);
         let remove = move |transaction: &WriteTransaction| {
-            guard.write(&store, &bucket, &keys)?;
-            let mut table = open_to_write(transaction, &losses, &store, &bucket, &keys)?;
-            let mut bytes = 0;
-            for key in &keys {
-                let removed = table.remove((&*store, &*bucket, &**key))?;
-                bytes += removed.map_or(0, |value| (key.len() + value.value().len()) as u64);
-            }
-            Ok(bytes)
+            let mut rows = RowWriter::open(transaction, &checks, &store, &bucket, &keys)?;
+            keys.iter().map(|key| rows.remove(key)).sum::<Result<u64>>()
         };
         let bytes = self.database.write(remove).await?;
         self.database.deleted(bytes);
@@ -279,51 +278,8 @@ impl KeyValueTables {
     }
 }
 
-/// The table, for changing `keys`. Their pages are read first: damage found in the middle of a change would fail the
-/// other writes of the batch too.
-fn open_to_write<'t, 'k>(
-    transaction: &'t WriteTransaction,
-    losses: &SharedLosses,
-    store: &str,
-    bucket: &str,
-    keys: impl IntoIterator<Item = &'k String>,
-) -> Result<WritableValues<'t>> {
-    losses.get().check(store)?;
-    let table = transaction.open_table(VALUES)?;
-    catch_damage(|| {
-        for key in keys {
-            table.get((store, bucket, key.as_str()))?;
-        }
-        Ok(())
-    })?;
-    Ok(table)
-}
-
 fn failed(error: &Error) -> KeyValueReply {
     KeyValueReply::Failed(format!("{error:#}"))
-}
-
-/// Counters are stored as decimal digits, so that `get` can read them and `set` can initialize them.
-fn increment(
-    table: &mut WritableValues<'_>,
-    store: &str,
-    bucket: &str,
-    key: &str,
-    delta: u64,
-) -> Result<u64> {
-    let old = match table.get((store, bucket, key))? {
-        None => 0,
-        Some(value) => match std::str::from_utf8(value.value()).ok().and_then(|t| t.parse().ok()) {
-            Some(number) => number,
-            None => bail!("the value of `{key}` is not a number, so it can't be incremented"),
-        },
-    };
-    let Some(sum) = u64::checked_add(old, delta) else {
-        bail!("`{key}` would overflow a 64-bit integer");
-    };
-    spacer::insert(table, store, 1)?;
-    table.insert((store, bucket, key), sum.to_string().as_bytes())?;
-    Ok(sum)
 }
 
 #[cfg(test)]

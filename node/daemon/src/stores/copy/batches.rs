@@ -11,7 +11,7 @@ use wattle_node_storage::state::KeyOf;
 
 use super::ends::StoreEnd;
 
-/// Maximum number of the destination's keys that are looked up concurrently.
+/// Maximum number of concurrent requests for single keys.
 const LOOKED_UP_AT_ONCE: usize = 64;
 
 /// Size of one write in bytes, unless a single value is larger. The other node may be behind a slow link.
@@ -141,7 +141,7 @@ impl Batches {
         &mut self,
         bucket: &str,
         keys: Vec<String>,
-        values: Vec<Found>,
+        mut values: Vec<Found>,
         deletes: bool,
     ) -> Result<()> {
         if let Some((key, _)) = values.iter().flatten().next() {
@@ -151,12 +151,30 @@ impl Batches {
             self.count.read.entries += 1;
             self.count.read.bytes += (bucket.len() + key.len() + value.len()) as u64;
         }
-        // A failure may only mean that the existing values exceed one response. Then write everything.
-        let present = match self.to.ask(bucket, Op::GetMany(keys.clone())).await {
-            Ok(KeyValueReply::Values(present)) => Some(present),
-            _ => None,
-        };
+        let mut expiring = BTreeMap::new();
+        let lifetimes = lifetimes(&*self.from, bucket, &values).await?;
+        for (found, lifetime) in values.iter_mut().zip(lifetimes) {
+            match lifetime {
+                // It has expired, or was deleted, since it was read.
+                None => *found = None,
+                Some(ttl_millis) => {
+                    expiring.extend(found.as_ref().map(|(key, _)| key.clone()).zip(ttl_millis));
+                }
+            }
+        }
+        let present = self.present(bucket, &keys, !expiring.is_empty()).await;
         let (changed, gone) = difference(keys, values, present.as_deref());
+        let (timed, changed): (Vec<_>, Vec<_>) =
+            changed.into_iter().partition(|(key, _)| expiring.contains_key(key));
+        self.count.written += timed.len() as u64;
+        let timed = timed.into_iter().filter_map(|(key, value)| {
+            let ttl_millis = (*expiring.get(&key)?).clamp(1, KeyValueRequest::MAX_TTL_MILLIS);
+            Some(self.to.ask(bucket, Op::SetExpiring { key, value, ttl_millis }))
+        });
+        let timed: Vec<_> = timed.collect();
+        let written = stream::iter(timed).buffer_unordered(LOOKED_UP_AT_ONCE);
+        let written: Result<Vec<KeyValueReply>> = written.try_collect().await;
+        written.context("keys that expire can't be written to the destination, whose node needs Wattle 0.3 for them")?;
         for pairs in parts(changed) {
             let count = pairs.len() as u64;
             self.to.ask(bucket, Op::SetMany(pairs)).await?;
@@ -167,6 +185,20 @@ impl Batches {
         } else {
             Ok(())
         }
+    }
+
+    /// The destination's values, if the keys that have the source's values there need no write. That is not so if either
+    /// store has an expiry for one of them.
+    async fn present(&self, bucket: &str, keys: &[String], expires: bool) -> Option<Vec<Found>> {
+        if expires {
+            return None;
+        }
+        // A failure may only mean that the existing values exceed one response. Then write everything.
+        let reply = self.to.ask(bucket, Op::GetMany(keys.to_vec())).await;
+        let Ok(KeyValueReply::Values(present)) = reply else { return None };
+        let lifetimes = lifetimes(&*self.to, bucket, &present).await.ok()?;
+        let is_permanent = |(found, lifetime): (&Found, Option<Option<u64>>)| found.is_none() || lifetime == Some(None);
+        present.iter().zip(lifetimes).all(is_permanent).then_some(present)
     }
 
     async fn delete(&mut self, keys: Vec<KeyOf>) -> Result<()> {
@@ -180,6 +212,24 @@ impl Batches {
             }
         }
         Ok(())
+    }
+}
+
+/// The time to live of each key that was found, as in [`KeyValueReply::TimeToLive`].
+async fn lifetimes(
+    store: &dyn StoreEnd,
+    bucket: &str,
+    values: &[Found],
+) -> Result<Vec<Option<Option<u64>>>> {
+    let asked: Vec<_> = values.iter().map(|found| lifetime(store, bucket, found)).collect();
+    stream::iter(asked).buffered(LOOKED_UP_AT_ONCE).try_collect().await
+}
+
+async fn lifetime(store: &dyn StoreEnd, bucket: &str, found: &Found) -> Result<Option<Option<u64>>> {
+    let Some((key, _)) = found else { return Ok(None) };
+    match store.ask(bucket, Op::TimeToLive(key.clone())).await? {
+        KeyValueReply::TimeToLive(lifetime) => Ok(lifetime),
+        other => bail!("unexpected response from a store: {other:?}"),
     }
 }
 

@@ -75,6 +75,10 @@ impl Losses {
                 let [first, last] = [first, last].map(|key| key.map(keyvalue::store_of));
                 self.stores.insert(Names::inclusive(first, last));
             }
+            table if table == keyvalue::EXPIRIES.name() => {
+                let [first, last] = [first, last].map(|key| keyvalue::store_of_expiry(key?));
+                self.stores.insert(Names::inclusive(first, last));
+            }
             table if table == keyvalue::HANDOFFS.name() => {
                 let [first, last] = [first, last].map(|key| str::from_utf8(key?).ok());
                 self.stores.insert(Names::inclusive(first, last));

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 
 use super::guard::KeyOf;
+use super::rows::RowReader;
 use super::transfer::following;
 use super::{KeyValueTables, StoreReadError};
 
@@ -68,7 +69,7 @@ impl KeyValueTables {
         cursor: Option<u64>,
     ) -> Result<KeyValueReply> {
         let nothing = KeyValueReply::Keys(Vec::new(), None);
-        let Some(table) = self.values(store)? else { return Ok(nothing) };
+        let Some(rows) = RowReader::open(self, store)? else { return Ok(nothing) };
         let given = cursor.unwrap_or(0);
         let mark = self.marks.find(store, bucket, given);
         let (from, mut skip) = match &mark {
@@ -77,11 +78,14 @@ impl KeyValueTables {
         };
         let (mut walked, mut read, mut bytes) = (0, 0, 0);
         let mut keys: Vec<String> = Vec::new();
-        for entry in table.range::<(&str, &str, &str)>((from, Bound::Unbounded))? {
+        for entry in rows.values.range::<(&str, &str, &str)>((from, Bound::Unbounded))? {
             let (found, value) = entry?;
             let (its_store, its_bucket, key) = found.value();
             if (its_store, its_bucket) != (store, bucket) {
                 break;
+            }
+            if rows.has_expired((store, bucket, key))? {
+                continue;
             }
             if skip > 0 {
                 skip -= 1;
@@ -117,9 +121,9 @@ impl KeyValueTables {
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut keys, mut bytes, mut read) = (Vec::new(), 0, 0);
-            let Some(table) = tables.values(&store)? else { return Ok(keys) };
+            let Some(rows) = RowReader::open(tables, &store)? else { return Ok(keys) };
             let (bucket, key) = following(after.as_ref());
-            for entry in table.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
+            for entry in rows.values.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
                 let (found, value) = entry?;
                 let (of, bucket, key) = found.value();
                 let is_full = keys.len() >= KeyValueRequest::MAX_KEYS
@@ -127,6 +131,9 @@ impl KeyValueTables {
                     || read >= MAX_PAGE_BYTES;
                 if of != store || is_full {
                     break;
+                }
+                if rows.has_expired((of, bucket, key))? {
+                    continue;
                 }
                 bytes += bucket.len() + key.len();
                 read += value.value().len();

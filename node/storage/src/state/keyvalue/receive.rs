@@ -8,6 +8,7 @@ use redb::{ReadableTable as _, WriteTransaction};
 use wattle_contracts::id::ComponentId;
 use wattle_node_local::store_report::StoreSize;
 
+use super::expiry::{self, EXPIRIES};
 use super::guard::HANDOFFS;
 use super::handoff::{Handoff, HandoffError, Sender};
 use super::transfer::Row;
@@ -43,8 +44,10 @@ impl KeyValueTables {
             Handoff::takes(handoff_in(transaction, &store)?.as_ref(), from)?;
             let mut table = transaction.open_table(VALUES)?;
             spacer::insert(&mut table, &store, rows.len())?;
-            for Row { bucket, key, value } in &rows {
+            let mut expiries = transaction.open_table(EXPIRIES)?;
+            for Row { bucket, key, value, expires_at_millis } in &rows {
                 let name = (&*store, &**bucket, &**key);
+                expiry::set(&mut expiries, name, *expires_at_millis)?;
                 match value {
                     Some(value) => drop(table.insert(name, value.as_slice())?),
                     None => drop(table.remove(name)?),

@@ -5,7 +5,9 @@ use redb::{ReadableTable, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use wattle_node_local::store_report::StoreSize;
 
+use super::expiry::{self, EXPIRIES};
 use super::guard::KeyOf;
+use super::rows::RowReader;
 use super::{KeyValueTables, StoreReadError, VALUES, WritableValues, spacer};
 use crate::state::{DamagedPage, catch_damage};
 
@@ -27,6 +29,9 @@ pub struct Row {
     pub key: String,
     /// The value, or `None` for a deleted key.
     pub value: Option<Vec<u8>>,
+    /// The key's deadline, in milliseconds since the Unix epoch. The released encoding of a row lacks it.
+    #[serde(skip)]
+    pub expires_at_millis: Option<u64>,
 }
 
 impl Row {
@@ -115,16 +120,17 @@ impl KeyValueTables {
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
-            let Some(table) = tables.values(&store)? else { return Ok(rows) };
+            let Some(reader) = RowReader::open(tables, &store)? else { return Ok(rows) };
             let (bucket, key) = following(after.as_ref());
-            for row in table.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
+            for row in reader.values.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
                 let (name, value) = row?;
                 let (of, bucket, key) = name.value();
                 if of != store || rows.len() >= PART_ROWS || bytes >= PART_BYTES {
                     break;
                 }
                 let value = Some(value.value().to_vec());
-                let row = Row { bucket: bucket.into(), key: key.into(), value };
+                let expires_at_millis = reader.deadline((of, bucket, key))?;
+let row = Row { bucket: bucket.into(), key: key.into(), value, expires_at_millis };
                 bytes += row.bytes();
                 rows.push(row);
             }
@@ -138,17 +144,18 @@ impl KeyValueTables {
         let store = store.to_owned();
         self.bulk_read(move |tables| {
             let (mut rows, mut bytes) = (Vec::new(), 0);
-            let table = tables.values(&store)?;
+            let reader = RowReader::open(tables, &store)?;
             for (bucket, key) in keys.iter().take(PART_ROWS) {
                 if bytes >= PART_BYTES {
                     break;
                 }
-                let value = match &table {
-                    Some(table) => table.get((&*store, &**bucket, &**key))?,
-                    None => None,
+                let name = (&*store, &**bucket, &**key);
+                let (value, expires_at_millis) = match &reader {
+                    Some(reader) => (reader.values.get(name)?, reader.deadline(name)?),
+                    None => (None, None),
                 };
                 let value = value.map(|value| value.value().to_vec());
-                let row = Row { bucket: bucket.clone(), key: key.clone(), value };
+                let row = Row { bucket: bucket.clone(), key: key.clone(), value, expires_at_millis };
                 bytes += row.bytes();
                 rows.push(row);
             }
@@ -170,7 +177,11 @@ impl KeyValueTables {
         loop {
             let of = store.to_owned();
             let remove = move |transaction: &WriteTransaction| {
-                remove_part(&mut transaction.open_table(VALUES)?, &of)
+                // The deadlines go last, so that an interruption makes no key permanent.
+                match remove_part(&mut transaction.open_table(VALUES)?, &of)? {
+                    0 => expiry::remove_part(&mut transaction.open_table(EXPIRIES)?, &of),
+                    bytes => Ok(bytes),
+                }
             };
             match self.database.write(remove).await? {
                 0 => return Ok(()),

@@ -102,6 +102,22 @@ async fn a_second_copy_writes_only_the_changes() {
     assert_eq!(to.all().await, from.all().await);
 }
 
+#[tokio::test]
+async fn a_copy_sets_and_removes_the_expiry_of_a_key_whose_value_is_unchanged() {
+    let folder = tempfile::tempdir().unwrap();
+    let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
+    let [from, to] =
+        ["shop/carts", "shop/cache"].map(|id| Embedded(tables.clone(), id.parse().unwrap()));
+    from.set("b", "k", vec![1]).await;
+    for ttl_millis in [None, Some(3_600_000), None] {
+        from.ask("b", Op::Expire { key: "k".into(), ttl_millis }).await.unwrap();
+        assert_eq!(copy(&from, &to, true).await.written, 1);
+        let copied = to.ask("b", Op::TimeToLive("k".into())).await.unwrap();
+        let KeyValueReply::TimeToLive(Some(left)) = copied else { panic!("{copied:?}") };
+        assert!(left.is_some() == ttl_millis.is_some() && left <= ttl_millis, "{left:?}");
+    }
+}
+
 /// A store that ignores the names of buckets.
 struct OneBucket(Embedded);
 

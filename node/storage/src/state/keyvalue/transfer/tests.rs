@@ -129,7 +129,7 @@ async fn a_move_that_ends_early_leaves_a_store_and_no_copy() {
     assert_eq!(new.ask(Op::Get("k".into())).await.unwrap_err(), StoreAway::Unfinished(FROM.node));
     new.tables.give_back(NAME, FROM).await.unwrap();
     assert!(new.tables.stores().await.unwrap().is_empty());
-    let late = Row { bucket: "b".into(), key: "k".into(), value: None };
+    let late = Row { bucket: "b".into(), key: "k".into(), value: None, expires_at_millis: None };
     new.tables.receive_rows(NAME, FROM, vec![late]).await.unwrap_err();
 }
 
@@ -187,4 +187,35 @@ async fn a_copy_neither_exceeds_the_disk_nor_overwrites_other_data() {
     assert!(error.to_string().contains("other data"), "{error}");
     new.tables.forget(NAME).await.unwrap();
     new.tables.receive(NAME, FROM, size, false).await.unwrap();
+}
+
+#[tokio::test]
+async fn expiry_moves_with_a_store_and_only_expired_keys_are_swept() {
+    const HOUR: u64 = 3_600_000;
+    let (old, new) = (Host::new(), Host::new());
+    let set = |key: &str, ttl_millis| Op::SetExpiring { key: key.into(), value: vec![1], ttl_millis };
+    let expire = |key: &str, ttl_millis| Op::Expire { key: key.into(), ttl_millis };
+    for operation in [set("brief", 1), set("long", HOUR), set("kept", HOUR), set("reset", 1)] {
+        assert_eq!(old.ask(operation).await, Ok(KeyValueReply::Done));
+    }
+    old.ask(Op::Set("reset".into(), vec![2])).await.unwrap();
+    let departure = old.send_all(&new).await;
+    assert_eq!(old.ask(expire("kept", None)).await, Ok(KeyValueReply::Exists(true)));
+    old.send(&new, departure.hold().await.unwrap()).await;
+    new.tables.received(NAME, FROM).await.unwrap();
+    while new.ask(Op::Exists("brief".into())).await != Ok(KeyValueReply::Exists(false)) {
+        tokio::task::yield_now().await;
+    }
+    let live = ["kept", "long", "reset"].map(String::from);
+    assert_eq!(new.ask(Op::ListKeys(None)).await, Ok(KeyValueReply::Keys(live.to_vec(), None)));
+    assert_eq!(new.values().await.len(), 4, "invisible before it is deleted");
+    assert_eq!(old.tables.sweep().await.unwrap(), 0, "its writes are paused");
+    assert_eq!((new.tables.sweep().await.unwrap(), new.tables.sweep().await.unwrap()), (1, 0));
+    let rows = new.tables.rows_after(NAME, None).await.unwrap();
+    let expiring: Vec<_> = rows.iter().map(|row| (&*row.key, row.expires_at_millis.is_some())).collect();
+    assert_eq!(expiring, [("kept", false), ("long", true), ("reset", false)]);
+
+    new.tables.clear(NAME).await.unwrap();
+    let deadlines = new.tables.database.read().unwrap().open_table(EXPIRIES).unwrap();
+    assert!(deadlines.first().unwrap().is_none());
 }
