@@ -184,7 +184,8 @@ const WITHOUT_MATCH: [(&str, &str); 3] = [
 
 /// The imports for which a component gets the host's `wasi:keyvalue@0.2.0-draft2`. Any other one keeps the adapter, with
 /// which nodes of version 0.2 can run it too.
-const NATIVE_KEY_VALUE: [&str; 2] = ["wasi:keyvalue/atomics@0.2.0-draft2", "wattle:keyvalue/expiry@"];
+const NATIVE_KEY_VALUE: [&str; 2] =
+    ["wasi:keyvalue/atomics@0.2.0-draft2", "wattle:keyvalue/expiry@"];
 
 impl Adapter {
     /// The built-in adapter with this digest, if this version of Wattle has it.
@@ -199,8 +200,13 @@ impl Adapter {
         let is_given = |import: &str| given.iter().any(|names| names.serving(import).is_some());
         let is_called = |export: &str| given.iter().any(|names| names.imports.contains(export));
         let names = InterfaceNames::of(component);
-        let is_native = NATIVE_KEY_VALUE.iter().any(|one| names.imports.iter().any(|import| import.starts_with(one)));
-        let imports = names.imports.iter().filter(|import| !is_given(import) && !is_served(import, is_native));
+        let is_native = NATIVE_KEY_VALUE
+            .iter()
+            .any(|one| names.imports.iter().any(|import| import.starts_with(one)));
+        let imports = names
+            .imports
+            .iter()
+            .filter(|import| !is_given(import) && !is_served(import, is_native));
         let giving = imports.filter_map(|import| BuiltIn::find(|one| one.exports, import));
         let exports = names.exports.iter().filter(|export| !is_called(export));
         let calling = exports.filter_map(|export| BuiltIn::find(|one| one.calls, export));
@@ -245,9 +251,11 @@ pub fn instead_of(contract: &ContractId) -> Option<&'static str> {
 /// Whether the host serves this interface in this version directly.
 fn is_served(name: &str, has_draft2: bool) -> bool {
     let contract: Option<ContractId> = name.parse().ok();
-    contract.filter(|contract| has_draft2 || !contract.is_key_value_draft2()).is_some_and(|contract| {
-        HostInterface::find(&contract).is_some_and(|interface| interface.serves(&contract))
-    })
+    contract.filter(|contract| has_draft2 || !contract.is_key_value_draft2()).is_some_and(
+        |contract| {
+            HostInterface::find(&contract).is_some_and(|interface| interface.serves(&contract))
+        },
+    )
 }
 
 #[cfg(test)]

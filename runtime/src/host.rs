@@ -189,7 +189,7 @@ mod tests {
         assert!(!serves("wasi:io/poll@0.3.0"));
         assert!(serves("wasi:keyvalue/store@0.2.0-draft"));
         assert!(serves("wasi:keyvalue/store@0.2.0-draft2"));
-assert!(!serves("wasi:keyvalue/store@0.2.0-draft3"));
+        assert!(!serves("wasi:keyvalue/store@0.2.0-draft3"));
         assert!(serves("wasi:logging/logging"));
         assert!(!serves("shop:pricing/price"));
     }

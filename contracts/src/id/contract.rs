@@ -90,7 +90,8 @@ impl ContractId {
 
     /// Whether it belongs to `wasi:keyvalue@0.2.0-draft2`, which earlier releases serve only through an adapter.
     pub fn is_key_value_draft2(&self) -> bool {
-        self.is_key_value() && self.version().is_some_and(|version| version.pre.as_str() == "draft2")
+        self.is_key_value()
+            && self.version().is_some_and(|version| version.pre.as_str() == "draft2")
     }
 }
 

@@ -88,7 +88,8 @@ impl KvVerb {
                     }
                 };
                 let (key, value) = (at.key.clone(), Base64Bytes(value));
-                let action = match ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)) {
+                let action = match ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX))
+                {
                     Some(millis) => KeyValueAction::PutExpiring(key, value, millis),
                     None => KeyValueAction::Put(key, value),
                 };

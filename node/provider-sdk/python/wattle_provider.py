@@ -83,6 +83,28 @@ class KeyValue:
         for key in keys:
             self.delete(bucket, key)
 
+    def increment_signed(self, bucket, key, delta):
+        """Like `increment`, for counters from -2**63 to 2**64 - 1. It keeps the key's expiry."""
+        if delta < 0:
+            raise _unsupported("negative increments")
+        return self.increment(bucket, key, delta)
+
+    def compare_and_swap(self, bucket, key, expected, value):
+        """Atomically sets `value` if the key has the `expected` value or None, and keeps its expiry. Returns the old value."""
+        raise _unsupported("compare-and-swap")
+
+    def set_expiring(self, bucket, key, value, ttl_millis):
+        """Sets a value that expires. All methods must then treat an expired key as missing, and `set` removes the expiry."""
+        raise _unsupported("expiry")
+
+    def expire(self, bucket, key, ttl_millis):
+        """Replaces the time to live of a key, or makes it permanent with None. Returns whether it exists."""
+        raise _unsupported("expiry")
+
+    def time_to_live(self, bucket, key):
+        """Returns whether the key exists, and the whole milliseconds until it expires or None."""
+        return self.exists(bucket, key), None
+
     def health(self):
         """Raises an error if the provider is unhealthy. Called every few seconds."""
 
@@ -247,6 +269,8 @@ def serve(open_store, connection=None):
     except Exception as error:
         connection.sendall(_frame(dict(greeting, error=_text(error))))
         raise
+    if isinstance(store, KeyValue):
+        greeting["features"] = ["atomics"]
     connection.sendall(_frame(greeting))
     perform = _performer(store)
     writing, threads = threading.Lock(), []
@@ -408,6 +432,10 @@ def _unknown(what):
     return ValueError("this provider does not know the request `%s`" % what)
 
 
+def _unsupported(what):
+    return ValueError("this provider does not support %s" % what)
+
+
 def _perform(store, head, data):
     """Handles a key-value request. Returns the response and its values."""
     what, bucket, key = head["do"], head.get("bucket"), head.get("key")
@@ -422,8 +450,21 @@ def _perform(store, head, data):
     elif what == "list-keys":
         keys, cursor = store.list_keys(bucket, head.get("cursor"))
         return {"keys": keys, "cursor": cursor}, []
-    elif what == "increment":
+    elif what == "increment" and not isinstance(store, KeyValue):
         return {"number": store.increment(bucket, key, head["delta"])}, []
+    elif what in ("increment", "decrement"):
+        number = store.increment_signed(bucket, key, head["delta"] if what == "increment" else -head["delta"])
+        return {"signed" if number < 0 else "number": number}, []
+    elif what == "swap":
+        size = head.get("expected")
+        return _values([store.compare_and_swap(bucket, key, None if size is None else data[:size], data[size or 0 :])])
+    elif what == "set-expiring":
+        store.set_expiring(bucket, key, data, head["ttl"])
+    elif what == "expire":
+        return {"exists": bool(store.expire(bucket, key, head.get("ttl")))}, []
+    elif what == "time-to-live":
+        exists, millis = store.time_to_live(bucket, key)
+        return {"exists": bool(exists), "number": millis}, []
     elif what == "get-many":
         return _values(store.get_many(bucket, head["keys"]))
     elif what == "set-many":

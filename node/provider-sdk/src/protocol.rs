@@ -23,6 +23,10 @@ pub const MAX_DATA: usize = 16 << 20;
 /// The size of the two length fields, in bytes.
 pub const PREFIX: usize = 8;
 
+/// The [feature](Greeting::features) of a provider that understands the requests from [`Request::Decrement`] to
+/// [`Request::TimeToLive`]. It may still answer some of them with an error.
+pub const ATOMICS: &str = "atomics";
+
 /// The node's first frame.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
@@ -49,6 +53,9 @@ pub struct Greeting {
     /// The error, if the provider can't serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The optional groups of requests that it understands, such as [`ATOMICS`]. It receives no others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub features: Vec<String>,
 }
 
 fn one() -> u32 {
@@ -104,7 +111,7 @@ pub enum Request {
         /// The cursor from the previous page.
         cursor: Option<u64>,
     },
-    /// Answered with the new `number`. The value is stored as decimal digits.
+    /// Answered with the new `number`, or with `signed` if that is negative. The value is stored as decimal digits.
     Increment {
         /// The bucket.
         bucket: String,
@@ -135,6 +142,50 @@ pub enum Request {
         bucket: String,
         /// The keys.
         keys: Vec<String>,
+    },
+    /// Answered like [`Request::Increment`].
+    Decrement {
+        /// The bucket.
+        bucket: String,
+        /// The key.
+        key: String,
+        /// The amount to subtract.
+        delta: u64,
+    },
+    /// Sets a value if the key has the expected one, and keeps its expiry. The data is the expected value, then the new one.
+    /// Answered like [`Request::Get`], with the value before the request.
+    Swap {
+        /// The bucket.
+        bucket: String,
+        /// The key.
+        key: String,
+        /// The size of the expected value; `null` if the key must be missing.
+        expected: Option<usize>,
+    },
+    /// Sets a value, which is the data, and its time to live.
+    SetExpiring {
+        /// The bucket.
+        bucket: String,
+        /// The key.
+        key: String,
+        /// The time to live, in milliseconds.
+        ttl: u64,
+    },
+    /// Answered with `exists`.
+    Expire {
+        /// The bucket.
+        bucket: String,
+        /// The key.
+        key: String,
+        /// The new time to live, in milliseconds; `null` makes the key permanent.
+        ttl: Option<u64>,
+    },
+    /// Answered with `exists`, and with the `number` of milliseconds if the key expires.
+    TimeToLive {
+        /// The bucket.
+        bucket: String,
+        /// The key.
+        key: String,
     },
     /// Keys of all buckets: answered with at most 1,000 `pairs`, and `next` if there are more.
     AllKeys {
@@ -185,6 +236,9 @@ pub struct Answer {
     /// The value after an increment, or the number of rows that a statement changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub number: Option<u64>,
+    /// The value after an increment, if it is negative.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed: Option<i64>,
     /// Pairs of bucket and key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pairs: Option<Vec<(String, String)>>,

@@ -1,5 +1,7 @@
 //! The trait of a key-value provider.
 
+use std::time::Duration;
+
 use crate::Error;
 use crate::protocol::{self, Answer, Request};
 use crate::serve::{ContractHandler, HandlerOutput, unknown};
@@ -64,11 +66,56 @@ pub trait KeyValue: Send + Sync {
         keys.iter().try_for_each(|key| self.delete(bucket, key))
     }
 
+    /// Like [`KeyValue::increment`], for counters from `i64::MIN` to `u64::MAX`. It keeps the key's expiry. The default
+    /// refuses a negative `delta`.
+    fn increment_signed(&self, bucket: &str, key: &str, delta: i128) -> Result<i128, String> {
+        let delta = u64::try_from(delta).map_err(|_| unsupported("negative increments"))?;
+        self.increment(bucket, key, delta).map(i128::from)
+    }
+
+    /// Atomically sets `value` if the key has the `expected` value, and keeps its expiry. Returns the value that the key had.
+    /// The default refuses.
+    fn compare_and_swap(
+        &self,
+        _bucket: &str,
+        _key: &str,
+        _expected: Option<&[u8]>,
+        _value: &[u8],
+    ) -> Result<Option<Vec<u8>>, String> {
+        Err(unsupported("compare-and-swap"))
+    }
+
+    /// Sets a value that expires. A store that implements this also implements the next two methods, treats an expired key
+    /// as missing in all methods, and makes a key permanent in [`KeyValue::set`]. The default refuses.
+    fn set_expiring(
+        &self,
+        _bucket: &str,
+        _key: &str,
+        _value: &[u8],
+        _ttl: Duration,
+    ) -> Result<(), String> {
+        Err(unsupported("expiry"))
+    }
+
+    /// Replaces the time to live of a key, or makes it permanent. Returns whether it exists. The default refuses.
+    fn expire(&self, _bucket: &str, _key: &str, _ttl: Option<Duration>) -> Result<bool, String> {
+        Err(unsupported("expiry"))
+    }
+
+    /// The time until a key expires: `None` if it is missing, and `Some(None)` if it is permanent.
+    fn time_to_live(&self, bucket: &str, key: &str) -> Result<Option<Option<Duration>>, String> {
+        Ok(self.exists(bucket, key)?.then_some(None))
+    }
+
     /// Checks the provider's health; an error is shown to operators. Called every few seconds, and
     /// must return at once.
     fn health(&self) -> Result<(), String> {
         Ok(())
     }
+}
+
+fn unsupported(what: &str) -> String {
+    format!("this provider does not support {what}")
 }
 
 pub(crate) struct Served<S>(pub(crate) S);
@@ -90,6 +137,11 @@ fn perform(store: &impl KeyValue, request: Request, data: &[u8]) -> Result<Handl
         let sizes = values.iter().map(|value| value.as_ref().map(Vec::len)).collect();
         (Answer { sizes: Some(sizes), ..Answer::default() }, values)
     };
+    let with_sum = |sum: i128| {
+        let (number, signed) =
+            (u64::try_from(sum).ok(), i64::try_from(sum).ok().filter(|sum| *sum < 0));
+        with(Answer { number, signed, ..Answer::default() })
+    };
     match request {
         Request::Get { bucket, key } => {
             store.get(&bucket, &key).map(|value| with_values(vec![value]))
@@ -106,8 +158,31 @@ fn perform(store: &impl KeyValue, request: Request, data: &[u8]) -> Result<Handl
             Ok(with(Answer { keys, cursor, ..Answer::default() }))
         }
         Request::Increment { bucket, key, delta } => {
-            let number = Some(store.increment(&bucket, &key, delta)?);
-            Ok(with(Answer { number, ..Answer::default() }))
+            store.increment_signed(&bucket, &key, i128::from(delta)).map(with_sum)
+        }
+        Request::Decrement { bucket, key, delta } => {
+            store.increment_signed(&bucket, &key, -i128::from(delta)).map(with_sum)
+        }
+        Request::Swap { bucket, key, expected } => {
+            let (old, value) = data
+                .split_at_checked(expected.unwrap_or(0))
+                .ok_or("the data is shorter than its declared sizes")?;
+            store
+                .compare_and_swap(&bucket, &key, expected.map(|_| old), value)
+                .map(|found| with_values(vec![found]))
+        }
+        Request::SetExpiring { bucket, key, ttl } => {
+            store.set_expiring(&bucket, &key, data, Duration::from_millis(ttl)).map(done)
+        }
+        Request::Expire { bucket, key, ttl } => {
+            let exists = Some(store.expire(&bucket, &key, ttl.map(Duration::from_millis))?);
+            Ok(with(Answer { exists, ..Answer::default() }))
+        }
+        Request::TimeToLive { bucket, key } => {
+            let ttl = store.time_to_live(&bucket, &key)?;
+            let number =
+                ttl.flatten().map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+            Ok(with(Answer { exists: Some(ttl.is_some()), number, ..Answer::default() }))
         }
         Request::GetMany { bucket, keys } => store.get_many(&bucket, &keys).map(with_values),
         Request::SetMany { bucket, keys, sizes } => {

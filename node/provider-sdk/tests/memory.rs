@@ -78,6 +78,13 @@ fn a_program_serves_until_it_is_drained() {
     example.ask(Request::Set { bucket: bucket.clone(), key: key.clone() }, &[b"41"]);
     let (answer, value) = example.ask(get, &[]);
     assert_eq!((answer.sizes, value), (Some(vec![Some(2)]), b"41".to_vec()));
+    // It implements none of the optional methods.
+    assert_eq!(greeting.features, [protocol::ATOMICS]);
+    let swap = Request::Swap { bucket: bucket.clone(), key: key.clone(), expected: Some(2) };
+    assert!(example.ask(swap, &[b"41", b"0"]).0.error.unwrap().contains("compare-and-swap"));
+    let lifetime =
+        example.ask(Request::TimeToLive { bucket: bucket.clone(), key: key.clone() }, &[]).0;
+    assert_eq!((lifetime.exists, lifetime.number), (Some(true), None));
     let increment = Request::Increment { bucket: bucket.clone(), key, delta: 1 };
     assert_eq!(example.ask(increment, &[]).0.number, Some(42));
     let keys = vec!["a".to_owned(), "c".to_owned()];

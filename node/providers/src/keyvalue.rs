@@ -11,6 +11,8 @@ pub(crate) mod redis;
 mod serving;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 pub(crate) mod stand_by;
+#[cfg(any(feature = "nats", feature = "postgres"))]
+mod sweep;
 
 use std::sync::LazyLock;
 

@@ -78,7 +78,10 @@ impl Actor {
         }
         let KeyValueRequest { bucket, operation } = request;
         if operation.is_expiry() && !self.exports.has("wattle:keyvalue/expiry") {
-            let why = format!("{} does not support expiry: it must export wattle:keyvalue/expiry", self.id());
+            let why = format!(
+                "{} does not support expiry: it must export wattle:keyvalue/expiry",
+                self.id()
+            );
             return Ok(KeyValueReply::Failed(why));
         }
         let is_draft2 = self.exports.first_of(&STORE).is_some_and(ContractId::is_key_value_draft2);
@@ -110,7 +113,9 @@ fn exported(operation: &Op) -> (&'static ContractId, &'static str) {
         Op::Delete(_) => (&STORE, "[method]bucket.delete"),
         Op::Exists(_) => (&STORE, "[method]bucket.exists"),
         Op::ListKeys(_) => (&STORE, "[method]bucket.list-keys"),
-        Op::SetExpiring { .. } | Op::Expire { .. } | Op::TimeToLive(_) => (&EXPIRY, operation.function().1),
+        Op::SetExpiring { .. } | Op::Expire { .. } | Op::TimeToLive(_) => {
+            (&EXPIRY, operation.function().1)
+        }
         _ => operation.function(),
     }
 }

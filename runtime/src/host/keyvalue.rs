@@ -200,7 +200,7 @@ impl atomics::Host for State {
     ) -> Outcome<u64> {
         let read = |reply| match reply {
             KeyValueReply::Number(sum) => Some(Ok(sum)),
-KeyValueReply::Signed(sum) => Some(Err(out_of_range(sum))),
+            KeyValueReply::Signed(sum) => Some(Err(out_of_range(sum))),
             _ => None,
         };
         self.ask(&bucket, Op::Increment(key, delta), read).await.map(Result::flatten)

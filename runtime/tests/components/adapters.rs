@@ -172,7 +172,11 @@ fn a_component_imports_what_its_adapters_do_and_no_more() {
     assert!(all.iter().all(|name| name.starts_with("wasi:") || name.starts_with("wattle:")));
     assert!(all.iter().any(|name| name == "wasi:keyvalue/atomics@0.2.0-draft2"), "{all:?}");
     // Without `atomics` and expiry, the second draft is adapted to the first, which earlier releases serve.
-    let all = imports(&adapted(&engine, &wat::parse_str(r#"(component (import "wasi:keyvalue/store@0.2.0-draft2" (instance)))"#).unwrap()));
+    let all = imports(&adapted(
+        &engine,
+        &wat::parse_str(r#"(component (import "wasi:keyvalue/store@0.2.0-draft2" (instance)))"#)
+            .unwrap(),
+    ));
     assert_eq!(all, ["wasi:keyvalue/store@0.2.0-draft"]);
     // A component that only reads variables needs no link to a store.
     let reader = wat::parse_str(

@@ -1,4 +1,4 @@
-//! The key-value suite on a component: the guest `cache`, whose own store is the embedded one.
+//! The key-value suite on components: the guests `cache` and `passthrough`, whose own store is the embedded one.
 
 mod passed_on;
 
@@ -148,11 +148,13 @@ impl Store for ComponentStore {
 async fn a_component_passes_the_key_value_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
     let behind = Arc::new(Behind::new(folder.path()));
-    for actor in actors("cache", &behind) {
+    let guests =
+        ["cache", "passthrough"].map(|guest| actors(guest, &behind).map(|actor| (guest, actor)));
+    for (guest, actor) in guests.into_iter().flatten() {
         let reuse = actor.limits().reuse;
         let store = Arc::new(ComponentStore { actor, behind: behind.clone() });
         let tested = Tested(store);
-        tested.conforms(&format!("a component: `cache`, `reuse = {reuse}`")).await;
+        tested.conforms(&format!("a component: `{guest}`, `reuse = {reuse}`")).await;
         for bucket in ["b", "a/b: é%2F", "long"] {
             let keys = tested.keys(bucket).await;
             assert_eq!(tested.ask(bucket, Op::DeleteMany(keys)).await, KeyValueReply::Done);

@@ -1,5 +1,6 @@
 //! The same operations on every key-value store: an actor must not notice which one it has.
 
+mod atomics;
 mod nats;
 mod postgres;
 pub(crate) mod redis;
@@ -157,7 +158,8 @@ impl Tested<'_> {
         );
         assert_eq!(self.ask("long", Op::Get(key.clone())).await, KeyValueReply::Value(value));
         assert_eq!(self.keys("long").await, [key], "{name}");
-        conformance_table::passed(KEY_VALUE, name, &self.differences().await);
+        let differences = [self.differences().await, self.atomics(name).await].concat();
+        conformance_table::passed(KEY_VALUE, name, &differences);
     }
 
     /// Each bucket lists exactly its own keys, also if its name is a wildcard of some server or begins another's.

@@ -41,7 +41,9 @@ async fn a_component_swaps_and_expiry_survives_a_move_and_a_restart() {
     near.sees_running("shop/probe", &[&near]).await;
 
     let said = near.call("shop/probe", "draft-store", "\"default\"").await.unwrap();
-    for line in ["count down: Ok(-8)", "first swap: Ok(())", "stale swap: Err(Ok(", "retried swap: Ok(())"] {
+    for line in
+        ["count down: Ok(-8)", "first swap: Ok(())", "stale swap: Err(Ok(", "retried swap: Ok(())"]
+    {
         assert!(said.contains(line), "{said}");
     }
 
@@ -62,7 +64,10 @@ async fn a_component_swaps_and_expiry_survives_a_move_and_a_restart() {
     .await;
     let said = lifetime(&near, "long").await;
     let millis = said.strip_prefix("ok(some(").and_then(|rest| rest.strip_suffix("))"));
-    assert!((1_800_000..3_600_000).contains(&millis.unwrap_or(&said).parse::<u64>().unwrap()), "{said}");
+    assert!(
+        (1_800_000..3_600_000).contains(&millis.unwrap_or(&said).parse::<u64>().unwrap()),
+        "{said}"
+    );
     assert_eq!(lifetime(&near, "brief").await, "err(\"missing\")");
     assert_eq!(new.verb(["kv", "ls", "shop/carts"]).await.ok(), "long\nn\n");
 }

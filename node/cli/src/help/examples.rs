@@ -82,7 +82,11 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     (
         "kv put",
-        &["wattle kv put shop/carts ann tea", "wattle kv put shop/carts bob coffee --ttl 12h", "wattle kv put shop/carts logo --file logo.png"],
+        &[
+            "wattle kv put shop/carts ann tea",
+            "wattle kv put shop/carts bob coffee --ttl 12h",
+            "wattle kv put shop/carts logo --file logo.png",
+        ],
     ),
     ("kv ls", &["wattle kv ls shop/carts", "wattle kv ls shop/carts eu/ --limit 20"]),
     ("kv rm", &["wattle kv rm shop/carts ann"]),

@@ -117,8 +117,11 @@ pub(crate) fn check_granted(
     exports: &[Interface],
     options: &LinkOptions,
 ) -> Result<(), LinkMismatch> {
-    let is_expiry = |export: &ContractId| contract.is_key_value() && export.package() == "keyvalue" && is_built_in(export);
-    let exports = || exports.iter().filter(|one| contract.covers(&one.contract) || is_expiry(&one.contract));
+    let is_expiry = |export: &ContractId| {
+        contract.is_key_value() && export.package() == "keyvalue" && is_built_in(export)
+    };
+    let exports =
+        || exports.iter().filter(|one| contract.covers(&one.contract) || is_expiry(&one.contract));
     let known = || exports().flat_map(|export| &export.functions).map(|f| plain(&f.name));
     let Some(name) = options.grant.functions.iter().find(|name| !known().any(|f| f == *name))
     else {
@@ -143,7 +146,9 @@ pub(crate) fn is_built_in(contract: &ContractId) -> bool {
             _ => is_host_contract(contract),
         },
         // Secrets are put for one component by name, and expiry uses the link of its bucket.
-        "wattle" => matches!(contract.package(), "secrets" | "keyvalue") && is_host_contract(contract),
+        "wattle" => {
+            matches!(contract.package(), "secrets" | "keyvalue") && is_host_contract(contract)
+        }
         _ => false,
     }
 }

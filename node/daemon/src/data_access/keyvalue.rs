@@ -70,9 +70,11 @@ impl OperatorBucket {
         let operation = match action {
             KeyValueAction::Get(key) => Op::Get(key.clone()),
             KeyValueAction::Put(key, value) => Op::Set(key.clone(), value.0.clone()),
-            KeyValueAction::PutExpiring(key, value, ttl_millis) => {
-                Op::SetExpiring { key: key.clone(), value: value.0.clone(), ttl_millis: *ttl_millis }
-            }
+            KeyValueAction::PutExpiring(key, value, ttl_millis) => Op::SetExpiring {
+                key: key.clone(),
+                value: value.0.clone(),
+                ttl_millis: *ttl_millis,
+            },
             KeyValueAction::Rm(key) => match self.ask(Op::Exists(key.clone())).await? {
                 KeyValueReply::Exists(false) => return Ok((vec![DataLine::NoSuchKey], None)),
                 _ => Op::Delete(key.clone()),

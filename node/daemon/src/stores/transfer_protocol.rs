@@ -172,7 +172,9 @@ impl StoreAdmin {
             }
             Transfer::ExpiringRows { attempt, rows } => {
                 let row = |(expires_at_millis, row)| Row { expires_at_millis, ..row };
-                tables.receive_rows(&name, sender(attempt), rows.into_iter().map(row).collect()).await?;
+                tables
+                    .receive_rows(&name, sender(attempt), rows.into_iter().map(row).collect())
+                    .await?;
             }
             Transfer::Files { attempt, pieces } => {
                 let is_of_store = |piece: &FilePiece| {

@@ -4,6 +4,7 @@
 //! Other programs can therefore read, write and watch the same data.
 
 mod bucket;
+mod expiry;
 mod failure;
 mod health;
 mod listing;
@@ -159,6 +160,9 @@ impl KeyValue {
 
     async fn run(&self, request: &KeyValueRequest) -> Result<KeyValueReply, Failure> {
         let bucket = self.bucket().await?;
+        if matches!(request.operation, Op::SetExpiring { .. } | Op::Expire { .. }) {
+            bucket.sweep_if_due();
+        }
         bucket.run(request).await.inspect_err(|failure| bucket.note(failure))
     }
 
@@ -201,10 +205,7 @@ impl Store for KeyValue {
             if let Err(why) = request.check() {
                 return KeyValueReply::Failed(why.to_string());
             }
-            let is_read = matches!(
-                request.operation,
-                Op::Open | Op::Get(_) | Op::GetMany(_) | Op::Exists(_) | Op::ListKeys(_)
-            );
+            let is_read = !request.operation.is_write();
             if !is_read {
                 self.writes.note_needed();
             }

@@ -2,23 +2,27 @@
 //!
 //! Any number of providers, on any number of nodes, share a table. Other programs can read and write it, too.
 
+mod atomics;
 mod listing;
 mod statements;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
 use tokio::time::timeout;
+use tokio_postgres::error::SqlState;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 
 use self::listing::PageCursor;
-use self::statements::{Argument, MAX_DIGITS, Statements, StoreStatement, quoted};
+use self::statements::{Argument, Statements, StoreStatement, quoted};
 use super::stand_by::{self, Away, ReplicatedStore};
+use super::sweep::Sweep;
 use super::{KeyPage, Store};
 use crate::backends::postgres::MAX_REPEATS;
 use crate::backends::postgres::connections::Connections;
@@ -54,11 +58,18 @@ const DEFAULT_TABLE: &str = "wattle_keyvalue";
 /// Timeout of a request, including its retries.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Selects a statement.
+type Pick = fn(&Statements) -> &StoreStatement;
+
 /// The rows of one provider.
 struct Postgres {
     provider: String,
     connections: Connections,
-    statements: Statements,
+    /// The statements for a table with the column of deadlines, and for one without it. Each fails on the other kind.
+    with_expiry: Statements,
+    without_expiry: Statements,
+    has_expiry: AtomicBool,
+    sweep: Sweep<PageCursor>,
     /// The servers' names for errors. They contain no secrets.
     servers: String,
 }
@@ -71,7 +82,10 @@ impl Postgres {
         Ok(Self {
             provider: provider.to_string(),
             connections: endpoint.connect(None),
-            statements: Statements::on(table),
+            with_expiry: Statements::on(table.clone(), true),
+            without_expiry: Statements::on(table, false),
+            has_expiry: AtomicBool::new(true),
+            sweep: Sweep::default(),
             servers: endpoint.names(),
         })
     }
@@ -84,20 +98,28 @@ impl Postgres {
             Op::Get(key) => self.get(bucket, key).await.map(KeyValueReply::Value),
             Op::Set(key, value) => {
                 let pair = [Argument::One(key.as_bytes()), Argument::One(value)];
-                self.ask(&self.statements.set, bucket, pair).await?;
+                self.ask(|all| &all.set, bucket, pair).await?;
                 Ok(done)
             }
             Op::Delete(key) => self.delete(bucket, std::slice::from_ref(key)).await,
             Op::Exists(key) => self.exists(bucket, key).await.map(KeyValueReply::Exists),
             Op::ListKeys(cursor) => self.list(bucket, *cursor).await,
-            Op::Decrement(..)
-            | Op::Swap { .. }
-            | Op::SetExpiring { .. }
-            | Op::Expire { .. }
-            | Op::TimeToLive(_) => {
-                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
+            Op::Increment(key, delta) => self.add(bucket, key, i128::from(*delta)).await,
+            Op::Decrement(key, delta) => self.add(bucket, key, -i128::from(*delta)).await,
+            Op::Swap { key, expected, value } => {
+                self.swap(bucket, key, expected.as_deref(), value).await
             }
-            Op::Increment(key, delta) => self.increment(bucket, key, *delta).await,
+            Op::SetExpiring { key, value, ttl_millis } => {
+                self.write_expiry(|all| &all.set_expiring, (bucket, key), value, Some(*ttl_millis))
+                    .await?;
+                Ok(done)
+            }
+            Op::Expire { key, ttl_millis } => {
+                let exists =
+                    self.write_expiry(|all| &all.expire, (bucket, key), &[], *ttl_millis).await;
+                exists.map(KeyValueReply::Exists)
+            }
+            Op::TimeToLive(key) => self.time_to_live(bucket, key).await,
             Op::GetMany(keys) if keys.is_empty() => Ok(KeyValueReply::Values(Vec::new())),
             Op::GetMany(keys) => self.get_many(bucket, keys).await,
             Op::SetMany(pairs) if pairs.is_empty() => Ok(done),
@@ -107,7 +129,7 @@ impl Postgres {
                     pairs.iter().map(|(key, value)| (key.as_bytes(), value.as_slice())).collect();
                 let (keys, values) = pairs.into_iter().unzip();
                 let pairs = [Argument::Many(keys), Argument::Many(values)];
-                self.ask(&self.statements.set_many, bucket, pairs).await?;
+                self.ask(|all| &all.set_many, bucket, pairs).await?;
                 Ok(done)
             }
             Op::DeleteMany(keys) if keys.is_empty() => Ok(done),
@@ -116,7 +138,7 @@ impl Postgres {
     }
 
     async fn get(&self, bucket: &str, key: &str) -> Result<Option<Vec<u8>>, Failure> {
-        let rows = self.ask(&self.statements.get, bucket, [Argument::One(key.as_bytes())]).await?;
+        let rows = self.ask(|all| &all.get, bucket, [Argument::One(key.as_bytes())]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let value = row.nullable(0)?.map(<[u8]>::to_vec);
         // Another program may have written a larger value.
@@ -129,20 +151,20 @@ impl Postgres {
 
     async fn exists(&self, bucket: &str, key: &str) -> Result<bool, Failure> {
         let key = [Argument::One(key.as_bytes())];
-        Ok(!self.ask(&self.statements.exists, bucket, key).await?.is_empty())
+        Ok(!self.ask(|all| &all.exists, bucket, key).await?.is_empty())
     }
 
     async fn delete(&self, bucket: &str, keys: &[String]) -> Result<KeyValueReply, Failure> {
         // Deduplicate and sort the keys, as above.
         let keys: BTreeSet<&[u8]> = keys.iter().map(String::as_bytes).collect();
         let keys = Argument::Many(keys.into_iter().collect());
-        self.ask(&self.statements.delete, bucket, [keys]).await?;
+        self.ask(|all| &all.delete, bucket, [keys]).await?;
         Ok(KeyValueReply::Done)
     }
 
     async fn list(&self, bucket: &str, cursor: Option<u64>) -> Result<KeyValueReply, Failure> {
         let first = listing::first(cursor);
-        let rows = self.ask(&self.statements.list, bucket, [Argument::One(&first)]).await?;
+        let rows = self.ask(|all| &all.list, bucket, [Argument::One(&first)]).await?;
         let found = rows.iter().map(|row| Ok((row.bytes(0)?, row.nullable(1)?)));
         let (keys, next) = listing::page(&found.collect::<io::Result<Vec<_>>>()?)?;
         Ok(KeyValueReply::Keys(keys, next))
@@ -152,14 +174,14 @@ impl Postgres {
         let place = from.map_or_else(|| Some(PageCursor::default()), PageCursor::read);
         let place = place.ok_or_else(|| Failure::Refused("begin the listing again".into()))?;
         let after = [Argument::One(&place.hash)];
-        let rows = self.ask(&self.statements.list_all, &place.bucket, after).await?;
+        let rows = self.ask(|all| &all.list_all, &place.bucket, after).await?;
         let found = rows.iter().map(|row| Ok((row.bytes(0)?, (row.bytes(1)?, row.nullable(2)?))));
         listing::page_of_all(&found.collect::<io::Result<Vec<_>>>()?)
     }
 
     async fn get_many(&self, bucket: &str, keys: &[String]) -> Result<KeyValueReply, Failure> {
         let all = Argument::Many(keys.iter().map(String::as_bytes).collect());
-        let rows = self.ask(&self.statements.get_many, bucket, [all]).await?;
+        let rows = self.ask(|all| &all.get_many, bucket, [all]).await?;
         let mut values: BTreeMap<i64, Vec<u8>> = BTreeMap::new();
         for row in rows {
             let (place, total) = (row.integer(0)?, row.integer(1)?);
@@ -173,51 +195,33 @@ impl Postgres {
         Ok(KeyValueReply::Values(pairs.collect()))
     }
 
-    async fn increment(
-        &self,
-        bucket: &str,
-        key: &str,
-        delta: u64,
-    ) -> Result<KeyValueReply, Failure> {
-        let digits = delta.to_string();
-        loop {
-            let added = [Argument::One(key.as_bytes()), Argument::One(digits.as_bytes())];
-            let rows = self.ask(&self.statements.increment, bucket, added).await?;
-            if let Some(row) = rows.first()
-                && let Some(sum) = number(row.bytes(0)?)
-            {
-                return Ok(KeyValueReply::Number(sum));
-            }
-            // The increment was refused. The value shows why, unless it has changed since.
-            let Some(value) = self.get(bucket, key).await? else { continue };
-            let Some(old) = number(&value) else {
-                let why = format!("the value of `{key}` is not a number, it can't be incremented");
-                return Err(Failure::Refused(why));
-            };
-            if old.checked_add(delta).is_none() {
-                let why = format!("`{key}` would overflow the 64-bit range of counters");
-                return Err(Failure::Refused(why));
-            }
+    /// The statements for the table as it was last seen.
+    fn statements(&self) -> &Statements {
+        if self.has_expiry.load(Ordering::Relaxed) {
+            &self.with_expiry
+        } else {
+            &self.without_expiry
         }
     }
 
     /// Runs a statement on `bucket`.
     async fn ask<const N: usize>(
         &self,
-        statement: &StoreStatement,
+        statement: Pick,
         bucket: impl AsRef<[u8]>,
         others: [Argument<'_>; N],
     ) -> Result<Vec<DataRow>, Failure> {
-        if statement.is_write {
+        let is_write = statement(&self.with_expiry).is_write;
+        if is_write {
             self.connections.note_write();
         }
-        self.repeat(&statement.text, !statement.is_write, bucket.as_ref(), others).await
+        self.repeat(statement, !is_write, bucket.as_ref(), others).await
     }
 
     /// Runs a statement, and again after failures with a remedy.
     async fn repeat<const N: usize>(
         &self,
-        text: &str,
+        statement: Pick,
         is_repeatable: bool,
         bucket: &[u8],
         others: [Argument<'_>; N],
@@ -225,10 +229,18 @@ impl Postgres {
         let about = [Argument::One(self.provider.as_bytes()), Argument::One(bucket)];
         let arguments: Vec<_> = about.into_iter().chain(others).collect();
         for _ in 0..MAX_REPEATS {
-            let failure = match self.query(text, &arguments).await {
+            let statements = self.statements();
+            let failure = match self.query(&statement(statements).text, &arguments).await {
                 Ok(rows) => return Ok(rows),
                 Err(failure) => failure,
             };
+            let had_expiry = statements.has_expiry;
+            let other_kind =
+                if had_expiry { SqlState::UNDEFINED_COLUMN } else { SqlState::AMBIGUOUS_COLUMN };
+            if failure.code() == Some(&other_kind) {
+                self.has_expiry.store(!had_expiry, Ordering::Relaxed);
+                continue;
+            }
             match failure.remedy() {
                 Some(Remedy::CreateTable) => self.create_table().await?,
                 Some(Remedy::Repeat) => {}
@@ -236,7 +248,7 @@ impl Postgres {
                 Some(Remedy::Reconnect) | None => return Err(failure),
             }
         }
-        self.query(text, &arguments).await
+        self.query(&statement(self.statements()).text, &arguments).await
     }
 
     /// Runs a statement once. It is unnamed and takes one round trip, so a pooler may give it any connection.
@@ -257,11 +269,11 @@ impl Postgres {
     }
 
     async fn create_table(&self) -> Result<(), Failure> {
-        let create = &self.statements.create.text;
+        let create = &self.with_expiry.create.text;
         match self.query(create, &[]).await {
             Err(Failure::Server(error)) if error.is_duplicate_table() => Ok(()),
             Err(Failure::Server(error)) => Err(Failure::NoTable {
-                table: self.statements.table.clone(),
+                table: self.with_expiry.table.clone(),
                 why: error.to_string(),
                 statement: create.clone(),
             }),
@@ -274,15 +286,15 @@ impl Postgres {
     async fn probe(&self) -> Result<(), Failure> {
         if !self.connections.needs_writes() {
             self.exists("", "").await?;
-            let table = [Argument::One(self.statements.table.as_bytes())];
-            if !self.repeat(statements::WRITABLE, true, b"", table).await?.is_empty() {
+            let table = [Argument::One(self.with_expiry.table.as_bytes())];
+            if !self.repeat(|all| &all.writable, true, b"", table).await?.is_empty() {
                 self.connections.note_writable();
             }
             return Ok(());
         }
         let none = || Argument::Many(Vec::new());
-        self.repeat(&self.statements.set_many.text, true, b"", [none(), none()]).await?;
-        self.repeat(&self.statements.delete.text, true, b"", [none()]).await.map(drop)
+        self.repeat(|all| &all.set_many, true, b"", [none(), none()]).await?;
+        self.repeat(|all| &all.delete, true, b"", [none()]).await.map(drop)
     }
 
     /// Converts a failure to the caller's error, with the names of the servers.
@@ -296,11 +308,6 @@ impl Postgres {
     fn name(&self) -> String {
         format!("PostgreSQL at {}", self.servers)
     }
-}
-
-/// Parses a counter, which is stored as decimal digits as in the other stores.
-fn number(value: &[u8]) -> Option<u64> {
-    std::str::from_utf8(value).ok().filter(|text| text.len() <= MAX_DIGITS)?.parse().ok()
 }
 
 impl ReplicatedStore for Postgres {

@@ -1,7 +1,9 @@
 //! The key-value store of a process provider: translates operations to its protocol.
 
 use futures::future::BoxFuture;
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
+use wattle_contracts::provider::{
+    Counter, KeyValueOperation as Op, KeyValueReply, KeyValueRequest,
+};
 use wattle_provider::protocol::{self, Request};
 
 use super::Store;
@@ -17,9 +19,34 @@ impl Client {
         Ok(KeyValueReply::Done)
     }
 
+    /// Sends a change of a counter.
+    async fn count(&self, request: Request) -> Result<KeyValueReply, BackendError> {
+        let (answer, _) = self.change(request, &[]).await?;
+        let signed = answer.signed.map(|sum| Counter::from(sum).into());
+        Ok(answer
+            .number
+            .map(KeyValueReply::Number)
+            .or(signed)
+            .ok_or(Failure::UnexpectedResponse)?)
+    }
+
     async fn operate(&self, request: KeyValueRequest) -> Result<KeyValueReply, BackendError> {
         let KeyValueRequest { bucket, operation } = request;
         let unexpected = || BackendError::from(Failure::UnexpectedResponse);
+        if operation.needs_release_0_3() && !self.has_feature(protocol::ATOMICS).await? {
+            let Op::TimeToLive(key) = operation else {
+                let (_, function) = operation.function();
+                return Err(BackendError::Unsupported(format!(
+                    "this provider does not support negative increments, compare-and-swap or expiry, so `{function}` is \
+                     refused: build it with the SDK of Wattle 0.3"
+                ).into()));
+            };
+            // All of its keys are permanent.
+            let (answer, _) = self.read(Request::Exists { bucket, key }).await?;
+            return Ok(KeyValueReply::TimeToLive(
+                answer.exists.ok_or_else(unexpected)?.then_some(None),
+            ));
+        }
         match operation {
             Op::Open => Ok(KeyValueReply::Done),
             Op::Get(key) => {
@@ -38,17 +65,35 @@ impl Client {
                 let keys = answer.keys.ok_or_else(unexpected)?;
                 Ok(KeyValueReply::Keys(keys, answer.cursor))
             }
-            Op::Decrement(..)
-            | Op::Swap { .. }
-            | Op::SetExpiring { .. }
-            | Op::Expire { .. }
-            | Op::TimeToLive(_) => {
-                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
-            }
             Op::Increment(key, delta) => {
-                let (answer, _) =
-                    self.change(Request::Increment { bucket, key, delta }, &[]).await?;
-                answer.number.map(KeyValueReply::Number).ok_or_else(unexpected)
+                self.count(Request::Increment { bucket, key, delta }).await
+            }
+            Op::Decrement(key, delta) => {
+                self.count(Request::Decrement { bucket, key, delta }).await
+            }
+            Op::Swap { key, expected, value } => {
+                let request =
+                    Request::Swap { bucket, key, expected: expected.as_ref().map(Vec::len) };
+                let data = [expected.as_deref().unwrap_or_default(), value.as_slice()];
+                let found = values(self.change(request, &data).await?)?;
+                let found = found.into_iter().next().ok_or_else(unexpected)?;
+                Ok(if found == expected {
+                    KeyValueReply::Done
+                } else {
+                    KeyValueReply::Mismatch(found)
+                })
+            }
+            Op::SetExpiring { key, value, ttl_millis: ttl } => {
+                self.done(Request::SetExpiring { bucket, key, ttl }, &[&value]).await
+            }
+            Op::Expire { key, ttl_millis: ttl } => {
+                let (answer, _) = self.change(Request::Expire { bucket, key, ttl }, &[]).await?;
+                answer.exists.map(KeyValueReply::Exists).ok_or_else(unexpected)
+            }
+            Op::TimeToLive(key) => {
+                let (answer, _) = self.read(Request::TimeToLive { bucket, key }).await?;
+                let exists = answer.exists.ok_or_else(unexpected)?;
+                Ok(KeyValueReply::TimeToLive(exists.then_some(answer.number)))
             }
             Op::GetMany(keys) => {
                 let request = Request::GetMany { bucket, keys: keys.clone() };

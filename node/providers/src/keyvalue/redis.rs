@@ -3,6 +3,7 @@
 //! Keys and values are stored as they are, behind a prefix that separates apps, providers and buckets. Other programs can
 //! therefore share data with components.
 
+mod atomics;
 mod client;
 mod connection;
 mod cursor;
@@ -191,21 +192,24 @@ impl Redis {
                 return exists.map(KeyValueReply::Exists);
             }
             Op::ListKeys(cursor) => return self.list(connection, &request.bucket, *cursor).await,
-            Op::Decrement(..)
-            | Op::Swap { .. }
-            | Op::SetExpiring { .. }
-            | Op::Expire { .. }
-            | Op::TimeToLive(_) => {
-                return Ok(KeyValueReply::Failed(
-                    "this store does not support the operation".into(),
-                ));
-            }
             Op::Increment(key, delta) => {
-                let delta = i64::try_from(*delta).map_err(|_| Failure::Overflow(key.clone()))?;
-                let sum: i64 = connection.query(cmd("INCRBY").arg(at(key)).arg(delta)).await?;
-                let negative = |_| Failure::Negative { key: key.clone(), sum };
-                return u64::try_from(sum).map(KeyValueReply::Number).map_err(negative);
+                return atomics::add(connection, key, &at(key), i128::from(*delta)).await;
             }
+            Op::Decrement(key, delta) => {
+                return atomics::add(connection, key, &at(key), -i128::from(*delta)).await;
+            }
+            Op::Swap { key, expected, value } => {
+                return atomics::swap(connection, &at(key), expected.as_deref(), value).await;
+            }
+            Op::SetExpiring { key, value, ttl_millis } => {
+                connection
+                    .query::<()>(cmd("SET").arg(at(key)).arg(value).arg("PX").arg(*ttl_millis))
+                    .await?
+            }
+            Op::Expire { key, ttl_millis } => {
+                return atomics::expire(connection, &at(key), *ttl_millis).await;
+            }
+            Op::TimeToLive(key) => return atomics::time_to_live(connection, &at(key)).await,
             Op::GetMany(keys) => {
                 let values = get_many(connection, keys.iter().map(at).collect()).await?;
                 let pairs = keys.iter().zip(values).map(|(key, value)| Some((key.clone(), value?)));
@@ -272,7 +276,7 @@ impl ReplicatedStore for Redis {
             if request.operation == Op::Open {
                 return Ok(KeyValueReply::Done);
             }
-            let is_read = stand_by::is_read(&request.operation);
+            let is_read = !request.operation.is_write();
             if !is_read {
                 self.expect_writes();
             }

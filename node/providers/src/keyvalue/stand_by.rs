@@ -134,12 +134,12 @@ impl<S: ReplicatedStore> WithStandBy<S> {
         {
             return self.continue_listing(request, cursor).await;
         }
-        if is_read(&request.operation) && self.is_away() {
+        if !request.operation.is_write() && self.is_away() {
             return self.read(request).await;
         }
         match self.ask_primary(request).await {
             Ok(reply) => reply,
-            Err(_) if is_read(&request.operation) => self.read(request).await,
+            Err(_) if !request.operation.is_write() => self.read(request).await,
             Err(away) => {
                 let kind =
                     if away.is_perhaps_done { ErrorKind::Deadline } else { ErrorKind::Unreachable };
@@ -232,10 +232,6 @@ impl<S: ReplicatedStore> WithStandBy<S> {
         );
         KeyValueReply::Failed(CallError::new(kind, format!("{away}; {what}")).to_string())
     }
-}
-
-pub(crate) fn is_read(operation: &Op) -> bool {
-    !operation.is_write()
 }
 
 fn note_back(away: &Mutex<Option<AwaySince>>) {

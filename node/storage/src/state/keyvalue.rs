@@ -19,7 +19,9 @@ use anyhow::{Context as _, Error, Result};
 use redb::{ReadOnlyTable, Table, TableDefinition, WriteTransaction};
 use tokio::sync::{Mutex, Semaphore};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest, StoredValue, ValueChange};
+use wattle_contracts::provider::{
+    KeyValueOperation, KeyValueReply, KeyValueRequest, StoredValue, ValueChange,
+};
 
 use self::guard::{Guard, Held};
 use self::list::Marks;
@@ -172,7 +174,12 @@ impl KeyValueTables {
     }
 
     /// Executes an operation that reads one key.
-    fn read(&self, store: &str, bucket: &str, operation: &KeyValueOperation) -> Result<KeyValueReply> {
+    fn read(
+        &self,
+        store: &str,
+        bucket: &str,
+        operation: &KeyValueOperation,
+    ) -> Result<KeyValueReply> {
         let name = (store, bucket, operation.key().map_or("", String::as_str));
         let mut current = None;
         if let Some(rows) = RowReader::open(self, store)?

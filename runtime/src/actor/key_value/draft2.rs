@@ -50,9 +50,16 @@ impl Guest<'_> {
         }
     }
 
-    async fn add(&mut self, bucket: ResourceAny, key: String, delta: i128) -> Answer<KeyValueReply> {
+    async fn add(
+        &mut self,
+        bucket: ResourceAny,
+        key: String,
+        delta: i128,
+    ) -> Answer<KeyValueReply> {
         let Ok(delta) = i64::try_from(delta) else {
-            return Ok(Err(Error::Other(format!("`{key}` would overflow a signed 64-bit integer"))));
+            return Ok(Err(Error::Other(format!(
+                "`{key}` would overflow a signed 64-bit integer"
+            ))));
         };
         let sum: Result<i64, Error> = self.call((bucket, key, delta)).await?;
         Ok(sum.map(|sum| Counter::from(sum).into()))

@@ -129,7 +129,12 @@ impl store::HostBucket for State {
 }
 
 impl atomics::Host for State {
-    async fn increment(&mut self, bucket: Resource<Bucket>, key: String, delta: i64) -> Outcome<i64> {
+    async fn increment(
+        &mut self,
+        bucket: Resource<Bucket>,
+        key: String,
+        delta: i64,
+    ) -> Outcome<i64> {
         let operation = match u64::try_from(delta) {
             Ok(delta) => Op::Increment(key, delta),
             Err(_) => Op::Decrement(key, delta.unsigned_abs()),

@@ -20,7 +20,9 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::MessageId;
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, StoredValue, ValueChange, SqlError};
+use wattle_contracts::provider::{
+    KeyValueOperation as Op, KeyValueReply, SqlError, StoredValue, ValueChange,
+};
 use wattle_runtime::{
     Actor, ActorConfig, BindError, CallContext, Component, Destination, Engine, EngineConfig,
     HostServices, HttpBody, HttpOutError, HttpTimeouts, ImportRoute, KeyValue, KeyValueError,
@@ -280,7 +282,8 @@ fn answer(values: &mut BTreeMap<String, Vec<u8>>, operation: Op) -> KeyValueRepl
         }
         operation @ (Op::Increment(..) | Op::Decrement(..) | Op::Swap { .. }) => {
             let key = operation.key().unwrap().clone();
-            let (reply, change) = operation.apply(values.get(&key).cloned().map(StoredValue::permanent), 0);
+            let (reply, change) =
+                operation.apply(values.get(&key).cloned().map(StoredValue::permanent), 0);
             if let ValueChange::Put(stored) = change {
                 values.insert(key, stored.value);
             }

@@ -229,7 +229,8 @@ impl Guest for Probe {
     }
 
     fn lifetime(key: String) -> Result<Option<u64>, String> {
-        let lifetime = store::open("default").and_then(|bucket| expiry::time_to_live(&bucket, &key));
+        let lifetime =
+            store::open("default").and_then(|bucket| expiry::time_to_live(&bucket, &key));
         match lifetime.map_err(|error| format!("{error:?}"))? {
             Lifetime::Missing => Err("missing".to_owned()),
             Lifetime::Permanent => Ok(None),

@@ -119,7 +119,11 @@ impl expiry::Guest for Passthrough {
         Ok(expiry_behind::set_expiring(inner(&bucket), &key, &value, ttl_millis)?)
     }
 
-    fn expire(bucket: BucketBorrow<'_>, key: String, ttl_millis: Option<u64>) -> Result<bool, Error> {
+    fn expire(
+        bucket: BucketBorrow<'_>,
+        key: String,
+        ttl_millis: Option<u64>,
+    ) -> Result<bool, Error> {
         Ok(expiry_behind::expire(inner(&bucket), &key, ttl_millis)?)
     }
 

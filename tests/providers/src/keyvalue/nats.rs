@@ -62,6 +62,15 @@ async fn nats_passes_the_conformance_suite() {
     let keys = nats.buckets().await.values().sum::<usize>();
     assert_eq!(carts.info().await.unwrap().state.messages, keys as u64);
 
+    // An expired key is purged too, as long as a node sets expiries.
+    assert_eq!(nats.ask("b", atomics::set_expiring("brief", "1", 1)).await, KeyValueReply::Done);
+    nats.until_missing("b", "brief").await;
+    let begun = Instant::now();
+    while carts.info().await.unwrap().state.messages != keys as u64 {
+        other_node.ask("b", Op::Expire { key: "missing".into(), ttl_millis: None }).await;
+        assert!(begun.elapsed() < Duration::from_secs(30));
+    }
+
     // Another program writes a key that no component can name.
     context.publish("$KV.carts.foreign.a=FF", "1".into()).await.unwrap().await.unwrap();
     nats.listings_fail("foreign", "a=FF").await;

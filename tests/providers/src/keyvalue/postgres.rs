@@ -16,6 +16,7 @@ use crate::postgres_server::{Pooler, TestServer, free_port};
 use crate::sql::{execute, query};
 
 mod certificates;
+mod expiry;
 
 const URL: &str = "url";
 /// The backend's timeout of a request.

@@ -197,7 +197,9 @@ impl Batches {
         let reply = self.to.ask(bucket, Op::GetMany(keys.to_vec())).await;
         let Ok(KeyValueReply::Values(present)) = reply else { return None };
         let lifetimes = lifetimes(&*self.to, bucket, &present).await.ok()?;
-        let is_permanent = |(found, lifetime): (&Found, Option<Option<u64>>)| found.is_none() || lifetime == Some(None);
+        let is_permanent = |(found, lifetime): (&Found, Option<Option<u64>>)| {
+            found.is_none() || lifetime == Some(None)
+        };
         present.iter().zip(lifetimes).all(is_permanent).then_some(present)
     }
 
@@ -225,7 +227,11 @@ async fn lifetimes(
     stream::iter(asked).buffered(LOOKED_UP_AT_ONCE).try_collect().await
 }
 
-async fn lifetime(store: &dyn StoreEnd, bucket: &str, found: &Found) -> Result<Option<Option<u64>>> {
+async fn lifetime(
+    store: &dyn StoreEnd,
+    bucket: &str,
+    found: &Found,
+) -> Result<Option<Option<u64>>> {
     let Some((key, _)) = found else { return Ok(None) };
     match store.ask(bucket, Op::TimeToLive(key.clone())).await? {
         KeyValueReply::TimeToLive(lifetime) => Ok(lifetime),

@@ -119,6 +119,13 @@ impl Client {
         succeeded(asked.map_err(|_| late(self.time))??)
     }
 
+    /// Whether the program understands a group of optional requests. An unknown request may end it.
+    pub(crate) async fn has_feature(&self, feature: &str) -> Result<bool, Failure> {
+        let until = Instant::now() + self.time;
+        let connection = ready(&mut self.state.clone(), until).await.map_err(Failure::Away)?;
+        Ok(connection.features.iter().any(|own| own == feature))
+    }
+
     /// Begins a transaction, an upload or a subscription. `begin` and `give_up` build their requests from the
     /// session's number.
     pub(crate) async fn begin(

@@ -48,6 +48,8 @@ pub(crate) struct Connection {
     frames: mpsc::Sender<Vec<u8>>,
     permits: Semaphore,
     waiting: Mutex<Waiting>,
+    /// The optional groups of requests that the program has announced.
+    pub(super) features: Vec<String>,
 }
 
 #[derive(Default)]
@@ -60,10 +62,10 @@ struct Waiting {
 impl Connection {
     /// Creates a connection to a program that accepts `requests` concurrent requests. [`write_frames`] writes the
     /// frames, and [`Connection::listen`] reads the responses.
-    pub(crate) fn new(requests: u32) -> (Self, Frames) {
+    pub(crate) fn new(requests: u32, features: Vec<String>) -> (Self, Frames) {
         let (frames, to_write) = mpsc::channel(1);
         let permits = Semaphore::new(requests.clamp(1, MAX_REQUESTS) as usize);
-        (Self { frames, permits, waiting: Mutex::default() }, to_write)
+        (Self { frames, permits, waiting: Mutex::default(), features }, to_write)
     }
 
     /// Sends a request and waits for the response.
@@ -211,7 +213,7 @@ mod tests {
     async fn responses_match_their_requests_in_any_order_and_a_close_fails_all_pending() {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let (reader, writer) = tokio::io::split(ours);
-        let (connection, mut frames) = Connection::new(8);
+        let (connection, mut frames) = Connection::new(8, Vec::new());
         let program = async {
             let (mut reader, mut writer) = tokio::io::split(theirs);
             let mut ids = Vec::new();
@@ -247,7 +249,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_long_error_is_truncated_to_the_limit() {
-        let (connection, _frames) = Connection::new(1);
+        let (connection, _frames) = Connection::new(1, Vec::new());
         let error = Some("é".repeat(1 << 20));
         let frame = protocol::frame(&Answer { id: 1, error, ..Answer::default() }, &[]).unwrap();
         let asked = connection.ask(Request::Health, &[]);

@@ -86,12 +86,12 @@ impl Supervisor {
             greeted = greet(&mut reader, &mut writer, &welcome) => greeted,
             () = self.stop.cancelled() => return End::Drained,
         };
-        let requests = match greeted {
-            Ok(Greeting { requests, .. }) => requests,
+        let (requests, features) = match greeted {
+            Ok(Greeting { requests, features, .. }) => (requests, features),
             Err(error) => return self.ended(running, &error.to_string()).await,
         };
         self.log("info", &format!("started as process {}", running.id()));
-        let (connection, mut frames) = Connection::new(requests);
+        let (connection, mut frames) = Connection::new(requests, features);
         let connection = Arc::new(connection);
         self.state.send_replace(ProcessStatus::Ready(Arc::clone(&connection)));
         let why = tokio::select! {

@@ -12,12 +12,16 @@ use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
-use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
+use wattle_contracts::provider::{
+    KeyValueOperation as Op, KeyValueReply, KeyValueRequest, StoredValue, ValueChange,
+};
 
+use super::expiry::{EXPIRES, deadline, has_expired, now_millis};
 use super::failure::Failure;
 use super::name;
 use crate::backends::nats::connection::{Connection, REQUEST_TIMEOUT};
 use crate::backends::nats::error::Error;
+use crate::keyvalue::sweep::Sweep;
 
 /// The header that marks a key as deleted, and its values for a deleted and a written key.
 const OPERATION: &str = "KV-Operation";
@@ -41,6 +45,7 @@ pub(super) struct Bucket {
     pub(super) prefix: String,
     /// Set when new requests need another connection. Those in progress keep this one.
     is_retired: AtomicBool,
+    pub(super) sweep: Sweep<Option<u64>>,
 }
 
 /// The latest entry of a key.
@@ -48,14 +53,21 @@ pub(super) struct Bucket {
 struct Entry {
     /// 0 if the key has no entry.
     revision: u64,
-    /// None if the key was deleted.
+    /// None if the key was deleted, or has expired.
     value: Option<Bytes>,
+    expires_at_millis: Option<u64>,
 }
 
 impl Bucket {
     pub(super) fn new(connection: Connection, name: &str) -> Self {
         let (stream, prefix) = (format!("KV_{name}"), format!("$KV.{name}."));
-        Self { connection, stream, prefix, is_retired: AtomicBool::new(false) }
+        Self {
+            connection,
+            stream,
+            prefix,
+            is_retired: AtomicBool::new(false),
+            sweep: Sweep::default(),
+        }
     }
 
     pub(super) fn is_usable(&self) -> bool {
@@ -79,7 +91,7 @@ impl Bucket {
                 Ok(KeyValueReply::Value(value.map(Vec::from)))
             }
             Op::Set(key, value) => {
-                self.write(&at(key)?, value, None).await?;
+                self.write(&at(key)?, value, None, None).await?;
                 Ok(done)
             }
             Op::Delete(key) => {
@@ -90,16 +102,15 @@ impl Bucket {
                 Ok(KeyValueReply::Exists(self.entry(&at(key)?).await?.value.is_some()))
             }
             Op::ListKeys(cursor) => self.list(&request.bucket, *cursor).await,
-            Op::Decrement(..)
-            | Op::Swap { .. }
-            | Op::SetExpiring { .. }
-            | Op::Expire { .. }
-            | Op::TimeToLive(_) => {
-                Ok(KeyValueReply::Failed("this store does not support the operation".into()))
+            Op::SetExpiring { key, value, ttl_millis } => {
+                self.write(&at(key)?, value, Some(now_millis() + ttl_millis), None).await?;
+                Ok(done)
             }
-            Op::Increment(key, delta) => {
-                self.increment(key, &at(key)?, *delta).await.map(KeyValueReply::Number)
-            }
+            Op::Increment(key, _)
+            | Op::Decrement(key, _)
+            | Op::Swap { key, .. }
+            | Op::Expire { key, .. }
+            | Op::TimeToLive(key) => self.update(&at(key)?, &request.operation).await,
             Op::GetMany(keys) => {
                 let subjects = keys.iter().map(at).collect::<Result<Vec<_>, _>>()?;
                 let values = self.read(&subjects).await?;
@@ -111,7 +122,8 @@ impl Bucket {
                 // Write each key once. The last value wins.
                 let pairs = pairs.iter().map(|(key, value)| Ok((at(key)?, value.as_slice())));
                 let pairs = pairs.collect::<Result<BTreeMap<_, _>, Failure>>()?;
-                let written = pairs.iter().map(|(subject, value)| self.write(subject, value, None));
+                let written =
+                    pairs.iter().map(|(subject, value)| self.write(subject, value, None, None));
                 let written: Vec<_> = written.collect();
                 let written = stream::iter(written).buffer_unordered(KEYS_AT_ONCE);
                 written.try_for_each(|_| async { Ok(()) }).await?;
@@ -147,8 +159,10 @@ impl Bucket {
         if message.payload.len() > most {
             return Err(Failure::Refused(format!("the value has more than {most} bytes")));
         }
-        let value = (!is_deletion(&message.headers)).then_some(message.payload);
-        Ok(Entry { revision: message.sequence, value })
+        let is_gone = is_deletion(&message.headers) || has_expired(&message.headers);
+        let (value, expires_at_millis) =
+            ((!is_gone).then_some(message.payload), deadline(&message.headers));
+        Ok(Entry { revision: message.sequence, value, expires_at_millis })
     }
 
     pub(super) async fn last_message(
@@ -189,9 +203,13 @@ impl Bucket {
         &self,
         subject: &str,
         value: &[u8],
+        expires_at_millis: Option<u64>,
         instead_of: Option<u64>,
     ) -> Result<u64, Failure> {
         let mut headers = HeaderMap::new();
+        if let Some(at_millis) = expires_at_millis {
+            headers.insert(EXPIRES, at_millis.to_string());
+        }
         if let Some(revision) = instead_of {
             headers.insert(header::NATS_EXPECTED_LAST_SUBJECT_SEQUENCE, revision.to_string());
         }
@@ -216,40 +234,34 @@ impl Bucket {
     async fn delete(&self, subject: &str) -> Result<(), Failure> {
         let revision = self.publish(subject, deletion(), Bytes::new()).await?;
         // Watchers of the key have been notified. The marker would stay for as long as the bucket.
-        let operation = format!("STREAM.PURGE.{}", self.stream);
-        let request = json!({ "filter": subject, "seq": revision + 1 });
-        if let Err(error) = self.connection.api::<IgnoredAny>(&operation, request).await {
+        if let Err(error) = self.purge(subject, revision).await {
             tracing::debug!(%error, "failed to purge the marker of a deleted key");
         }
         Ok(())
     }
 
-    async fn increment(&self, key: &str, subject: &str, delta: u64) -> Result<u64, Failure> {
+    /// Removes the message of a key, unless it is newer than `revision`.
+    pub(super) async fn purge(&self, subject: &str, revision: u64) -> Result<(), Failure> {
+        let operation = format!("STREAM.PURGE.{}", self.stream);
+        let request = json!({ "filter": subject, "seq": revision + 1 });
+        self.connection.api::<IgnoredAny>(&operation, request).await?;
+        Ok(())
+    }
+
+    /// Executes an operation that depends on the current entry of its key.
+    async fn update(&self, subject: &str, operation: &Op) -> Result<KeyValueReply, Failure> {
         loop {
-            let Entry { revision, value } = self.entry(subject).await?;
-            let old = match &value {
-                Some(value) => number(value).ok_or_else(|| {
-                    Failure::Refused(format!(
-                        "the value of `{key}` is not a number, it can't be incremented"
-                    ))
-                })?,
-                None => 0,
-            };
-            let sum = old.checked_add(delta).ok_or_else(|| {
-                Failure::Refused(format!("`{key}` would overflow the 64-bit range of counters"))
-            })?;
-            match self.write(subject, sum.to_string().as_bytes(), Some(revision)).await {
-                // Another client won the race, so retry. One of the competing increments always succeeds.
+            let Entry { revision, value, expires_at_millis } = self.entry(subject).await?;
+            let current = value.map(|value| StoredValue { value: value.into(), expires_at_millis });
+            let (reply, change) = operation.clone().apply(current, now_millis());
+            let ValueChange::Put(next) = change else { return Ok(reply) };
+            match self.write(subject, &next.value, next.expires_at_millis, Some(revision)).await {
+                // Another client won the race, so retry. One of the competing writes always succeeds.
                 Err(Failure::Changed) => {}
-                outcome => return outcome.map(|_| sum),
+                outcome => return outcome.map(|_| reply),
             }
         }
     }
-}
-
-/// Parses a counter, which is stored as decimal digits as in the other stores.
-fn number(value: &[u8]) -> Option<u64> {
-    std::str::from_utf8(value).ok()?.parse().ok()
 }
 
 /// The headers of a message that deletes its key.

@@ -14,6 +14,7 @@ use tokio::time::sleep;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 
 use super::bucket::{Bucket, is_deletion};
+use super::expiry::has_expired;
 use super::failure::Failure;
 use super::{KeyPage, name};
 use crate::backends::nats::connection::REQUEST_TIMEOUT;
@@ -24,8 +25,16 @@ use crate::keyvalue::UnnamableKey;
 /// Time after which the server deletes the consumer of an abandoned listing.
 const MAX_ABSENCE: Duration = Duration::from_secs(30);
 
-/// Keys, each with its bucket, and the sequence number at which the next page begins.
-type Page = (Vec<(String, String)>, Option<u64>);
+/// A part of the stream.
+#[derive(Default)]
+pub(super) struct Page {
+    /// The keys, each with its bucket.
+    keys: Vec<(String, String)>,
+    /// The subject and revision of each key that has expired.
+    pub(super) expired: Vec<(String, u64)>,
+    /// The sequence number at which the next page begins.
+    pub(super) next: Option<u64>,
+}
 
 impl Bucket {
     /// A page of a bucket's keys.
@@ -34,7 +43,7 @@ impl Bucket {
         bucket: &str,
         cursor: Option<u64>,
     ) -> Result<KeyValueReply, Failure> {
-        let (keys, next) = self.page(&name::of_bucket(bucket), cursor).await?;
+        let Page { keys, next, .. } = self.page(&name::of_bucket(bucket), cursor).await?;
         // A cursor never lies beyond the end of the stream that it came from.
         if let Some(cursor) = cursor.filter(|_| keys.is_empty())
             && cursor > self.connection.stream_info(&self.stream).await?.state.last_seq
@@ -60,12 +69,12 @@ impl Bucket {
         {
             return Err(Failure::ListingOutdated);
         }
-        let (keys, next) = self.page("", from.map(|(first, _)| first)).await?;
+        let Page { keys, next, .. } = self.page("", from.map(|(first, _)| first)).await?;
         Ok(KeyPage { keys, next: next.map(|next| format!("{next}@{}", stream.incarnation())) })
     }
 
     /// Keys whose names begin with `start`, from the sequence number `first` on.
-    async fn page(&self, start: &str, first: Option<u64>) -> Result<Page, Failure> {
+    pub(super) async fn page(&self, start: &str, first: Option<u64>) -> Result<Page, Failure> {
         let config = Config {
             // Sequence numbers begin at 1.
             deliver_policy: DeliverPolicy::ByStartSequence {
@@ -106,7 +115,7 @@ impl Bucket {
         let limit = usize::try_from(consumer.config.max_batch).ok().filter(|limit| *limit > 0);
         let batch = limit.unwrap_or(usize::MAX).min(KeyValueRequest::MAX_KEYS);
         connection.pull(&pull, &inbox, json!({ "batch": batch, "no_wait": true })).await?;
-        let (mut keys, mut next) = Page::default();
+        let Page { mut keys, mut expired, mut next } = Page::default();
         for expected in (1..).take(batch) {
             let message = tokio::select! {
                 Some(message) = responses.next() => Ok(message),
@@ -128,7 +137,9 @@ impl Bucket {
             if delivery.consumer_sequence != expected {
                 return Err(Failure::ListingIncomplete);
             }
-            if !message.headers.as_ref().is_some_and(is_deletion) {
+            if message.headers.as_ref().is_some_and(has_expired) {
+                expired.push((message.subject.to_string(), delivery.stream_sequence));
+            } else if !message.headers.as_ref().is_some_and(is_deletion) {
                 let key = message.subject.strip_prefix(&*self.prefix).and_then(listed);
                 keys.extend(key.transpose().map_err(|error| Failure::Refused(error.to_string()))?);
             }
@@ -137,7 +148,7 @@ impl Bucket {
                 break;
             }
         }
-        Ok((keys, next))
+        Ok(Page { keys, expired, next })
     }
 }
 

@@ -51,8 +51,6 @@ pub(super) enum Failure {
     ValuesTooLarge(String),
     #[error("`{0}` would overflow the 63-bit range of Redis counters")]
     Overflow(String),
-    #[error("`{key}` was negative, which a counter can't be; it is now {sum}")]
-    Negative { key: String, sum: i64 },
     #[error(
         "the listing can't continue, because the server may have been restarted or replaced: begin it again"
     )]
@@ -110,7 +108,6 @@ impl From<Failure> for BackendError {
             Failure::ValueTooLarge
             | Failure::ValuesTooLarge(_)
             | Failure::Overflow(_)
-            | Failure::Negative { .. }
             | Failure::StaleCursor
             | Failure::Unnamable(_) => Self::Rejected,
         };

@@ -145,8 +145,12 @@ pub(super) fn is_startup_data_damaged(path: &Path) -> Result<bool> {
     let mut walk = Walk::new(path, &|| false)?;
     let tables = walk.system()?;
     for (table, root) in walk.catalog(CATALOG, tables)? {
-        if ![keyvalue::VALUES.name(), keyvalue::EXPIRIES.name(), crate::state::messages::BODIES.name()]
-            .contains(&table.as_str())
+        if ![
+            keyvalue::VALUES.name(),
+            keyvalue::EXPIRIES.name(),
+            crate::state::messages::BODIES.name(),
+        ]
+        .contains(&table.as_str())
         {
             walk.rows(&table, root, &mut |_, _| Ok(()))?;
         }

@@ -79,7 +79,9 @@ pub(super) fn set(
 /// Removes some rows of a store, and returns their size in bytes.
 pub(super) fn remove_part(table: &mut WritableExpiries<'_>, store: &str) -> Result<u64> {
     let mut names = Vec::new();
-    for row in table.range::<&str>(&*format!("{store}\0")..&*format!("{store}\x01"))?.take(PART_ROWS) {
+    for row in
+        table.range::<&str>(&*format!("{store}\0")..&*format!("{store}\x01"))?.take(PART_ROWS)
+    {
         names.push(row?.0.value().to_owned());
     }
     for name in &names {
@@ -148,7 +150,8 @@ impl KeyValueTables {
             let (mut count, mut bytes) = (0, 0);
             for (bucket, key) in &keys {
                 // Each deletion is complete by itself, so an error leaves no partial write.
-                bytes += RowWriter::open(transaction, &checks, &store, bucket, [key])?.remove(key)?;
+                bytes +=
+                    RowWriter::open(transaction, &checks, &store, bucket, [key])?.remove(key)?;
                 count += 1;
                 if bytes >= KeyValueRequest::MAX_VALUES as u64 {
                     break;

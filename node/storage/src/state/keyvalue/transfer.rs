@@ -130,7 +130,7 @@ impl KeyValueTables {
                 }
                 let value = Some(value.value().to_vec());
                 let expires_at_millis = reader.deadline((of, bucket, key))?;
-let row = Row { bucket: bucket.into(), key: key.into(), value, expires_at_millis };
+                let row = Row { bucket: bucket.into(), key: key.into(), value, expires_at_millis };
                 bytes += row.bytes();
                 rows.push(row);
             }
@@ -155,7 +155,8 @@ let row = Row { bucket: bucket.into(), key: key.into(), value, expires_at_millis
                     None => (None, None),
                 };
                 let value = value.map(|value| value.value().to_vec());
-                let row = Row { bucket: bucket.clone(), key: key.clone(), value, expires_at_millis };
+                let row =
+                    Row { bucket: bucket.clone(), key: key.clone(), value, expires_at_millis };
                 bytes += row.bytes();
                 rows.push(row);
             }

@@ -193,7 +193,8 @@ async fn a_copy_neither_exceeds_the_disk_nor_overwrites_other_data() {
 async fn expiry_moves_with_a_store_and_only_expired_keys_are_swept() {
     const HOUR: u64 = 3_600_000;
     let (old, new) = (Host::new(), Host::new());
-    let set = |key: &str, ttl_millis| Op::SetExpiring { key: key.into(), value: vec![1], ttl_millis };
+    let set =
+        |key: &str, ttl_millis| Op::SetExpiring { key: key.into(), value: vec![1], ttl_millis };
     let expire = |key: &str, ttl_millis| Op::Expire { key: key.into(), ttl_millis };
     for operation in [set("brief", 1), set("long", HOUR), set("kept", HOUR), set("reset", 1)] {
         assert_eq!(old.ask(operation).await, Ok(KeyValueReply::Done));
@@ -212,7 +213,8 @@ async fn expiry_moves_with_a_store_and_only_expired_keys_are_swept() {
     assert_eq!(old.tables.sweep().await.unwrap(), 0, "its writes are paused");
     assert_eq!((new.tables.sweep().await.unwrap(), new.tables.sweep().await.unwrap()), (1, 0));
     let rows = new.tables.rows_after(NAME, None).await.unwrap();
-    let expiring: Vec<_> = rows.iter().map(|row| (&*row.key, row.expires_at_millis.is_some())).collect();
+    let expiring: Vec<_> =
+        rows.iter().map(|row| (&*row.key, row.expires_at_millis.is_some())).collect();
     assert_eq!(expiring, [("kept", false), ("long", true), ("reset", false)]);
 
     new.tables.clear(NAME).await.unwrap();
