@@ -7,6 +7,7 @@ pub(crate) mod process;
 #[cfg(feature = "s3")]
 pub(crate) mod s3;
 
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use crate::backends::catalog::CatalogEntry;
 use crate::backends::embedded::{FileFormat, StoreFile};
 use crate::backends::{BackendSource, ContractEntry, LocalProvider, Service};
 use crate::error::BackendError;
+use crate::replication::Machine;
 
 pub(crate) const ENTRY: ContractEntry = ContractEntry {
     name: "wasi:blobstore",
@@ -145,6 +147,17 @@ pub trait Containers: Send + Sync {
 
     /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+}
+
+/// The replica of a store in `majority` mode, in the provider's `folder`. `None` in a build without the embedded backend.
+pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
+    #[cfg(feature = "files")]
+    return Some(Arc::new(files::Replica::new(folder)));
+    #[cfg(not(feature = "files"))]
+    {
+        _ = folder;
+        None
+    }
 }
 
 pub(crate) fn no_container(container: &str) -> BackendError {

@@ -9,9 +9,10 @@ mod checksums;
 mod container;
 mod draft;
 mod header;
+mod replica;
 
 use std::ffi::OsString;
-use std::fs;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_contracts::record::Backend;
 use wattle_node_local::data_dir::make_private_folder;
@@ -31,6 +33,8 @@ pub(crate) use self::check::{check, count_objects, repair};
 use self::checksums::Object;
 use self::container::Container;
 pub(crate) use self::container::check_file;
+use self::draft::Draft;
+pub(crate) use self::replica::Replica;
 use crate::backends::{Kind, Service};
 use crate::blobstore::{Containers, ObjectPage, no_bytes, no_object};
 use crate::error::BackendError;
@@ -85,8 +89,36 @@ impl Files {
             let _pass = pass;
             work(container)
         };
-        let done = tokio::task::spawn_blocking(work).await;
-        done.unwrap_or_else(|error| Err(BackendError::Other(error.into()).context("internal")))
+        joined(tokio::task::spawn_blocking(work)).await
+    }
+
+    /// Writes `data` to a draft of an object.
+    async fn receive(
+        &self,
+        container: &str,
+        object: &str,
+        mut data: BlobData,
+    ) -> Result<(File, Draft), BackendError> {
+        let name = object.to_owned();
+        let draft = move |container: Container| container.draft(&name);
+        let (file, mut draft) = self.with(container, draft).await?;
+        let failed = |error: io::Error| container::failed("write", object, &error);
+        let mut file = BufWriter::with_capacity(PART, tokio::fs::File::from_std(file));
+        let mut unsynced = 0;
+        while let Some(part) = data.next().await {
+            let part = part.map_err(|why| BackendError::Other(why.into()))?;
+            check_room(&self.reserve, part.len() as u64)?;
+            file.write_all(&part).await.map_err(failed)?;
+            draft.hash(&part);
+            unsynced += part.len();
+            if unsynced >= SYNC_INTERVAL {
+                file.flush().await.map_err(failed)?;
+                file.get_ref().sync_data().await.map_err(failed)?;
+                unsynced = 0;
+            }
+        }
+        file.flush().await.map_err(failed)?;
+        Ok((file.into_inner().into_std().await, draft))
     }
 }
 
@@ -164,33 +196,12 @@ impl Containers for Files {
         &'a self,
         container: &'a str,
         object: &'a str,
-        mut data: BlobData,
+        data: BlobData,
     ) -> BoxFuture<'a, Result<(), BackendError>> {
-        let name = object.to_owned();
         Box::pin(async move {
             // A move waits for the whole upload.
             let _pass = self.gate.pass().map_err(BackendError::other)?;
-            let draft = move |container: Container| container.draft(&name);
-            let (file, mut draft) = self.with(container, draft).await?;
-            let failed = |error: io::Error| container::failed("write", object, &error);
-            let mut file = BufWriter::with_capacity(PART, tokio::fs::File::from_std(file));
-            let mut unsynced = 0;
-            while let Some(part) = data.next().await {
-                let part = part.map_err(|why| BackendError::Other(why.into()))?;
-                self.reserve
-                    .check(part.len() as u64)
-                    .map_err(|error| BackendError::Full(format!("{error:#}").into()))?;
-                file.write_all(&part).await.map_err(failed)?;
-                draft.hash(&part);
-                unsynced += part.len();
-                if unsynced >= SYNC_INTERVAL {
-                    file.flush().await.map_err(failed)?;
-                    file.get_ref().sync_data().await.map_err(failed)?;
-                    unsynced = 0;
-                }
-            }
-            file.flush().await.map_err(failed)?;
-            let file = file.into_inner().into_std().await;
+            let (file, draft) = self.receive(container, object, data).await?;
             self.with(container, move |container| container.keep(&file, draft)).await
         })
     }
@@ -218,9 +229,7 @@ impl Containers for Files {
                 let Some(mut from) = container.open(&name)? else {
                     return Err(no_object(container.name(), &name));
                 };
-                reserve
-                    .check(from.size)
-                    .map_err(|error| BackendError::Full(format!("{error:#}").into()))?;
+                check_room(&reserve, from.size)?;
                 let (mut file, mut draft) = other.draft(&target)?;
                 let write = |part: &[u8]| {
                     draft.hash(part);
@@ -242,6 +251,15 @@ impl Containers for Files {
             })
         })
     }
+}
+
+/// The outcome of a task.
+async fn joined<T>(task: JoinHandle<Result<T, BackendError>>) -> Result<T, BackendError> {
+    task.await.unwrap_or_else(|error| Err(BackendError::Other(error.into()).context("internal")))
+}
+
+fn check_room(reserve: &Reserve, bytes: u64) -> Result<(), BackendError> {
+    reserve.check(bytes).map_err(|error| BackendError::Full(format!("{error:#}").into()))
 }
 
 /// Streams the bytes of an object from `start` to `end` (exclusive).

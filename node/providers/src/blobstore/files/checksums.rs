@@ -59,6 +59,11 @@ impl Hasher {
         }
     }
 
+    /// The number of bytes so far.
+    pub(super) fn size(&self) -> u64 {
+        self.size
+    }
+
     pub(super) fn update(&mut self, mut data: &[u8]) {
         while !data.is_empty() {
             let room = PART - (self.size % PART as u64) as usize;

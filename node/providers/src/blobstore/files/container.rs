@@ -39,7 +39,7 @@ pub(super) fn failed(what: &str, name: &str, error: &io::Error) -> BackendError 
     variant(format!("can't {what} `{name}`: {error}").into())
 }
 
-fn file_name(name: &str) -> String {
+pub(super) fn file_name(name: &str) -> String {
     Digest::of(name.as_bytes()).hex()
 }
 
@@ -63,6 +63,11 @@ impl Container {
     pub(super) fn of(root: &Path, name: &str) -> Self {
         let (folder, drafts) = (root.join(file_name(name)), root.join(DRAFTS));
         Self { name: name.to_owned(), folder, drafts }
+    }
+
+    /// The container whose folder in `root` is named `hash`.
+    pub(super) fn at(root: &Path, hash: &str) -> Self {
+        Self { name: hash.to_owned(), folder: root.join(hash), drafts: root.join(DRAFTS) }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -98,7 +103,7 @@ impl Container {
         }
     }
 
-    fn check_exists(&self) -> Result<(), BackendError> {
+    pub(super) fn check_exists(&self) -> Result<(), BackendError> {
         if self.folder.join(PLAIN_FILES).exists() { Ok(()) } else { Err(no_container(&self.name)) }
     }
 
@@ -228,7 +233,7 @@ pub(crate) fn check_file(mut file: File, path: &Path) -> io::Result<()> {
 }
 
 /// Deletes a file, unless it is gone.
-fn delete(path: &Path, drafts: &Path) -> io::Result<()> {
+pub(super) fn delete(path: &Path, drafts: &Path) -> io::Result<()> {
     let write = StoreWrite::begin();
     write.preserve(path, drafts);
     match fs::remove_file(path) {

@@ -42,15 +42,26 @@ impl Draft {
 
     /// Syncs the file and renames it to its target, replacing any file there.
     pub(super) fn keep(self, file: &File) -> io::Result<()> {
-        let Self { path, target, hasher } = self;
-        hasher.store(file)?;
+        let target = self.target.clone();
+        let path = self.finish(file)?;
         file.sync_all()?;
-        let write = StoreWrite::begin();
-        write.preserve(&target, path.parent().unwrap_or(&path));
-        path.persist(&target).map_err(|error| error.error)?;
-        drop(write);
+        publish(&path, &target, path.parent().unwrap_or(&path))?;
+        path.keep().map_err(|error| error.error)?;
         sync_folder_of(&target)
     }
+
+    /// Stores the checksums. Dropping the result deletes the file.
+    pub(super) fn finish(self, file: &File) -> io::Result<TempPath> {
+        self.hasher.store(file)?;
+        Ok(self.path)
+    }
+}
+
+/// Renames a complete file to `target`, replacing any file there.
+pub(super) fn publish(file: &Path, target: &Path, drafts: &Path) -> io::Result<()> {
+    let write = StoreWrite::begin();
+    write.preserve(target, drafts);
+    fs::rename(file, target)
 }
 
 /// Syncs the folder that contains `path`.

@@ -1,0 +1,122 @@
+//! A replica of a blob store in `majority` mode, on the files of the embedded backend.
+//!
+//! An object travels through the log in parts, which each replica collects in a *staged* file and publishes with the
+//! last. A replay or a copy may begin between two parts, when that file is already published. The rest is then ignored,
+//! which is correct because of two rules:
+//!
+//! - The leader proposes nothing else about an object between its first part and its last.
+//! - A copy reads the staged files before the objects, so it finds a file in one place or the other.
+
+mod data;
+mod effect;
+mod leader;
+mod pieces;
+mod staging;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use self::data::Data;
+use self::leader::Leader;
+use self::pieces::Reader;
+use super::joined;
+use crate::backends::Service;
+use crate::error::BackendError;
+use crate::replication::{Machine, Piece, Tenure};
+
+/// The replica in one provider's folder.
+pub(crate) struct Replica {
+    root: PathBuf,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    data: Data,
+    reader: Reader,
+    /// Present during a tenure.
+    progress: Option<watch::Sender<Progress>>,
+}
+
+/// The effects that were applied during a tenure.
+#[derive(Debug, Clone, Copy, Default)]
+struct Progress {
+    count: u64,
+    /// The index of the last.
+    index: u64,
+}
+
+impl Replica {
+    pub(crate) fn new(root: &Path) -> Self {
+        let state = State { data: Data::new(root), reader: Reader::new(root), progress: None };
+        Self { root: root.to_owned(), state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// Runs `work` on a thread that may block.
+    fn with<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut State) -> Result<T, BackendError> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, BackendError>> {
+        let state = Arc::clone(&self.state);
+        Box::pin(async move {
+            joined(tokio::task::spawn_blocking(move || work(&mut state.lock()))).await
+        })
+    }
+}
+
+impl Machine for Replica {
+    fn open(&self, is_new: bool) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.with(move |state| state.data.open(is_new))
+    }
+
+    fn apply(&self, mut effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.with(move |State { data, progress, .. }| {
+            let Some(progress) = progress else { return data.apply(&effects, &mut |_| ()) };
+            // Readers must not see old data again when a failed call is repeated.
+            let applied = progress.borrow().index;
+            effects.retain(|(index, _)| *index > applied);
+            data.apply(&effects, &mut |index| {
+                progress.send_modify(|done| *done = Progress { count: done.count + 1, index });
+            })
+        })
+    }
+
+    fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>> {
+        self.with(|state| {
+            state.reader.close();
+            state.data.flush().map(|()| None)
+        })
+    }
+
+    fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>> {
+        self.with(move |state| state.reader.read(&cursor, size))
+    }
+
+    fn clear(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.with(|state| {
+            state.reader.close();
+            state.data.clear()
+        })
+    }
+
+    fn lead(&self, tenure: Tenure) -> BoxFuture<'_, Result<Service, BackendError>> {
+        let root = self.root.clone();
+        self.with(move |state| {
+            let has_leftovers = state.data.prepare_to_lead()?;
+            let (sender, progress) = watch::channel(Progress::default());
+            state.progress = Some(sender);
+            Ok(Service::Blobs(Arc::new(Leader::new(&root, tenure, progress, has_leftovers))))
+        })
+    }
+
+    fn follow(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.with(|state| {
+            state.progress = None;
+            Ok(())
+        })
+    }
+}
