@@ -69,6 +69,12 @@ impl TestNode {
         self.id = me.expect("a node knows itself").id.clone();
     }
 
+    /// Fails the test if the node has exited.
+    pub fn assert_running(&mut self) {
+        let status = self.process.ended();
+        assert_eq!(status, None, "{} has exited", self.name());
+    }
+
     /// Kills the node.
     pub fn kill(&mut self) {
         self.process.kill();

@@ -49,6 +49,16 @@ impl Process {
         self.signal(Signal::INT);
     }
 
+    /// Freezes it with SIGSTOP.
+    pub fn pause(&self) {
+        self.signal(Signal::STOP);
+    }
+
+    /// Undoes [`Self::pause`].
+    pub fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
     /// Waits up to `within` for the exit status.
     pub async fn end(&mut self, within: Duration) -> ExitStatus {
         wait::eventually("the process ends", within, async || {

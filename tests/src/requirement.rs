@@ -34,6 +34,11 @@ pub fn mounts(test: &str) -> bool {
     })
 }
 
+/// Whether ext4 file systems can be mounted from image files here. If not, reports `test` as skipped.
+pub fn block_devices(test: &str) -> bool {
+    mounts(test) && root_with(test, &["losetup", "mkfs.ext4"], || succeeds("losetup", ["--find"]))
+}
+
 /// Whether these programs are installed. If not, reports `test` as skipped.
 pub fn programs(test: &str, programs: &[&str]) -> bool {
     let missing: Vec<&str> = programs.iter().copied().filter(|name| !is_there(name)).collect();

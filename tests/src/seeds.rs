@@ -40,6 +40,11 @@ pub fn run_each(seeds: RangeInclusive<u64>, jobs: usize, test: fn(u64)) {
     assert!(failed.is_empty(), "these seeds failed: {failed:?}; repeat one with {SEEDS}=SEED");
 }
 
+/// Whether the environment names the seeds, as in a long run.
+pub fn are_given() -> bool {
+    env::var_os(SEEDS).is_some()
+}
+
 /// Runs the asynchronous part of one seed on the current thread.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)

@@ -74,6 +74,7 @@ mod rehearsal;
 mod rehearsed;
 mod released;
 mod renewal;
+mod replica_faults;
 mod retail;
 mod scaling;
 mod secrets;

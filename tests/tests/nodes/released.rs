@@ -165,6 +165,37 @@ async fn nodes_of_0_2_and_of_this_version_agree_on_the_days_of_a_timer() {
     agree_on("0 3 */9 * +1").await;
 }
 
+#[tokio::test]
+async fn a_store_is_not_replicated_until_the_last_node_of_0_2_is_upgraded() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "a_store_is_not_replicated_until_the_last_node_of_0_2_is_upgraded";
+    let Some(binary) = V0_2.binary(test, folder.path()) else { return };
+    let mesh = TestMesh::new().await;
+    let ups = [mesh.node("old").program(&binary), mesh.node("new").http()];
+    let [mut old, new] = Up::start_all(ups).await;
+    meet(&[&old, &new], PATIENCE).await;
+    let plain = ManifestText::of_example("counter").on("component.counter", "new");
+    new.apply(&plain.clone().write(&mesh, "plain.toml").await).await.ok();
+    let count = async || served(new.http().await, "any.example", "/").await.number();
+    assert_eq!(count().await, 1);
+
+    let settings = "[provider.counts]\nreplicas = 2\nduring_partition = \"majority\"";
+    let replicated = plain.with("[provider.counts]", settings).write(&mesh, "two.toml").await;
+    let said = new.apply(&replicated).await.refused();
+    assert!(said.contains("need Wattle 0.3 on every node"), "{said}");
+    assert_eq!(count().await, 2);
+
+    assert!(old.stop(PATIENCE).await.success());
+    old.program(&paths::wattle());
+    old.restart().await;
+    eventually("the upgraded mesh accepts the replicas", PATIENCE, async || {
+        let answer = new.apply(&replicated).await;
+        holds(answer.code == Some(0), answer)
+    })
+    .await;
+    assert_eq!(count().await, 3);
+}
+
 async fn is_replaced_and_goes_back(release: Release, test: &str) {
     let folder = tempfile::tempdir().unwrap();
     let Some(old) = release.binary(test, folder.path()) else { return };

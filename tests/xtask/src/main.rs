@@ -8,6 +8,7 @@ mod conda_package;
 mod deny;
 #[cfg(test)]
 mod docs;
+mod faults;
 mod fuzz;
 mod guests;
 #[cfg(test)]
@@ -50,6 +51,8 @@ enum Task {
     Test(test::Options),
     /// Run seeded sequences of updates, backups and faults on whole nodes; needs root
     Combine(combine::Options),
+    /// Run 200 random faults on replicated stores under load, and check the histories; needs root
+    Faults(faults::Options),
     /// Run seeded schedules of faults on whole nodes and in the simulator, and compare; needs root
     Parity(parity::Options),
     /// Run the simulator's library of scenarios at full size, with up to 2,000 nodes
@@ -82,6 +85,7 @@ fn run(task: &Task) -> Result<()> {
         Task::Setup => setup::run(),
         Task::Test(options) => test::run(options),
         Task::Combine(options) => combine::run(options),
+        Task::Faults(options) => faults::run(options),
         Task::Parity(options) => parity::run(options),
         Task::Library => test::library(),
         Task::Stores(options) => stores::run(options),

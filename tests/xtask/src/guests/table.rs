@@ -230,6 +230,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: HTTP,
     },
     Guest {
+        file: "teller.wasm",
+        source: Source::Rust("teller"),
+        may_import: &["wasi:", "wattle:sql/database@"],
+        exports: HTTP,
+    },
+    Guest {
         file: "till.wasm",
         source: Source::Rust("till"),
         may_import: &["wasi:", "wattle:messaging/types@"],

@@ -1,0 +1,264 @@
+//! Clients that use the guest `teller` through each gateway, and record what they see.
+
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
+
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::task::JoinSet;
+use wattle_tests::wait::{eventually, holds};
+
+use super::bank::{ACCOUNTS, BALANCE, Bank, Transfer};
+use super::gateway::{Failure, Gateway};
+use super::history::{History, SLOTS, Step, WITNESS};
+
+/// The start of each key.
+pub(super) const KEY_PREFIX: &str = "teller-key-";
+
+/// Timeout of a recovery, on a busy machine.
+pub(super) const RECOVERY: Duration = Duration::from_secs(90);
+
+/// The longest pause of a client of the key-value store and of the bank, in milliseconds.
+const PAUSES: [u64; 2] = [80, 300];
+
+/// The pause after a failure.
+const BACKOFF: Duration = Duration::from_millis(150);
+
+/// Two clients at each gateway, one for each store.
+pub(super) struct Load {
+    shared: Arc<Shared>,
+    clients: JoinSet<()>,
+}
+
+/// The observations of all clients.
+pub(super) struct Record {
+    history: History,
+    bank: Bank,
+    /// The reason of each failed request.
+    pub(super) failures: Vec<String>,
+    /// For each gateway and store, the time at which the last acknowledged write began.
+    written: Vec<[i64; 2]>,
+}
+
+struct Shared {
+    gateways: Vec<Gateway>,
+    /// Keeps the keys apart from those of earlier loads.
+    run: usize,
+    begun: Instant,
+    is_over: AtomicBool,
+    record: Mutex<Record>,
+}
+
+impl Load {
+    /// Opens a new bank, and starts the clients.
+    pub(super) async fn start(gateways: Vec<Gateway>, seed: u64) -> Self {
+        static RUNS: AtomicUsize = AtomicUsize::new(0);
+        // One attempt at a time: one that was given up could replace the bank later.
+        let patient = Gateway { timeout: RECOVERY, ..gateways[0].clone() };
+        insist(&patient, &format!("/open/{ACCOUNTS}/{BALANCE}")).await;
+        for gateway in &gateways {
+            insist(gateway, "/get/none").await;
+        }
+        let written = vec![[0; 2]; gateways.len()];
+        let record = Record {
+            history: History::new(),
+            bank: Bank::default(),
+            failures: Vec::new(),
+            written,
+        };
+        let shared = Arc::new(Shared {
+            gateways,
+            run: RUNS.fetch_add(1, Ordering::Relaxed),
+            begun: Instant::now(),
+            is_over: AtomicBool::new(false),
+            record: Mutex::new(record),
+        });
+        let (mut clients, mut rng) = (JoinSet::new(), SmallRng::seed_from_u64(seed));
+        for at in 0..shared.gateways.len() {
+            for store in 0..2 {
+                clients.spawn(Arc::clone(&shared).client(at, store, SmallRng::from_rng(&mut rng)));
+            }
+        }
+        Self { shared, clients }
+    }
+
+    /// Waits until each store has acknowledged a write that begins from now on, through any gateway.
+    pub(super) async fn is_served(&self, during: &str) {
+        self.wait(&format!("both stores are written during {during}"), |written, now| {
+            (0..2).all(|store| written.iter().any(|times| times[store] > now))
+        })
+        .await;
+    }
+
+    /// Like [`Self::is_served`], through each gateway.
+    pub(super) async fn is_served_by_all(&self) {
+        self.wait("both stores are written through each gateway", |written, now| {
+            written.iter().flatten().all(|time| *time > now)
+        })
+        .await;
+    }
+
+    /// Sends an increment `times` times, and records it once. No client overwrites its key, and with it the evidence.
+    pub(super) async fn add_to_witness(&self, times: usize) {
+        let (shared, mut sum) = (&self.shared, None);
+        let called = shared.now();
+        for _ in 0..times {
+            let text = shared.patient().get(&format!("/add/{}/7", shared.key(WITNESS))).await;
+            sum = Some(text.unwrap().parse().unwrap());
+        }
+        let step = Step::Add { delta: 7, sum };
+        shared.record().history.add(WITNESS, step, called, Some(shared.now()));
+    }
+
+    /// Sends a transfer twice, and records it once.
+    pub(super) async fn transfer_twice(&self) {
+        let id = self.shared.record().bank.begin(Transfer { from: 0, to: 1, amount: 1 });
+        for _ in 0..2 {
+            insist(&self.shared.patient(), &format!("/transfer/{id}/0/1/1")).await;
+        }
+    }
+
+    /// Stops the clients, and reads all data through each gateway.
+    pub(super) async fn stop(self) -> Record {
+        let shared = self.shared;
+        shared.is_over.store(true, Ordering::Relaxed);
+        self.clients.join_all().await;
+        let keys = shared.record().history.key_count();
+        for gateway in &shared.gateways {
+            for key in 0..keys {
+                let called = shared.now();
+                let value = insist(gateway, &format!("/get/{}", shared.key(key))).await;
+                let step = Step::Get(value.parse().unwrap());
+                shared.record().history.add(key, step, called, Some(shared.now()));
+            }
+            let books = insist(gateway, "/books").await;
+            shared.record().bank.close(&books);
+        }
+        Arc::into_inner(shared).unwrap().record.into_inner().unwrap()
+    }
+
+    async fn wait(&self, what: &str, is_done: impl Fn(&[[i64; 2]], i64) -> bool) {
+        let now = self.shared.now();
+        eventually(what, RECOVERY, async || {
+            let record = self.shared.record();
+            let last = &record.failures[record.failures.len().saturating_sub(6)..];
+            holds(is_done(&record.written, now), (now, &record.written, last))
+        })
+        .await;
+    }
+}
+
+impl Shared {
+    async fn client(self: Arc<Self>, at: usize, store: usize, mut rng: SmallRng) {
+        while !self.is_over.load(Ordering::Relaxed) {
+            let (gateway, called) = (&self.gateways[at], self.now());
+            let wrote = match store {
+                0 => self.use_key(gateway, &mut rng).await,
+                _ => self.use_bank(gateway, &mut rng).await,
+            };
+            let mut pause = Duration::from_millis(rng.random_range(0..PAUSES[store]));
+            match wrote {
+                Ok(true) => self.record().written[at][store] = called,
+                Ok(false) => {}
+                Err(failure) => {
+                    self.record()
+                        .failures
+                        .push(format!("gateway {at}, store {store}: {failure:?}"));
+                    pause = BACKOFF;
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Makes one request, and returns whether it wrote.
+    async fn use_key(&self, gateway: &Gateway, rng: &mut SmallRng) -> Result<bool, Failure> {
+        let mut key = self.record().history.current(rng.random_range(0..SLOTS));
+        // Numbers that hardly repeat, so that one operation can't stand in for another.
+        let number = rng.random_range(-1_000_000..1_000_000);
+        let verb = ["get", "get", "get", "add", "add", "add", "swap", "swap", "set"]
+            [rng.random_range(0..9)];
+        if verb == "get" && rng.random_bool(0.2) {
+            key = rng.random_range(0..self.record().history.key_count());
+        }
+        let argument = if verb == "get" { String::new() } else { format!("/{number}") };
+        let called = self.now();
+        let response = gateway.get(&format!("/{verb}/{}{argument}", self.key(key))).await;
+        let returned = response.is_ok().then(|| self.now());
+        let step = match (verb, &response) {
+            (_, Err(Failure::NotSent)) | ("get", Err(_)) => return response.map(|_| false),
+            ("set", _) => Step::Set(number),
+            ("get", Ok(value)) => Step::Get(value.parse().unwrap()),
+            (_, Ok(text)) => match text.strip_prefix("conflict ") {
+                Some(value) => Step::Get(value.parse().unwrap()),
+                None => Step::Add { delta: number, sum: Some(text.parse().unwrap()) },
+            },
+            (_, Err(_)) => Step::Add { delta: number, sum: None },
+        };
+        self.record().history.add(key, step, called, returned);
+        response.map(|_| !matches!(step, Step::Get(_)))
+    }
+
+    /// Makes one request, and returns whether it wrote.
+    async fn use_bank(&self, gateway: &Gateway, rng: &mut SmallRng) -> Result<bool, Failure> {
+        if rng.random_bool(0.3) {
+            let floor = self.record().bank.floor();
+            let response = gateway.get("/audit").await?;
+            self.record().bank.audit(floor, &response);
+            return Ok(false);
+        }
+        let (from, to) = (rng.random_range(0..ACCOUNTS), rng.random_range(0..ACCOUNTS));
+        let amount = rng.random_range(1..100);
+        let id = self.record().bank.begin(Transfer { from, to, amount });
+        gateway.get(&format!("/transfer/{id}/{from}/{to}/{amount}")).await?;
+        self.record().bank.acknowledge(id);
+        Ok(true)
+    }
+
+    fn patient(&self) -> Gateway {
+        Gateway { timeout: RECOVERY, ..self.gateways[0].clone() }
+    }
+
+    fn key(&self, key: usize) -> String {
+        format!("{KEY_PREFIX}{}-{key}", self.run)
+    }
+
+    /// Nanoseconds since the start.
+    fn now(&self) -> i64 {
+        self.begun.elapsed().as_nanos().try_into().unwrap()
+    }
+
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap()
+    }
+}
+
+impl Record {
+    /// Everything that a correct store could not have done.
+    pub(super) fn violations(&self) -> Vec<String> {
+        // The guest's mark for data that no client has written.
+        let corrupt = self.failures.iter().filter(|failure| failure.contains("CORRUPT"));
+        let mut all = self.history.violations();
+        all.extend(self.bank.violations().iter().chain(corrupt).cloned());
+        all
+    }
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ((known, unknown), (transfers, failed, audits)) =
+            (self.history.counts(), self.bank.counts());
+        write!(f, "{known} key-value operations and {unknown} with an unknown outcome; ")?;
+        write!(f, "{transfers} transfers, {failed} failed ones and {audits} audits")
+    }
+}
+
+/// Repeats a request until it succeeds.
+async fn insist(gateway: &Gateway, path: &str) -> String {
+    eventually(&format!("{path} is served"), RECOVERY, async || {
+        gateway.get(path).await.map_err(|failure| format!("{failure:?}"))
+    })
+    .await
+}

@@ -1,0 +1,73 @@
+//! Planned changes under load, during which no request may fail.
+
+use wattle_tests::node::meet;
+use wattle_tests::wait::{eventually, holds};
+use wattle_tests::{TestMesh, TestNode, Up};
+
+use super::cluster::{has_voters, leaders, manifest, replica_sets};
+use super::gateway::Gateway;
+use super::load::{Load, RECOVERY};
+
+async fn start(mesh: &TestMesh) -> [TestNode; 3] {
+    let nodes = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name).http())).await;
+    meet(&nodes.each_ref(), RECOVERY).await;
+    nodes
+}
+
+async fn load(nodes: impl Iterator<Item = &TestNode>) -> Load {
+    let mut gateways = Vec::new();
+    for node in nodes {
+        gateways.push(Gateway { place: None, address: node.http().await, timeout: RECOVERY });
+    }
+    let load = Load::start(gateways, 1).await;
+    load.is_served_by_all().await;
+    load
+}
+
+async fn fails_no_request(load: Load) {
+    load.is_served_by_all().await;
+    let record = load.stop().await;
+    assert_eq!(record.violations(), [""; 0]);
+    assert_eq!(record.failures, [""; 0]);
+}
+
+async fn gets_voters(node: &TestNode, count: usize) {
+    eventually("the stores have their voters", RECOVERY, async || has_voters(node, count).await)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_graceful_stop_of_the_leader_fails_no_request() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = start(&mesh).await;
+    nodes[0].apply(&manifest(&mesh, "replicas = 3").await).await.ok();
+    for store in 0..2 {
+        gets_voters(&nodes[0], 3).await;
+        let leader = leaders(&nodes[0], &nodes).await[store];
+        let load = load([1, 2].into_iter().map(|step| &nodes[(leader + step) % 3])).await;
+        assert!(nodes[leader].stop(RECOVERY).await.success());
+        fails_no_request(load).await;
+        nodes[leader].restart().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_store_goes_from_one_replica_to_three_and_back_while_it_serves() {
+    let mesh = TestMesh::new().await;
+    let nodes = start(&mesh).await;
+    let apply = async |settings| nodes[0].apply(&manifest(&mesh, settings).await).await.ok();
+    apply("").await;
+    let load = load(nodes.iter()).await;
+    for (settings, voters) in [("replicas = 3", 3), ("replicas = 1", 1)] {
+        apply(settings).await;
+        gets_voters(&nodes[0], voters).await;
+        load.is_served_by_all().await;
+    }
+    apply("").await;
+    eventually("the stores are not replicated", RECOVERY, async || {
+        let sets = replica_sets(&nodes[0]).await;
+        holds(sets.iter().all(|set| set.is_null()), sets)
+    })
+    .await;
+    fails_no_request(load).await;
+}
