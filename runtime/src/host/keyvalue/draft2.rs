@@ -18,7 +18,7 @@ wasmtime::component::bindgen!({
     ],
     world: "wattle:keyvalue/imports",
     imports: { default: async | trappable },
-    with: { "wasi:keyvalue/store.bucket": Bucket, "wasi:keyvalue/atomics.cas": Cas },
+    with: { "wasi:keyvalue/store.bucket": super::Bucket, "wasi:keyvalue/atomics.cas": Cas },
 });
 
 /// The versions of the WIT that the bindings are generated from.
