@@ -120,3 +120,6 @@ impl Machine for Replica {
         })
     }
 }
+
+#[cfg(test)]
+mod tests;

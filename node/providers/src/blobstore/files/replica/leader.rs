@@ -31,7 +31,7 @@ use crate::error::BackendError;
 use crate::replication::{Deposed, Pending, Tenure};
 
 /// The number of parts of one object that may be proposed and not yet applied.
-const WINDOW: usize = 32;
+pub(super) const WINDOW: usize = 32;
 
 /// The containers during one tenure.
 #[derive(Clone)]
