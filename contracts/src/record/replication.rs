@@ -4,8 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ComponentSpec, ProviderSpec};
-use crate::id::LabelSelector;
+use super::{ComponentSpec, ProviderSpec, StoreInstance};
+use crate::id::{CellName, LabelSelector};
 
 /// The declared replicas of a store. Needs Wattle 0.3.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,6 +45,17 @@ impl fmt::Display for ReplicationMode {
             Self::Majority => "majority",
             Self::EachSide => "each-side",
         })
+    }
+}
+
+impl StoreInstance {
+    /// The command with which an operator continues this store without a quorum.
+    pub fn take_over_command(&self) -> String {
+        let site = self.site.as_ref().map(|site| match site.label.as_str() {
+            CellName::LABEL => format!(" --cell {}", site.value),
+            _ => format!(" --site {site}"),
+        });
+        format!("wattle store take-over {}{}", self.store, site.unwrap_or_default())
     }
 }
 

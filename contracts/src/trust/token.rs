@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Invitation, InvitationError};
 use crate::credential::Credential;
 use crate::key::{KeyError, SigningKey};
+use crate::record::Record;
 use crate::wire;
 
 /// An invitation with its private key, and where to find the mesh. Its holder can use it.
@@ -15,6 +16,10 @@ pub struct Token {
     seed: [u8; 32],
     /// The nodes to contact first: `HOST:PORT` or a multiaddress. Empty if multicast discovers them.
     pub join: Vec<String>,
+    /// The signed revocations of the node that the invited one replaces, its present key last. They follow the other
+    /// fields in the text form, which Wattle 0.2 then can't read.
+    #[serde(skip)]
+    pub revocations: Vec<Record>,
 }
 
 /// The reason that a token is malformed or unusable.
@@ -47,7 +52,7 @@ impl Token {
         key: &SigningKey,
         join: Vec<String>,
     ) -> Result<Self, TokenError> {
-        let token = Self { invitation, seed: *key.seed(), join };
+        let token = Self { invitation, seed: *key.seed(), join, revocations: Vec::new() };
         token.check()?;
         Ok(token)
     }
@@ -75,7 +80,11 @@ impl Token {
 
     /// The text form: one line, with a checksum.
     pub fn to_text(&self) -> Result<String, TokenError> {
-        let bytes = wire::encode(self).map_err(|error| TokenError::Malformed(error.to_string()))?;
+        let bytes = match self.revocations.as_slice() {
+            [] => wire::encode(self),
+            revocations => wire::encode(&(self, revocations)),
+        };
+        let bytes = bytes.map_err(|error| TokenError::Malformed(error.to_string()))?;
         Ok(format!("{}{}", Self::PREFIX, bs58::encode(bytes).with_check().into_string()))
     }
 
@@ -89,7 +98,10 @@ impl Token {
         let bytes = bs58::decode(body).with_check(None).into_vec().map_err(|_| {
             malformed("a character is wrong or missing (its checksum fails)".into())
         })?;
-        let token: Self = wire::decode(&bytes).map_err(|error| malformed(error.to_string()))?;
+        let token = match wire::decode::<(Self, Vec<Record>)>(&bytes) {
+            Ok((token, revocations)) => Self { revocations, ..token },
+            Err(_) => wire::decode(&bytes).map_err(|error| malformed(error.to_string()))?,
+        };
         token.check()?;
         Ok(token)
     }

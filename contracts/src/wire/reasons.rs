@@ -37,6 +37,10 @@ pub enum Reason<'a> {
     Outage,
     /// A store fails because its data is damaged.
     Damaged,
+    /// A replica of a store reaches no majority.
+    NoQuorum,
+    /// A replicated store serves, and needs an operator.
+    Degraded,
     /// A provider is applying its migrations. The detail is the current step.
     Migrating,
     /// The migrations of a provider were refused.
@@ -78,6 +82,8 @@ impl fmt::Display for Reason<'_> {
             Self::NodeFailed(node) => write!(f, "node {}: ", node.short()),
             Self::Outage => f.write_str("a dependency is unavailable: "),
             Self::Damaged => f.write_str("damaged: "),
+            Self::NoQuorum => f.write_str("no quorum: "),
+            Self::Degraded => f.write_str("degraded: "),
             Self::Migrating => f.write_str("migrating: "),
             Self::MigrationFailed => f.write_str("migration failed: "),
             Self::Migrated => f.write_str("after its migrations, which stay: "),
@@ -110,6 +116,8 @@ impl Reason<'_> {
             | Self::NodeFailed(_)
             | Self::Outage
             | Self::Damaged
+            | Self::NoQuorum
+            | Self::Degraded
             | Self::Migrating
             | Self::MigrationFailed
             | Self::BackendFailed(_)

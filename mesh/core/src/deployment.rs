@@ -5,15 +5,17 @@
 
 #[cfg(test)]
 pub(crate) mod fixture;
+mod quorum;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{
     AppName, CellName, ComponentId, ContractId, LabelSelector, Labels, NodeId,
 };
-use wattle_contracts::record::{App, ComponentSpec, ProviderSpec};
+use wattle_contracts::record::{App, ComponentSpec, ProviderSpec, Replication};
 use wattle_contracts::trust::UnixMillis;
 
+pub use self::quorum::{Quorum, ReplicaTrouble};
 use crate::membership::NodeStatus;
 use crate::routing::carries;
 use crate::statement::{Backlog, Runs};
@@ -77,6 +79,8 @@ pub struct SiteRef<'a> {
 pub enum DataLocation {
     /// It is on this node.
     On(NodeId),
+    /// It has replicas, on the nodes that serve it.
+    Replicated,
     /// No node has taken the store yet. The sentence explains what it waits for.
     Undecided(Option<String>),
     /// The store can't be used until an operator acts. The sentence explains why.
@@ -113,6 +117,14 @@ impl<'a> PartSpec<'a> {
         }
     }
 
+    /// Its replicas, if it is a replicated store.
+    pub fn replication(self) -> Option<&'a Replication> {
+        match self {
+            Self::Component(_) => None,
+            Self::Provider(spec) => spec.replication.as_deref(),
+        }
+    }
+
     fn is_store(self) -> bool {
         matches!(self, Self::Provider(spec) if spec.kind.is_stateful() || spec.node.is_some())
     }
@@ -127,6 +139,8 @@ pub struct DeployedPart<'a> {
     pub instances: BTreeMap<Option<SiteRef<'a>>, PartInstance<'a>>,
     /// The nodes that match its `on`, but lack the label of `per`.
     pub unlabelled: Vec<&'a ObservedNode<'a>>,
+    /// The nodes that have the labels of its tiebreaker.
+    pub tiebreakers: Vec<&'a ObservedNode<'a>>,
 }
 
 impl<'a> DeployedPart<'a> {
@@ -154,6 +168,18 @@ pub struct PartInstance<'a> {
     pub failing: Vec<(&'a ObservedNode<'a>, &'a str)>,
     /// The location of its data, if it is a store.
     pub data: Option<DataLocation>,
+}
+
+impl PartInstance<'_> {
+    /// The home of a replicated store only founds it, and so matters only until a replica is known.
+    fn locate_replicas(&mut self) {
+        let is_up = |home| self.eligible.iter().any(|node| node.id == home && node.is_alive());
+        if !self.serving.is_empty() {
+            self.data = Some(DataLocation::Replicated);
+        } else if matches!(self.data, Some(DataLocation::On(home)) if is_up(home)) {
+            self.data = Some(DataLocation::Undecided(None));
+        }
+    }
 }
 
 /// A link: the caller, its import, and the target.
@@ -194,6 +220,9 @@ impl<'a> Deployment<'a> {
                     for (site, location) in homes.get(&id).into_iter().flatten() {
                         part.instances.entry(*site).or_default().data = Some(location.clone());
                     }
+                }
+                if spec.replication().is_some() {
+                    part.instances.values_mut().for_each(PartInstance::locate_replicas);
                 }
                 labels.extend(spec.per());
                 of_app.insert(id, part);
@@ -291,7 +320,11 @@ fn lay_out<'a>(
     spec: PartSpec<'a>,
     nodes: &'a [ObservedNode<'a>],
 ) -> DeployedPart<'a> {
-    let mut part = DeployedPart { spec, instances: BTreeMap::new(), unlabelled: Vec::new() };
+    let tiebreaker = spec.replication().and_then(|replication| replication.tiebreaker.as_ref());
+    let tiebreakers =
+        tiebreaker.into_iter().flat_map(|on| nodes.iter().filter(|node| carries(node.labels, on)));
+    let (instances, unlabelled) = Default::default();
+    let mut part = DeployedPart { spec, instances, unlabelled, tiebreakers: tiebreakers.collect() };
     if spec.per().is_none() {
         part.instances.insert(None, PartInstance::default());
     }

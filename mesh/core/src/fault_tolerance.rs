@@ -1,7 +1,7 @@
 //! Finds the node failures and the partitions that would break an app.
 //!
 //! Each need of an app is met as long as one node of a set remains: a node with a component's
-//! labels, a node that holds its files, or the home of a store. Fault tree analysis calls the
+//! labels, a node that holds its files, or the home of a store; a replicated store needs its quorum. Fault tree analysis calls the
 //! smallest such sets minimal cut sets. A set of one node is a single point of failure, and the
 //! nodes of a set of two must not fail together. A per-site part has these needs at each site.
 
@@ -13,7 +13,7 @@ use wattle_contracts::id::{AppName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::App;
 
 use super::routing::carries;
-use crate::deployment::{DataLocation, Deployment, ObservedNode, PartSpec, SiteRef};
+use crate::deployment::{DataLocation, Deployment, ObservedNode, PartSpec, Quorum, SiteRef};
 pub use partition::{PartitionAnalysis, PartitionEffects, SideEffects};
 
 /// Returns whether a node holds a file of a component.
@@ -24,6 +24,8 @@ pub type HoldsFile<'a> = &'a dyn Fn(&ObservedNode<'_>, &ComponentId, Digest) -> 
 pub enum Need {
     /// The data of a store.
     Store(ComponentId),
+    /// Enough replicas of a store.
+    Quorum(ComponentId),
     /// A node that can run a component.
     Component(ComponentId),
     /// The files of a component.
@@ -81,6 +83,11 @@ impl<'a> FaultTolerance<'a> {
                 match &instance.data {
                     _ if site.is_some_and(|site| !deployment.has_contact(site)) => {}
                     Some(DataLocation::On(home)) => self.add(store(), deployment.node(*home)),
+                    Some(DataLocation::Replicated) => {
+                        let quorum = Quorum::of(part, instance, ObservedNode::is_alive);
+                        let need = (Need::Quorum(id.clone()), *site);
+                        quorum.iter().for_each(|quorum| self.add_quorum(&need, quorum));
+                    }
                     Some(DataLocation::Unusable(_)) => self.add(store(), None),
                     Some(DataLocation::Undecided(_)) | None => {
                         self.add((need.clone(), *site), instance.eligible.iter().copied());
@@ -104,6 +111,29 @@ impl<'a> FaultTolerance<'a> {
                 // A mesh or a site that never had a gateway is not missing one.
                 if !gateways.is_empty() {
                     self.add((Need::Http(app.name.clone()), *site), gateways);
+                }
+            }
+        }
+    }
+
+    fn add_quorum(&mut self, need: &SiteNeed<'a>, quorum: &Quorum) {
+        if !quorum.holds(|_| true) {
+            self.missing.insert(need.clone());
+            return;
+        }
+        let voters = quorum.replicas.iter().chain(&quorum.tiebreakers).copied();
+        let voters = voters.filter(|_| !quorum.survives(2));
+        let (spare, needed): (BTreeSet<NodeId>, _) =
+            voters.partition(|lost| quorum.holds(|node| node != *lost));
+        for node in needed {
+            self.single.entry(node).or_default().insert(need.clone());
+        }
+        // A store has one tiebreaker, so each pair includes a replica.
+        for one in quorum.replicas.iter().filter(|node| spare.contains(node)) {
+            for other in spare.iter().filter(|other| *other != one) {
+                if !quorum.holds(|node| node != *one && node != *other) {
+                    let pair = (*one.min(other), *one.max(other));
+                    self.pairs.entry(pair).or_default().insert(need.clone());
                 }
             }
         }
@@ -235,6 +265,31 @@ pub(crate) mod tests {
             );
             assert_eq!((tolerance.single.len(), tolerance.pairs.len()), (3, 2));
         });
+    }
+
+    #[test]
+    fn a_replicated_store_needs_its_quorum() {
+        let failures = |chain: &Chain| {
+            chain.with(|all| {
+                let tolerance = FaultTolerance::new(all, &[&all.apps()[0]], &|_, _, _| true);
+                let need = (Need::Quorum(id("shop")), Some(SiteRef { label: "cell", name: "north" }));
+                let single = tolerance.single.values().filter(|needs| needs.contains(&need));
+                let pairs = tolerance.pairs.values().filter(|needs| needs.contains(&need));
+                (tolerance.missing.contains(&need), single.count(), pairs.count())
+            })
+        };
+        let mut chain = Chain::new(&["north"]);
+        chain.replicate("replicas = 2\nduring_partition = 'each-side'");
+        assert_eq!(failures(&chain), (false, 0, 1));
+        chain.replicate("replicas = 2\nduring_partition = 'majority'");
+        assert_eq!(failures(&chain), (false, 2, 0));
+        // Either node of the office may be the tiebreaker.
+        chain.replicate("replicas = 2\ntiebreaker = { cell = 'hq' }");
+        assert_eq!(failures(&chain), (false, 0, 5));
+        chain.lose("north-1");
+        assert_eq!(failures(&chain), (false, 3, 0));
+        chain.node("north-2").fail("shop", "no quorum: 1 of 3 voters can be reached");
+        assert_eq!(failures(&chain), (true, 0, 0));
     }
 
     proptest! {

@@ -4,6 +4,7 @@
 //! that it runs in. A site none of whose nodes is alive is neither serving nor failing: there is no contact with it.
 
 mod availability;
+mod replicas;
 mod sites;
 mod summary;
 #[cfg(test)]

@@ -8,9 +8,11 @@
 //! should by its own view, and they agree again once their views do.
 
 mod assignment;
+mod shortfall;
 mod spread;
 
 pub use assignment::{Assignment, Assignments, PENDING_TIMEOUT, ReplicaState};
+pub use shortfall::replica_shortfalls;
 
 use std::cmp::Reverse;
 use std::fmt;

@@ -67,6 +67,7 @@ pub(super) fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
             [] => match (provider.home, &provider.per) {
                 (Some(home), _) => names.short(home),
                 (None, Some(_)) => "each site".into(),
+                (None, None) if !provider.replicas.is_empty() => named(&provider.replicas, names),
                 (None, None) if provider.is_store => "-".into(),
                 (None, None) => "any".into(),
             },

@@ -282,6 +282,9 @@ fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) 
         format!(" that have {}", shown(&selector(&provider.on)))
     };
     let summary = match provider.home {
+        None if provider.per.is_none() && !provider.replicas.is_empty() => {
+            format!("has replicas on {}", shown(&names.all(&provider.replicas)))
+        }
         None => match &provider.per {
             Some(label) => format!("has an instance per {}, on the nodes{on}", shown(label)),
             None if provider.is_store => {
@@ -453,6 +456,8 @@ mod tests {
             home,
             per: None,
             is_store: home.is_some(),
+            replication: None,
+            replicas: Vec::new(),
             no_contact: false,
             on: LabelSelector::new(),
             connected: Vec::new(),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels, NodeId};
-use wattle_contracts::record::{App, Record, RecordBody, RecordKey, Summary};
+use wattle_contracts::record::{App, ProviderSpec, Record, RecordBody, RecordKey, Replication, Summary};
 
 /// The hidden label in which a summary states its cell's role. The encoding of a summary can't gain a field.
 pub(super) const ROLE_LABEL: &str = "wattle.cell-role";
@@ -110,6 +110,10 @@ impl Workloads {
                 self.add_part(spec.per.as_deref(), &spec.on);
             }
             for spec in app.providers.values() {
+                if let Some(replication) = &spec.replication {
+                    self.add_replicas(spec, replication);
+                    continue;
+                }
                 match (spec.per.as_deref(), spec.node) {
                     (None, Some(home)) if spec.on.is_empty() => self.add_home(home, CellWork::Home),
                     (None, Some(home)) => self.add_home(home, CellWork::Shared),
@@ -119,6 +123,17 @@ impl Workloads {
                 }
             }
         }
+    }
+
+    /// The replicas of a store must reach each other, and every site must reach a tiebreaker.
+    fn add_replicas(&mut self, spec: &ProviderSpec, replication: &Replication) {
+        // With a replica on every node, a leaf has its own, and merges through the hubs.
+        let is_everywhere = replication.replicas == Replication::ALL && spec.on.is_empty();
+        if spec.per.is_some() || !is_everywhere {
+            self.add_part(spec.per.as_deref(), &spec.on);
+        }
+        replication.tiebreaker.iter().for_each(|on| self.add_part(None, on));
+        spec.node.into_iter().for_each(|founder| self.add_home(founder, CellWork::Home));
     }
 
     fn add_part(&mut self, per: Option<&str>, on: &LabelSelector) {
@@ -204,7 +219,7 @@ impl RoleInputs<'_> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use wattle_contracts::record::{CellMember, ProviderKind, ProviderSpec};
+    use wattle_contracts::record::{CellMember, ProviderKind, ReplicationMode};
 
     use super::CellWork::{Home, Idle, PerCell, Shared};
     use super::*;
@@ -261,6 +276,29 @@ mod tests {
         ] {
             assert_eq!(all.work_of([(node(id), &pairs(labels))]), work, "{labels}");
         }
+    }
+
+    #[test]
+    fn replicas_and_tiebreakers_make_hubs_unless_every_node_has_a_replica() {
+        let work = |(replicas, per, on): (u32, Option<&str>, &str), labels: &str| {
+            let tiebreaker = per.map(|_| pairs("cell=hq"));
+            let replication =
+                Replication { replicas, mode: ReplicationMode::Majority, spread: None, tiebreaker };
+            let spec = ProviderSpec {
+                per: per.map(Into::into),
+                on: pairs(on),
+                replication: Some(Box::new(replication)),
+                ..ProviderSpec::new(ProviderKind::KeyValue)
+            };
+            let providers = [("stock".parse().unwrap(), spec)].into();
+            let mut all = Workloads::default();
+            all.add(&App { providers, ..App::new("chain".parse().unwrap()) });
+            all.work_of([(node(1), &pairs(labels))])
+        };
+        let (shop, till) = ((2, Some("cell"), "role=till"), "cell=north,role=till");
+        assert_eq!([work(shop, till), work(shop, "cell=hq")], [PerCell, Shared]);
+        assert_eq!(work((3, None, "role=till"), till), Shared);
+        assert_eq!(work((Replication::ALL, None, ""), till), Idle);
     }
 
     /// One decision of the cell `at`, where cells are ordered by age and reach each other.

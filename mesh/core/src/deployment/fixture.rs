@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{AppName, CellName, ComponentId, ContractId, Digest, Labels, NodeId};
+use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{
     App, Declaration, Hlc, HttpRoute, ProviderKind, ProviderSpec, SubscriptionSpec,
 };
@@ -110,6 +111,16 @@ impl Chain {
             }
         }
         chain
+    }
+
+    /// Declares the shops' store with these settings of a manifest, and gives each till a replica.
+    pub(crate) fn replicate(&mut self, settings: &str) {
+        let text = format!("app = 'a'\n[provider.s]\ncontract = 'wasi:keyvalue'\n{settings}");
+        let declared = Manifest::parse("app.toml", &text).unwrap().providers.pop_first().unwrap().1;
+        self.app.providers.get_mut(&id("shop").name).unwrap().replication = declared.replication;
+        for node in self.nodes.iter_mut().filter(|node| node.labels["role"] == "till") {
+            node.run("shop", 1);
+        }
     }
 
     pub(crate) fn link(&mut self, from: &str, to: &str) {

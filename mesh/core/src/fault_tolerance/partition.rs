@@ -8,7 +8,7 @@ use wattle_contracts::id::{AppName, ComponentId, NodeId, SubjectPattern};
 use wattle_contracts::record::{App, ProviderKind};
 
 use super::HoldsFile;
-use crate::deployment::{DataLocation, Deployment, ObservedNode, PartSpec, SiteRef};
+use crate::deployment::{DataLocation, Deployment, ObservedNode, PartSpec, Quorum, SiteRef};
 
 /// The effects of a partition on one of its sides.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +54,8 @@ pub struct PartitionAnalysis<'d, 'a> {
     deployment: &'d Deployment<'a>,
     /// The nodes that can serve each instance. Instances without any are left out.
     able: BTreeMap<&'d ComponentId, Instances<'a>>,
+    /// The quorum of each instance of a replicated store that has one now.
+    quorums: BTreeMap<&'d ComponentId, BTreeMap<Option<SiteRef<'a>>, Quorum>>,
     /// The components, with their dependencies.
     components: BTreeMap<&'d ComponentId, Vec<Vec<&'a ComponentId>>>,
     flows: Vec<MessageFlow<'d>>,
@@ -66,8 +68,8 @@ impl<'d, 'a> PartitionAnalysis<'d, 'a> {
         holds: HoldsFile<'_>,
         is_up: impl Fn(&ObservedNode<'a>) -> bool,
     ) -> Self {
-        let (able, components) = (BTreeMap::new(), BTreeMap::new());
-        let mut this = Self { deployment, able, components, flows: Vec::new() };
+        let (able, quorums, components) = Default::default();
+        let mut this = Self { deployment, able, quorums, components, flows: Vec::new() };
         for (id, part) in deployment.apps().iter().flat_map(|app| deployment.parts_of(&app.name)) {
             let has_files = |node: &ObservedNode<'_>| match part.spec {
                 PartSpec::Component(spec) => spec.artifacts().all(|(one, _)| holds(node, id, one)),
@@ -76,13 +78,17 @@ impl<'d, 'a> PartitionAnalysis<'d, 'a> {
             let instances = part.instances.iter().map(|(site, instance)| {
                 let nodes = match &instance.data {
                     Some(DataLocation::On(home)) => Vec::from_iter(deployment.node(*home)),
-                    Some(DataLocation::Unusable(_)) => Vec::new(),
+                    Some(DataLocation::Unusable(_) | DataLocation::Replicated) => Vec::new(),
                     Some(DataLocation::Undecided(_)) | None => instance.eligible.clone(),
                 };
                 let nodes = nodes.into_iter().filter(|node| is_up(node) && has_files(node));
                 (*site, nodes.map(|node| node.id).collect::<BTreeSet<_>>())
             });
             this.able.insert(id, instances.filter(|(_, nodes)| !nodes.is_empty()).collect());
+            let quorums = part.instances.iter().filter_map(|(site, instance)| {
+                Some((*site, Quorum::of(part, instance, &is_up).filter(|it| it.holds(|_| true))?))
+            });
+            this.quorums.insert(id, quorums.collect());
             if matches!(part.spec, PartSpec::Component(spec) if spec.max_replicas() > 0) {
                 this.components.insert(id, deployment.dependencies(id));
                 this.add_flows(id);
@@ -119,6 +125,9 @@ impl<'d, 'a> PartitionAnalysis<'d, 'a> {
                 let is_inside = ids.contains(&node.id);
                 let side = if is_inside { &mut effects.inside } else { &mut effects.outside };
                 let is_cut = |target: &&ComponentId| {
+                    if let Some(quorum) = self.quorum_for(target, node) {
+                        return !quorum.holds(|node| ids.contains(&node) == is_inside);
+                    }
                     // A target that no node serves is missed with or without the line.
                     self.able_for(target, node).is_some_and(|able| {
                         let within = ids.iter().filter(|node| able.contains(node)).count();
@@ -145,6 +154,12 @@ impl<'d, 'a> PartitionAnalysis<'d, 'a> {
     fn able_for(&self, id: &ComponentId, node: &ObservedNode<'a>) -> Option<&BTreeSet<NodeId>> {
         let (site, _) = self.deployment.part(id)?.instance_for(node)?;
         self.able.get(id)?.get(&site)
+    }
+
+    /// The quorum of the instance of `id` that a caller on `node` gets.
+    fn quorum_for(&self, id: &ComponentId, node: &ObservedNode<'a>) -> Option<&Quorum> {
+        let (site, _) = self.deployment.part(id)?.instance_for(node)?;
+        self.quorums.get(id)?.get(&site)
     }
 
     /// The nodes that stand for all that can run `id`: those of `site`, one outside it for each instance that they
@@ -253,6 +268,15 @@ mod tests {
         assert_eq!((&inside.stops, inside.goes_on.len(), inside.waiting.len()), (&stops, 0, 0));
         assert!(outside.stops.is_empty());
         assert_eq!(cut(&chain, "hq").outside.stops, stops);
+    }
+
+    #[test]
+    fn a_shop_that_has_lost_a_till_needs_its_line_to_the_tiebreaker() {
+        let mut chain = Chain::new(&["north"]);
+        chain.replicate("replicas = 2\ntiebreaker = { cell = 'hq' }");
+        assert_eq!(cut(&chain, "north").inside.goes_on, [id("till")].into());
+        chain.lose("north-1");
+        assert_eq!(cut(&chain, "north").inside.stops, [(id("till"), id("shop"))].into());
     }
 
     #[test]

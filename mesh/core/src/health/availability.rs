@@ -31,6 +31,9 @@ pub(super) fn obstacle(
                 Some(HealthFinding::new(Failure, format!("the data of {id} is on {place}")))
             }
         },
+        (_, Some(DataLocation::Replicated)) => {
+            super::replicas::obstacle(id, deployment.part(id)?, instance)
+        }
         (_, Some(DataLocation::Unusable(why))) => Some(HealthFinding::new(Failure, why)),
         (PartSpec::Component(_), _) if instance.serving.iter().any(|node| node.is_alive()) => None,
         _ if instance.eligible.is_empty() => Some(no_machine(id, spec)),
@@ -69,7 +72,7 @@ pub(super) fn fails_on(id: &ComponentId, node: &ObservedNode<'_>, error: &str) -
 }
 
 /// `till-1, which can't be reached`.
-fn absent(nodes: &[&ObservedNode<'_>]) -> String {
+pub(super) fn absent(nodes: &[&ObservedNode<'_>]) -> String {
     let names: Vec<String> = nodes.iter().map(|node| node.display_name()).collect();
     let state = match nodes {
         [node] if node.status == NodeStatus::Left => "has stopped",

@@ -9,7 +9,7 @@ use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Info, Starting, Waiting, Warning};
 use super::availability::{fails_on, no_machine, obstacle};
-use super::{AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list};
+use super::{AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list, replicas};
 use crate::deployment::{
     DataLocation, DeployedPart, Deployment, ObservedNode, PartInstance, PartSpec, SiteRef,
 };
@@ -176,6 +176,13 @@ impl<'d, 'a> Assessor<'d, 'a> {
                         self.add_warnings(id, spec, (*site, instance), &hosts);
                     }
                 }
+                PartSpec::Provider(_) if instance.data == Some(DataLocation::Replicated) => {
+                    let warnings = obstacle.is_none().then(|| replicas::warnings(id, part, instance));
+                    let first = hosts.keys().copied().find(|at| self.deployment.has_contact(*at));
+                    for (node, warning) in warnings.into_iter().flatten() {
+                        self.note(site.or(node.map(ObservedNode::cell_site)).or(first), warning);
+                    }
+                }
                 // A backend fails for the nodes that report it, even if others reach it.
                 PartSpec::Provider(_) => {
                     let failing = instance.failing.iter().filter(|(n, _)| n.is_alive());
@@ -203,6 +210,8 @@ impl<'d, 'a> Assessor<'d, 'a> {
         let mut nodes: Vec<&'a ObservedNode<'a>> = Vec::new();
         if let Some(DataLocation::On(home)) = instance.data {
             nodes.extend(deployment.node(home));
+        } else if instance.data == Some(DataLocation::Replicated) {
+            nodes.extend(&instance.serving);
         } else if matches!(spec, PartSpec::Provider(_)) && instance.data.is_none() {
             // Without data, it is only shown where it is missed.
             nodes.extend(instance.eligible.iter().filter(|_| alive().next().is_none()));
@@ -293,8 +302,10 @@ impl<'d, 'a> Assessor<'d, 'a> {
             let text = format!("{} can't be reached", node.display_name());
             // The failure of its store names it already.
             let is_home = deployment.parts_of(&id.app).any(|(_, part)| {
-                let data = part.instance_for(node).and_then(|(_, store)| store.data.as_ref());
-                data == Some(&DataLocation::On(node.id))
+                part.instance_for(node).is_some_and(|(_, store)| match store.data {
+                    Some(DataLocation::Replicated) => store.serving.iter().any(|n| n.id == node.id),
+                    ref data => *data == Some(DataLocation::On(node.id)),
+                })
             });
             if !is_home {
                 self.note(

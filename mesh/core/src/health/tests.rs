@@ -43,6 +43,25 @@ fn a_conflict_is_noted_once_although_the_nodes_report_it_too() {
 }
 
 #[test]
+fn a_replicated_store_serves_while_it_has_a_quorum_whatever_became_of_its_founder() {
+    let mut chain = Chain::new(&["north"]);
+    chain.replicate("replicas = 2\ntiebreaker = { cell = 'hq' }");
+    chain.unusable.push(("north", "its home was revoked"));
+    assert_eq!(site(&chain, "north"), (Serving, String::new()));
+    chain.lose("north-1");
+    let lost = "a replica of chain/shop is on north-1, which can't be reached";
+    assert_eq!(site(&chain, "north"), (Serving, lost.into()));
+    chain.nodes.retain(|node| node.name != "north-1");
+    let short = "chain/shop has 1 of 2 replicas: it needs more machines";
+    assert_eq!(site(&chain, "north"), (Serving, short.into()));
+    chain.node("north-2").fail("shop", "no quorum: 1 of 3 voters can be reached");
+    let (state, why) = site(&chain, "north");
+    assert!(state == Failing && why.ends_with("take-over chain/shop --cell north"), "{why}");
+    chain.node("north-2").fail("shop", "it was restored from a backup");
+    assert_eq!(site(&chain, "north").0, Failing);
+}
+
+#[test]
 fn a_shop_fails_without_the_till_that_has_its_data_and_serves_without_the_other() {
     let mut chain = Chain::new(&["north", "south", "west"]);
     assert_eq!(summary(&chain), "serves at all 4 sites");

@@ -220,6 +220,12 @@ pub struct ProviderInfo {
     /// Whether it has data on a node, and so has a home or waits for one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_store: bool,
+    /// The mode of replication, if it is a replicated store. It has no home once it has replicas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<wattle_contracts::record::ReplicationMode>,
+    /// The nodes that have a replica, or had one at the last contact, at all sites. Tiebreakers are left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replicas: Vec<NodeId>,
     /// The label for each of whose values it has its own instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub per: Option<String>,

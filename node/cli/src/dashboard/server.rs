@@ -225,6 +225,11 @@ async fn ask(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     let is_app = |name: &str| name.parse::<AppName>().is_ok();
     if QUESTIONS.contains(&path) || path.strip_prefix(APP_HISTORY).is_some_and(is_app) {
         answer(shared.source.ask(path).await)
+    } else if let Some(app) = uri.query().and_then(|query| query.strip_prefix("app="))
+        && path == "/v1/stores"
+        && is_app(app)
+    {
+        answer(shared.source.ask(&format!("{path}?app={app}")).await)
     } else {
         not_found()
     }

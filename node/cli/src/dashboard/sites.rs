@@ -118,13 +118,18 @@ pub(super) fn is_sited(state: &MeshState, cells: &BTreeMap<&str, CellSummary>) -
     cells.len() > 1 || sites(state).any(is_other)
 }
 
-/// The stores that each node is the home of.
+/// The stores of which each node is the home, or has a replica.
 pub(super) fn homes(state: &MeshState) -> BTreeMap<NodeId, Vec<String>> {
     let mut homes = BTreeMap::<_, Vec<_>>::new();
     for app in &state.apps.apps {
         let sites = app.health.iter().flat_map(|health| &health.sites);
         for (store, home) in sites.flat_map(|site| &site.stores) {
             homes.entry(*home).or_default().push(format!("{}/{store}", app.name));
+        }
+        for store in &app.providers {
+            for node in &store.replicas {
+                homes.entry(*node).or_default().push(store.id.to_string());
+            }
         }
     }
     homes

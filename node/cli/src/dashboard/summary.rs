@@ -126,6 +126,8 @@ struct ProviderSummary<'a> {
     contract: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
     home: Option<NodeId>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    replicated: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     per: Option<&'a str>,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -323,6 +325,7 @@ impl<'a> ProviderSummary<'a> {
         Self {
             contract: &provider.contract,
             home: provider.home,
+            replicated: provider.replication.is_some(),
             per: provider.per.as_deref(),
             on: provider.on.to_string(),
             failing: &provider.failing,

@@ -162,10 +162,12 @@ impl MeshSnapshot<'_> {
                 failing.extend(spec.node.map(|home| (home, why.clone())));
                 spec.node
             }
-            Some(DataLocation::Undecided(_)) | None => None,
+            Some(DataLocation::Undecided(_) | DataLocation::Replicated) | None => None,
         };
         let cell = home.and_then(|home| deployment.node(home)).map(ObservedNode::cell_site);
         let is_broker = spec.kind.is_broker();
+        let replicas =
+            part.instances.values().filter(|one| one.data == Some(DataLocation::Replicated));
         ProviderInfo {
             id: id.clone(),
             contract: spec.kind.contract().into(),
@@ -173,6 +175,8 @@ impl MeshSnapshot<'_> {
             per: spec.per.clone(),
             no_contact: cell.is_some_and(|cell| !deployment.has_contact(cell)),
             is_store: spec.kind.is_stateful(),
+            replication: spec.replication.as_ref().map(|declared| declared.mode),
+            replicas: replicas.flat_map(|one| &one.serving).map(|node| node.id).collect(),
             on: spec.on.clone(),
             connected: if is_broker { serving(self.view, self.desired, id) } else { Vec::new() },
             failing,

@@ -145,6 +145,7 @@ fn losses(needs: &BTreeSet<SiteNeed<'_>>, there: &str) -> Vec<Loss> {
 fn loss((need, site): &SiteNeed<'_>, why: String) -> Loss {
     let (kind, of) = match need {
         Need::Store(id) => ("store", id.to_string()),
+        Need::Quorum(id) => ("quorum", id.to_string()),
         Need::Component(id) => ("component", id.to_string()),
         Need::Files(id) => ("files", id.to_string()),
         Need::Provider(id) => ("provider", id.to_string()),

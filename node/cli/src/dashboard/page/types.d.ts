@@ -157,9 +157,23 @@ export interface Failure {
 export interface ProviderInfo {
   contract: string;
   home?: NodeId;
+  replicated?: boolean;
   per?: string;
   on?: string;
   failing?: Record<NodeId, string>;
+}
+
+/** A replicated store at one site, as `v1/stores` lists it. */
+export interface ReplicatedStore {
+  store: string;
+  site?: { label: string; value: string };
+  problem: string | null;
+  replication: {
+    mode: string;
+    leader: NodeId | null;
+    quorum: boolean;
+    members: { node: NodeId; role: string; reachable: boolean; lag: number | null }[];
+  };
 }
 
 export interface TimerInfo {

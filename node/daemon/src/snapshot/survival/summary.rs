@@ -78,6 +78,7 @@ fn named<'n, 'a: 'n>(
 pub(super) fn dependence(need: &Need, there: &str) -> String {
     match need {
         Need::Store(id) => format!("{}'s store {} is {there}", id.app, id.name),
+        Need::Quorum(id) => format!("{}'s store {} needs a replica {there}", id.app, id.name),
         Need::Component(id) => format!("{id} can only run {there}"),
         Need::Files(id) => format!("the files of {id} are only {there}"),
         Need::Provider(id) => format!("{id} is only served {there}"),
@@ -91,6 +92,7 @@ pub(super) fn missing(need: &Need) -> String {
         Need::Store(id) => {
             format!("the machine with {}'s store {} is unreachable", id.app, id.name)
         }
+        Need::Quorum(id) => format!("{}'s store {} has too few replicas to serve", id.app, id.name),
         Need::Component(id) => format!("no machine carries the labels of {id}"),
         Need::Files(id) => format!("no machine has the files of {id}"),
         Need::Provider(id) => format!("no machine carries the labels of {id}"),

@@ -12,6 +12,9 @@ import { sites } from "./sites.js";
 /** @typedef {import("../types.js").Summary} Summary */
 /** @typedef {import("../types.js").ComponentInfo} ComponentInfo */
 
+/** Maximum number of replicas that are listed for one store. */
+const MOST_REPLICAS = 8;
+
 /** @type {import("../types.js").View} */
 export function app(context) {
   const { summary, place } = context;
@@ -39,6 +42,7 @@ export function app(context) {
     table(place, "Components", ["Component", "Runs", "On", "Calls", "Failed", "Note"], Object.entries(app.components),
       ([name, part]) => component(summary, name, part)),
     ...providers(context, name),
+    ...replicas(context, name),
     ...timers(context, name),
     ...links(context, name),
     ...versions(context, name),
@@ -111,6 +115,30 @@ function providers({ summary, place }, name) {
     errors(summary, failing),
   ]);
   return [h("h2", {}, "Providers"), rows];
+}
+
+/**
+ * The leader, the lag and the quorum of its replicated stores.
+ * @param {Context} context
+ * @param {string} name
+ */
+function replicas({ summary, place, ask, isStale }, name) {
+  if (!Object.values(summary.apps[name]?.providers ?? {}).some((provider) => provider.replicated)) return [];
+  const { value, error } = ask(`v1/stores?app=${encodeURIComponent(name)}`, SECONDS);
+  if (error) return [h("h2", {}, "Replicas"), h("p", {}, error)];
+  const all = /** @type {import("../types.js").ReplicatedStore[]} */ (value ?? []).filter((one) => one.replication);
+  const heads = ["Store", "Quorum", "Leader", "Replicas", "Note"];
+  const rows = table(place, "Replicas", heads, all, ({ store, site, problem, replication: { mode, leader, quorum, members } }) => [
+    site ? `${store} at ${site.value}` : store,
+    isStale || !members.some((member) => member.reachable)
+      ? badge({ state: "no-contact" })
+      : badge({ state: quorum ? "serving" : "failing", attention: Boolean(problem) }, quorum ? "yes" : "no"),
+    leader ? node(summary, leader) : mode === "each-side" ? "each side" : "–",
+    members.slice(0, MOST_REPLICAS).map((member) => h("div", {}, node(summary, member.node),
+      ` ${member.role}`, member.reachable ? (member.lag ? `, ${count(member.lag)} behind` : null) : ", unreachable")),
+    problem,
+  ]);
+  return [h("h2", {}, "Replicas"), rows];
 }
 
 /**

@@ -1,0 +1,70 @@
+//! The findings about a replicated store.
+
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::{Replication, StoreInstance, StoreSite};
+use wattle_contracts::wire::reasons::Reason;
+
+use super::FindingLevel::{Failure, Warning};
+use super::HealthFinding;
+use super::availability::{absent, fails_on};
+use crate::deployment::{DeployedPart, ObservedNode, PartInstance, Quorum, ReplicaTrouble};
+use crate::membership::NodeStatus;
+
+/// The reason why the store can't be called; `None` if it can.
+pub(super) fn obstacle<'a>(
+    id: &ComponentId,
+    part: &DeployedPart<'a>,
+    instance: &PartInstance<'a>,
+) -> Option<HealthFinding> {
+    let reporting = |kind| {
+        let mut failing = instance.failing.iter().copied();
+        failing.find(|(node, why)| node.is_alive() && ReplicaTrouble::of(why) == kind)
+    };
+    if Quorum::of(part, instance, ObservedNode::is_alive)?.holds(|_| true) {
+        return reporting(ReplicaTrouble::Migration).map(|(node, why)| fails_on(id, node, why));
+    }
+    if let Some((node, why)) = reporting(ReplicaTrouble::NoQuorum) {
+        let site = part.spec.per().and_then(|label| StoreSite::of(label, node.labels));
+        let command = StoreInstance { store: id.clone(), site }.take_over_command();
+        let text = format!("{id} has {why}; to continue without the missing nodes: {command}");
+        return Some(HealthFinding::new(Failure, text));
+    }
+    Some(match reporting(ReplicaTrouble::Unusable) {
+        Some((node, why)) => fails_on(id, node, why),
+        None => HealthFinding::new(
+            Failure,
+            format!("the data of {id} is on {}", absent(&instance.serving)),
+        ),
+    })
+}
+
+/// The warnings about a store that serves, each with the node that it is about, if any.
+pub(super) fn warnings<'a>(
+    id: &ComponentId,
+    part: &DeployedPart<'a>,
+    instance: &PartInstance<'a>,
+) -> Vec<(Option<&'a ObservedNode<'a>>, HealthFinding)> {
+    let Some(replication) = part.spec.replication() else { return Vec::new() };
+    let warning = |text: String| HealthFinding::new(Warning, text);
+    let is_on_all = replication.replicas == Replication::ALL;
+    let is_missed = |node: &&&ObservedNode<'_>| {
+        !node.is_alive() && (!is_on_all || node.status != NodeStatus::Left)
+    };
+    let lost = instance.serving.iter().filter(is_missed).map(|node| {
+        (Some(*node), warning(format!("a replica of {id} is on {}", absent(&[*node]))))
+    });
+    let troubled = instance.failing.iter().filter(|(node, _)| node.is_alive());
+    let troubled = troubled.map(|(node, why)| {
+        let text = format!("the replica of {id} on {} needs attention", node.display_name());
+        match Reason::Degraded.detail_in(why) {
+            Some(detail) => (Some(*node), warning(format!("{id}: {detail}"))),
+            None => (Some(*node), warning(text).with_error(*why)),
+        }
+    });
+    let (count, wanted) = (instance.serving.len(), replication.replicas as usize);
+    let short = (count < wanted && !is_on_all).then(|| {
+        let needs = if instance.eligible.len() < wanted { ": it needs more machines" } else { "" };
+        (None, warning(format!("{id} has {count} of {wanted} replicas{needs}")))
+    });
+    lost.chain(troubled).chain(short).collect()
+}
