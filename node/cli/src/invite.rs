@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use qrcode::render::unicode::Dense1x2;
 use qrcode::{EcLevel, QrCode};
@@ -12,18 +12,20 @@ use tokio::time::timeout;
 use wattle_contracts::credential::Credential;
 use wattle_contracts::id::{AppName, InviteKey, Labels, MeshId};
 use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{Record, StoreSite};
 use wattle_contracts::trust::{
     Authority, AuthoritySigner as _, Invitation, InvitationBody, Invited, Token,
 };
 use wattle_mesh_net::JoinTarget;
-use wattle_node_api::{Client, NodeInfo, NodesReply};
+use wattle_node_api::{AppsReply, Client, MemberStatus, NodeInfo, NodesReply};
 use wattle_node_daemon::process::DEFAULT_PORT;
 use wattle_node_local::data_dir::{self, DataDir};
 use wattle_node_local::input::credential_argument;
 use wattle_node_local::timestamp;
 
 use super::node_args::socket_of;
-use super::output::{print, rfc3339};
+use super::output::{print, rfc3339, shown};
+use super::revoke::replacement;
 use super::units::lifetime;
 use super::up::label;
 use crate::user_keys::usual_mesh_key;
@@ -71,6 +73,13 @@ pub(super) struct Invite {
     /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
+    /// A dead node that the invited one replaces. The invitation binds its labels, and allows `wattle up --replaces` to
+    /// revoke it. This needs a running node.
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["invited", "uses", "apps"])]
+    replaces: Option<String>,
+    /// The data folder of that running node.
+    #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root(), requires = "replaces")]
+    data: PathBuf,
     /// Draw the QR code, even if standard output is not a terminal.
     #[arg(long)]
     qr: bool,
@@ -95,41 +104,50 @@ impl Invite {
             }
             As::Operator | As::Viewer => Invited::Operator(self.apps.into_iter().collect()),
         };
+        let client = Client::new(&socket_of(&self.data), None);
+        let (mut labels, revocations) = match &self.replaces {
+            Some(old) => replace(&client, &authority, old).await?,
+            None => Default::default(),
+        };
+        labels.extend(self.labels);
         let body = InvitationBody {
             mesh: authority.mesh(),
             key: InviteKey::from_bytes(key.public()),
             invited,
-            labels: self.labels.into_iter().collect(),
+            labels: labels.clone(),
             uses: self.uses,
             issued,
             expires: issued.plus(self.expires),
             certificate_lifetime: self.papers,
         };
-        let labels = body.labels.clone();
         let (id, uses, expires) = (body.key, body.uses, body.expires);
         let verb = match body.invited {
             Invited::Node => "wattle up -d --invite TOKEN",
             Invited::Operator(_) => "wattle operator accept TOKEN",
         };
+        let flag = self.replaces.as_ref().map(|old| format!(" --replaces {}", shown(old)));
+        let flag = flag.unwrap_or_default();
         let mut join: Vec<String> = self.join.iter().map(ToString::to_string).collect();
         let is_for_node = body.invited == Invited::Node;
         if is_for_node && join.is_empty() {
-            join = local_addresses(authority.mesh()).await;
+            join = local_addresses(&client, authority.mesh()).await;
         }
         let names_no_address = is_for_node && join.is_empty();
-        let token = Token::new(Invitation::sign(&authority, body)?, &key, join)?.to_text()?;
+        let mut token = Token::new(Invitation::sign(&authority, body)?, &key, join)?;
+        token.revocations = revocations;
+        let token = token.to_text()?;
         print(&format!("{token}\n"))?;
         if self.qr || std::io::stdout().is_terminal() {
             print(&format!("\n{}\n", drawn(&token)?))?;
         }
         // On standard error, so that the token alone can be piped.
         eprintln!(
-            "{id}: valid for {uses} use(s), until {}; to use it: {verb}\n\
+            "{id}: valid for {uses} use(s), until {}; to use it: {verb}{flag}\n\
              anyone who has this token can use it; to revoke it: wattle revoke {id}",
             rfc3339(expires.0)
         );
-        if is_for_node {
-            note_existing_site(authority.mesh(), &labels).await;
+        if is_for_node && self.replaces.is_none() {
+            note_existing_site(&client, authority.mesh(), &labels).await;
         }
         if names_no_address {
             eprintln!(
@@ -139,6 +157,21 @@ impl Invite {
         }
         Ok(())
     }
+}
+
+/// The labels of the dead node `old`, and the records that revoke it.
+async fn replace(client: &Client, authority: &Authority, old: &str) -> Result<(Labels, Vec<Record>)> {
+    let nodes: NodesReply = client.get("/v1/nodes").await?;
+    ensure!(nodes.mesh == authority.mesh().to_string(), "the running node belongs to another mesh");
+    let node = replacement::find(&nodes, old)?;
+    // The new node checks it again, at the site.
+    ensure!(
+        !node.is_self && node.status != MemberStatus::Alive,
+        "node {} is alive, so it can't be replaced: stop it first",
+        shown(&nodes.names().short(node.id))
+    );
+    let labels = node.labels.clone().into_iter().take(Invitation::MAX_NAMED).collect();
+    Ok((labels, replacement::revocations(client, authority.key(), node.id).await?))
 }
 
 /// The token of an invitation for one node, which finds the mesh at one of the addresses in `join`.
@@ -159,8 +192,7 @@ pub(super) fn for_one_node(authority: &Authority, join: Vec<String>) -> Result<S
 }
 
 /// The addresses of the local node, if one is running in this mesh.
-async fn local_addresses(mesh: MeshId) -> Vec<String> {
-    let client = Client::new(&socket_of(&DataDir::default_root()), None);
+async fn local_addresses(client: &Client, mesh: MeshId) -> Vec<String> {
     let asked = timeout(LOCAL_NODE_TIMEOUT, client.get::<NodesReply>("/v1/nodes")).await;
     let Ok(Ok(reply)) = asked else { return Vec::new() };
     let own = reply.nodes.iter().find(|node| node.is_self && reply.mesh == mesh.to_string());
@@ -168,14 +200,17 @@ async fn local_addresses(mesh: MeshId) -> Vec<String> {
 }
 
 /// Warns if the invited nodes join a site that has stores already: a second shop with that name would share them.
-async fn note_existing_site(mesh: MeshId, labels: &Labels) {
-    let client = Client::new(&socket_of(&DataDir::default_root()), None);
+async fn note_existing_site(client: &Client, mesh: MeshId, labels: &Labels) {
     let find = async {
         let reply: NodesReply = client.get("/v1/nodes").await.ok()?;
-        let homes = super::store::elected_homes(&client).await.ok()?;
-        let mut homes =
-            homes.into_iter().filter(|one| !one.homes.is_empty() && reply.mesh == mesh.to_string());
-        homes.find_map(|one| one.instance.site.filter(|site| site.contains(labels)))
+        let apps: AppsReply = client.get("/v1/apps").await.ok()?;
+        let stores = apps.apps.iter().flat_map(|app| &app.providers);
+        let mut stores = stores.filter(|one| one.is_store && reply.mesh == mesh.to_string());
+        stores.find_map(|store| {
+            let site = StoreSite::of(store.per.as_ref()?, labels)?;
+            let mut holders = reply.nodes.iter().filter(|node| node.runs.contains(&store.id));
+            holders.any(|node| site.contains(&node.labels)).then_some(site)
+        })
     };
     if !labels.is_empty()
         && let Ok(Some(site)) = timeout(LOCAL_NODE_TIMEOUT, find).await

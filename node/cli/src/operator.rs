@@ -342,8 +342,12 @@ async fn put_at(
     about: RecordKey,
     body: RecordBody,
 ) -> Result<()> {
-    let record = signing::sign(causal_context, signer, about, body)?;
-    let request = RecordRequest { record: Base64Wire::of(&record)? };
+    publish(client, &signing::sign(causal_context, signer, about, body)?).await
+}
+
+/// Hands a signed record to the node.
+pub(super) async fn publish(client: &Client, record: &wattle_contracts::record::Record) -> Result<()> {
+    let request = RecordRequest { record: Base64Wire::of(record)? };
     let _: RecordReply = client.post("/v1/records", &request).await?;
     Ok(())
 }

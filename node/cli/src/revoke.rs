@@ -1,23 +1,26 @@
 //! `wattle revoke`.
 
+pub(crate) mod replacement;
+mod stores;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::Args;
 use futures::TryStreamExt as _;
 use serde_json::json;
 use tokio::time::timeout;
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordBody, RecordKey, Revocation, Revoked};
 use wattle_node_api::{
-    AppsReply, Client, ClientError, HOME_IS_GONE, MemberStatus, NodesReply, OperatorsReply,
+    Client, ClientError, MemberStatus, NodesReply, OperatorsReply,
     STORES_OF_ALL, StoreInfo, StoreState,
 };
 
+use self::stores::Holdings;
 use super::NodeArgs;
-use super::deploy::{confirm, is_interactive};
 use super::operator::{Signer, prints, put};
 use super::output::{notes, print_outcome, shown};
 use super::questions::Asker;
@@ -42,7 +45,8 @@ pub(super) struct Revoke {
     /// should return.
     #[arg(long)]
     only_this_key: bool,
-    /// Revoke a node although it is running and has the only copy of a store. `--keep-nothing` implies this.
+    /// Revoke a node although it is running and has the only copy of a store, or is needed for a quorum.
+    /// `--keep-nothing` implies this.
     #[arg(long)]
     abandon_stores: bool,
     #[command(flatten)]
@@ -119,52 +123,22 @@ impl Revoke {
             Err(_) => {}
         }
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let meant = nodes.nodes.iter();
-        let meant =
-            meant.filter(|node| node.name.as_deref() == Some(text) || node.id.short() == text);
-        match meant.map(|node| node.id).collect::<Vec<_>>().as_slice() {
-            [] => bail!(
-                "`{}` is not a key, nor the name or short id of a node of this mesh; see: wattle nodes",
-                shown(text)
-            ),
-            [node] => {
-                let revoked = if renewer.is_some() { Revoked::Renewer } else { Revoked::Node };
-                Ok((revoked(*node), format!(" ({})", shown(&nodes.names().short(*node)))))
-            }
-            several => {
-                let ids: Vec<String> = several.iter().map(NodeId::short).collect();
-                bail!("several nodes are called `{}`: name one of {}", shown(text), ids.join(", "))
-            }
-        }
+        let node = replacement::find(&nodes, text)?.id;
+        let revoked = if renewer.is_some() { Revoked::Renewer } else { Revoked::Node };
+        Ok((revoked(node), format!(" ({})", shown(&nodes.names().short(node)))))
     }
 
     /// Refuses to strand stores that could still be saved, and returns notes about the stores that are lost with `node`.
     async fn check_stores(&self, client: &Client, node: NodeId) -> Result<Vec<String>> {
-        let (apps, nodes): (AppsReply, NodesReply) =
-            (client.get("/v1/apps").await?, client.get("/v1/nodes").await?);
-        let providers = apps.apps.iter().flat_map(|app| &app.providers);
-        let mut elected = super::store::elected_homes(client).await?;
-        elected.retain(|one| one.homes.contains(&node));
-        let elected: Vec<&ComponentId> = elected.iter().map(|one| &one.instance.store).collect();
-        let named = providers.filter(|one| one.home == Some(node) && !elected.contains(&&one.id));
-        let declared: Vec<&ComponentId> = named.map(|one| &one.id).chain(elected.clone()).collect();
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let holdings = Holdings::of(client, node).await?;
         let is_urgent = self.abandon_stores || self.keep_nothing;
         let on_disk = if is_urgent { None } else { self.stores_on(&nodes, node).await? };
-        if let Some(first) = declared.first().filter(|_| !is_urgent) {
-            let name = shown(&nodes.names().short(node));
-            let stores: Vec<String> = declared.iter().map(ToString::to_string).collect();
-            let warning = format!("node {name} has the only copy of {}", stores.join(", "));
-            ensure!(
-                on_disk.is_none(),
-                "{warning} and is running, so nothing was revoked: move them first (wattle store mv {first} --to \
-                 NODE), or give up the data with --abandon-stores"
-            );
-            if is_interactive() {
-                eprintln!(
-                    "{warning}, and neither it nor its backup can come back once it is revoked."
-                );
-                confirm()?;
-            }
+        if let Some(objection) = holdings.objection().filter(|_| on_disk.is_some()) {
+            bail!(objection);
+        }
+        if !is_urgent {
+            holdings.confirm_loss()?;
         }
         let unused = on_disk.into_iter().flatten();
         let unused = unused.filter(|info| info.state == StoreState::Undeclared).map(|info| {
@@ -173,17 +147,7 @@ impl Revoke {
                 info.store
             )
         });
-        let declared = declared.iter().map(|store| {
-            if elected.contains(store) {
-                format!(
-                    "store `{store}`: its home was revoked; to continue with an empty store: wattle store assign {store} \
-                     --to NODE"
-                )
-            } else {
-                format!("store `{store}`: {HOME_IS_GONE}")
-            }
-        });
-        Ok(declared.chain(unused).collect())
+        Ok(holdings.notes().into_iter().chain(unused).collect())
     }
 
     /// The stores that `node` lists, or `None` if it does not respond. It is asked because a node that has just died still

@@ -6,6 +6,7 @@ mod detach;
 mod joining;
 mod options;
 mod ownership;
+mod replace;
 mod show;
 
 use std::collections::BTreeMap;
@@ -28,7 +29,7 @@ use options::Options;
 pub(super) use options::label;
 
 /// The flags that are not saved as settings: they apply to one start, or are needed only once.
-const NO_SETTINGS: [&str; 9] = [
+const NO_SETTINGS: [&str; 10] = [
     "data",
     "detach",
     "dev",
@@ -37,6 +38,7 @@ const NO_SETTINGS: [&str; 9] = [
     "mesh-key",
     "new-session",
     "paper",
+    "replaces",
     "show-settings",
 ];
 
@@ -136,16 +138,21 @@ impl Up {
 
     /// Shows the settings, or starts the node in the background.
     pub(super) async fn run(self) -> Result<()> {
-        let complete = self.complete.context("the settings were not read")?;
+        let mut complete = self.complete.context("the settings were not read")?;
         if complete.options.show_settings {
             return show::show(&complete);
         }
+        replace::run(&mut complete).await?;
         detach::run(complete).await
     }
 
     /// Runs the node in this process until it stops.
     pub(super) fn run_node(self) -> Result<()> {
-        let complete = self.complete.context("the settings were not read")?;
+        let mut complete = self.complete.context("the settings were not read")?;
+        if complete.options.replaces.is_some() {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(replace::run(&mut complete))?;
+        }
         if complete.options.new_session {
             // An error means that this process leads a session already.
             let _ = rustix::process::setsid();

@@ -53,6 +53,10 @@ pub(super) struct Options {
     /// hides it from other users of this machine.
     #[arg(long, value_name = "TOKEN", conflicts_with_all = ["mesh_key", "paper"])]
     pub(super) invite: Option<String>,
+    /// A dead node that this one replaces: its name or id. It is revoked, and this node takes over its name, its labels
+    /// and its replicas. This needs an invitation from `wattle invite --replaces`, or an admin's key.
+    #[arg(long, value_name = "NODE", requires = "invite", conflicts_with = "show_settings")]
+    pub(super) replaces: Option<String>,
     /// Create a single-node mesh for development: on loopback, with a throwaway authority, and with the owner of the
     /// data folder as its admin.
     #[arg(long, conflicts_with_all = ["mesh_key", "paper", "invite", "listen", "advertise", "join", "detach"])]
@@ -75,7 +79,7 @@ pub(super) struct Options {
     host_directory: Option<PathBuf>,
     /// A label by which apps can select this node. Repeatable. The label `cell` names the node's cell.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
-    labels: Vec<(String, String)>,
+    pub(super) labels: Vec<(String, String)>,
     /// The public key of a publisher whose components may run here. Repeatable.
     #[arg(long, value_name = "PUBLISHER-KEY")]
     trust: Vec<PublisherKey>,

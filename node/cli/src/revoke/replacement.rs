@@ -1,0 +1,67 @@
+//! The revocation of a dead node that another one replaces.
+
+use anyhow::{Result, bail, ensure};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{Record, RecordBody, RecordKey, Revocation, Revoked};
+use wattle_node_api::{Client, MemberStatus, NodeInfo, NodesReply, signing};
+
+use super::stores::Holdings;
+use crate::operator::{causal_context, prints};
+use crate::output::shown;
+
+/// The node with the name, short id or id `text`. A revocation is permanent, so no other abbreviation is accepted.
+pub(crate) fn find<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo> {
+    let is_meant = |node: &&NodeInfo| {
+        node.name.as_deref() == Some(text) || node.id.short() == text || text.parse() == Ok(node.id)
+    };
+    let mut meant: Vec<&NodeInfo> = nodes.nodes.iter().filter(is_meant).collect();
+    // A new machine may have the host name of the old one.
+    if meant.len() > 1 {
+        meant.retain(|node| !node.is_self);
+    }
+    match meant.as_slice() {
+        [] => bail!("`{}` is not a key, nor the name or short id of a node of this mesh; see: wattle nodes", shown(text)),
+        [node] => Ok(node),
+        several => {
+            let ids: Vec<String> = several.iter().map(|node| node.id.short()).collect();
+            bail!("several nodes are called `{}`: name one of {}", shown(text), ids.join(", "))
+        }
+    }
+}
+
+/// Fails unless the nodes of its cell have lost `node`.
+pub(crate) fn check_dead(nodes: &NodesReply, node: &NodeInfo) -> Result<()> {
+    let is_up = |node: &NodeInfo| {
+        node.is_self || matches!(node.status, MemberStatus::Alive | MemberStatus::Suspect)
+    };
+    let name = shown(&nodes.names().short(node.id));
+    ensure!(!is_up(node), "node {name} is alive, so it was not replaced: stop it first");
+    ensure!(
+        nodes.nodes.iter().any(|other| other.cell == node.cell && is_up(other)),
+        "there is no contact with the cell of node {name}, which may be alive, so it was not replaced: start the new \
+         node at that site, with --label cell={}",
+        node.cell
+    );
+    Ok(())
+}
+
+/// Signs the records that revoke all keys of `node`, and reports what that costs.
+pub(crate) async fn revocations(
+    client: &Client,
+    signer: &SigningKey,
+    node: NodeId,
+) -> Result<Vec<Record>> {
+    let holdings = Holdings::of(client, node).await?;
+    holdings.confirm_loss()?;
+    holdings.notes().iter().for_each(|note| eprintln!("wattle: note: {}", shown(note)));
+    let former = prints(client, &node.to_string()).await?.former;
+    let mut records = Vec::new();
+    for key in former.into_iter().rev().chain([node]) {
+        let retained = prints(client, &key.to_string()).await?.retained;
+        let body = RecordBody::Revocation(Revocation { reason: "replaced".into(), retained });
+        let about = RecordKey::Revocation(Revoked::Node(key));
+        records.push(signing::sign(&causal_context(client, &about).await?, signer, about, body)?);
+    }
+    Ok(records)
+}

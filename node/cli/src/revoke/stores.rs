@@ -1,0 +1,110 @@
+//! The stores that a revocation affects.
+
+use anyhow::Result;
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_node_api::{AppsReply, Client, HOME_IS_GONE, NodesReply, ReplicaSet};
+
+use crate::deploy::{confirm, is_interactive};
+use crate::output::shown;
+use crate::store::declared_stores;
+
+/// The declared stores of which a node has data.
+pub(super) struct Holdings {
+    /// The node, for messages.
+    name: String,
+    /// The stores without any other copy, each with whether its home is elected.
+    only_copies: Vec<(ComponentId, bool)>,
+    /// The replicated stores that have other copies, each with whether those serve without the node.
+    replicas: Vec<(StoreInstance, bool)>,
+}
+
+impl Holdings {
+    pub(super) async fn of(client: &Client, node: NodeId) -> Result<Self> {
+        let (apps, nodes): (AppsReply, NodesReply) =
+            (client.get("/v1/apps").await?, client.get("/v1/nodes").await?);
+        let (mut only_copies, mut replicas) = (Vec::new(), Vec::new());
+        for one in declared_stores(client, &[("node", &node.to_string())]).await? {
+            match one.replication {
+                Some(set) if set.members.iter().all(|member| member.node != node) => {}
+                Some(set) if set.members.len() > 1 => {
+                    replicas.push((one.instance, serves_without(&set, node)));
+                }
+                None if !one.homes.contains(&node) => {}
+                _ => only_copies.push((one.instance.store, one.per.is_some() || !one.homes.is_empty())),
+            }
+        }
+        for store in apps.apps.iter().flat_map(|app| &app.providers) {
+            if store.home == Some(node) && only_copies.iter().all(|(id, _)| *id != store.id) {
+                only_copies.push((store.id.clone(), false));
+            }
+        }
+        Ok(Self { name: shown(&nodes.names().short(node)), only_copies, replicas })
+    }
+
+    /// The reason not to revoke the node while it runs, with the remedy.
+    pub(super) fn objection(&self) -> Option<String> {
+        if let Some((first, _)) = self.only_copies.first() {
+            return Some(format!(
+                "{} and is running, so nothing was revoked: move them first (wattle store mv {first} --to NODE), or give \
+                 up the data with --abandon-stores",
+                self.warning()
+            ));
+        }
+        let (store, _) = self.replicas.iter().find(|(_, goes_on)| !goes_on)?;
+        Some(format!(
+            "{store} has no quorum without node {}, which is running, so nothing was revoked: first move its replica \
+             (change `on`, or the node's labels) or lower `replicas`, or accept the outage with --abandon-stores",
+            self.name
+        ))
+    }
+
+    /// Asks an operator at a terminal before the only copy of a store is given up.
+    pub(super) fn confirm_loss(&self) -> Result<()> {
+        if self.only_copies.is_empty() || !is_interactive() {
+            return Ok(());
+        }
+        eprintln!("{}, and neither it nor its backup can come back once it is revoked.", self.warning());
+        confirm()
+    }
+
+    /// The effect of the revocation on each store.
+    pub(super) fn notes(&self) -> Vec<String> {
+        let lost = self.only_copies.iter().map(|(store, is_elected)| {
+            if *is_elected {
+                format!(
+                    "store `{store}`: its home was revoked; to continue with an empty store: wattle store assign {store} \
+                     --to NODE"
+                )
+            } else {
+                format!("store `{store}`: {HOME_IS_GONE}")
+            }
+        });
+        let replicas = self.replicas.iter().map(|(instance, goes_on)| {
+            if *goes_on {
+                format!("store {instance} continues, and replaces this replica once a node with its labels is free")
+            } else {
+                format!(
+                    "store {instance} has no quorum; start its other nodes, or continue without them: {}",
+                    instance.take_over_command()
+                )
+            }
+        });
+        lost.chain(replicas).collect()
+    }
+
+    fn warning(&self) -> String {
+        let stores: Vec<String> = self.only_copies.iter().map(|(id, _)| id.to_string()).collect();
+        format!("node {} has the only copy of {}", self.name, stores.join(", "))
+    }
+}
+
+fn serves_without(set: &ReplicaSet, node: NodeId) -> bool {
+    let mut rest = set.members.iter().filter(|one| one.node != node && one.reachable && one.role.works());
+    match set.mode {
+        ReplicationMode::EachSide => rest.next().is_some(),
+        ReplicationMode::Majority => {
+            rest.filter(|one| one.voter).count() * 2 > set.members.iter().filter(|one| one.voter).count()
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! `wattle up --replaces`: revokes a dead node, and takes over its name and labels.
+//!
+//! A node's labels are fixed while it runs, and only a member can learn those of another node. So the new node first
+//! runs for a moment in the background, and then starts as usual.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::time::{Instant, sleep};
+use wattle_contracts::id::{CellName, Labels, NodeId};
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{RecordKey, Revoked};
+use wattle_contracts::trust::{AuthoritySigner as _, Token};
+use wattle_mesh_net::JoinTarget;
+use wattle_node_api::{Client, NodeInfo, NodesReply};
+use wattle_node_daemon::process;
+use wattle_node_local::data_dir;
+
+use super::Complete;
+use super::background::{Background, POLL_INTERVAL};
+use super::before::Before;
+use super::detach::started;
+use super::joining::{self, Joining};
+use crate::invite::read_token;
+use crate::operator::publish;
+use crate::output::shown;
+use crate::revoke::replacement::{check_dead, find, revocations};
+use crate::settings::{self, FILE};
+use crate::user_keys::UserKeys;
+
+/// The file in the data folder that names the node which this one has replaced, with its [`Identity`].
+const REPLACED: &str = "replaces";
+
+/// Timeout for the mesh to tell the new node about the old one, and to notice that it has died.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The name and the labels of a replaced node.
+type Identity = (Option<String>, Labels);
+
+/// Replaces the node that `--replaces` names, if any, and adds its name and labels to the settings.
+pub(super) async fn run(complete: &mut Complete) -> Result<()> {
+    let Complete { options, settings, known } = complete;
+    let (Some(old), Some(token)) = (options.replaces.clone(), &options.invite) else {
+        return Ok(());
+    };
+    let token = read_token(token)?;
+    // Standard input can be read only once.
+    options.invite = Some(token.to_text()?);
+    let data = std::path::absolute(&options.data)?;
+    // The same command may start the node again.
+    let saved = std::fs::read(data.join(REPLACED)).ok();
+    let saved = saved.and_then(|text| serde_json::from_slice::<(String, Identity)>(&text).ok());
+    let (name, mut labels) = match saved.filter(|(replaced, _)| *replaced == old) {
+        Some((_, identity)) => identity,
+        None => {
+            let signer = token.revocations.is_empty().then(|| admin_key(&token, &old)).transpose()?;
+            let (before, mut up) = (Before::of(&data)?, options.clone().read()?);
+            process::admit(&mut up)?;
+            settings.say("join", up.join.iter().map(ToString::to_string).collect());
+            settings::remember(&data.join(FILE), settings.told(known))?;
+            let (mut node, own) = (Background::Process(None), &up.labels);
+            let replacement = Replacement { data: &data, old: &old, token: &token, signer, own };
+            let identity = replacement.run(&mut node, &up.join).await;
+            node.stop();
+            let has_stopped = node.has_stopped().await?;
+            before.put_back_settings();
+            let identity = identity?;
+            settings::replace(&data.join(REPLACED), &serde_json::to_vec(&(&old, &identity))?)?;
+            ensure!(has_stopped, "the node has not stopped for its restart: repeat this command");
+            identity
+        }
+    };
+    // The invitation and the flags come first.
+    labels.retain(|key, _| !token.invitation.body.labels.contains_key(key));
+    labels.extend(std::mem::take(&mut options.labels));
+    settings.say("label", labels.iter().map(|(key, value)| format!("{key}={value}")).collect());
+    options.labels = labels.into_iter().collect();
+    options.name = options.name.take().or(name);
+    settings.say("name", Vec::from_iter(options.name.clone()));
+    Ok(())
+}
+
+/// The user's own key, with which a plain invitation can replace a node.
+fn admin_key(token: &Token, old: &str) -> Result<SigningKey> {
+    let keys = UserKeys::open()?;
+    let is_of_mesh = keys.mesh_key()?.is_some_and(|key| key.mesh() == token.invitation.body.mesh);
+    let path = if is_of_mesh { keys.mesh_key_path() } else { keys.operator_key_path() };
+    ensure!(
+        path.exists(),
+        "only an admin may revoke a node, and neither this invitation nor a key of yours allows it; on the machine with \
+         the mesh's key, create another one: wattle invite --replaces {}",
+        shown(old)
+    );
+    data_dir::read_key(&path)
+}
+
+struct Replacement<'a> {
+    data: &'a Path,
+    /// The old node, as the operator has named it.
+    old: &'a str,
+    token: &'a Token,
+    /// The key that signs the revocation, unless the token has it.
+    signer: Option<SigningKey>,
+    /// The labels that the new node has anyway.
+    own: &'a Labels,
+}
+
+impl Replacement<'_> {
+    /// Starts `node`, and revokes the old one through it.
+    async fn run(&self, node: &mut Background, join: &[JoinTarget]) -> Result<Identity> {
+        let client = Client::new(&self.data.join("api.sock"), None);
+        node.start(self.data)?;
+        let nodes = started(&client, node, self.data).await?;
+        match joining::join(&client, nodes, join).await? {
+            Joining::GoesOn(nodes) if nodes.nodes.iter().any(|node| node.connected) => {}
+            Joining::GoesOn(_) => bail!("nothing was replaced: {}", joining::silence(join)),
+            Joining::Refused(why) => bail!(why),
+            Joining::Interrupted => bail!("interrupted: nothing was replaced"),
+        }
+        let (id, identity) = self.wait_until_dead(&client).await?;
+        let records = match &self.signer {
+            Some(signer) => revocations(&client, signer, id).await?,
+            None => self.token.revocations.clone(),
+        };
+        for record in &records {
+            let refused = "the mesh has refused the revocation; see: wattle invite --replaces";
+            publish(&client, record).await.context(refused)?;
+        }
+        eprintln!(
+            "revoked {}; this node takes over its name, labels and replicas (see: wattle store ls)",
+            shown(self.old)
+        );
+        Ok(identity)
+    }
+
+    async fn wait_until_dead(&self, client: &Client) -> Result<(NodeId, Identity)> {
+        let until = Instant::now() + DETECTION_TIMEOUT;
+        loop {
+            let nodes: NodesReply = client.get("/v1/nodes").await?;
+            let found = find(&nodes, self.old).and_then(|node| {
+                check_dead(&nodes, node)?;
+                self.check_is_meant(node)?;
+                Ok((node.id, (node.name.clone(), node.labels.clone())))
+            });
+            if found.is_ok() || Instant::now() >= until {
+                return found;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn check_is_meant(&self, node: &NodeInfo) -> Result<()> {
+        let keys: BTreeSet<&RecordKey> = self.token.revocations.iter().map(|one| &one.key).collect();
+        ensure!(
+            keys.is_empty() || keys.contains(&RecordKey::Revocation(Revoked::Node(node.id))),
+            "this invitation replaces another node than {}",
+            shown(self.old)
+        );
+        let cell = CellName::LABEL;
+        ensure!(
+            self.own.get(cell).is_none_or(|own| own == node.cell.as_str()),
+            "{} is in the cell {}, and this node would be in another one",
+            shown(self.old),
+            node.cell
+        );
+        Ok(())
+    }
+}
