@@ -272,7 +272,8 @@ pub(crate) mod tests {
         let failures = |chain: &Chain| {
             chain.with(|all| {
                 let tolerance = FaultTolerance::new(all, &[&all.apps()[0]], &|_, _, _| true);
-                let need = (Need::Quorum(id("shop")), Some(SiteRef { label: "cell", name: "north" }));
+                let need =
+                    (Need::Quorum(id("shop")), Some(SiteRef { label: "cell", name: "north" }));
                 let single = tolerance.single.values().filter(|needs| needs.contains(&need));
                 let pairs = tolerance.pairs.values().filter(|needs| needs.contains(&need));
                 (tolerance.missing.contains(&need), single.count(), pairs.count())

@@ -160,7 +160,11 @@ impl Invite {
 }
 
 /// The labels of the dead node `old`, and the records that revoke it.
-async fn replace(client: &Client, authority: &Authority, old: &str) -> Result<(Labels, Vec<Record>)> {
+async fn replace(
+    client: &Client,
+    authority: &Authority,
+    old: &str,
+) -> Result<(Labels, Vec<Record>)> {
     let nodes: NodesReply = client.get("/v1/nodes").await?;
     ensure!(nodes.mesh == authority.mesh().to_string(), "the running node belongs to another mesh");
     let node = replacement::find(&nodes, old)?;

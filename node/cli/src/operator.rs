@@ -346,7 +346,10 @@ async fn put_at(
 }
 
 /// Hands a signed record to the node.
-pub(super) async fn publish(client: &Client, record: &wattle_contracts::record::Record) -> Result<()> {
+pub(super) async fn publish(
+    client: &Client,
+    record: &wattle_contracts::record::Record,
+) -> Result<()> {
     let request = RecordRequest { record: Base64Wire::of(record)? };
     let _: RecordReply = client.post("/v1/records", &request).await?;
     Ok(())

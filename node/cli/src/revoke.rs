@@ -15,8 +15,8 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordBody, RecordKey, Revocation, Revoked};
 use wattle_node_api::{
-    Client, ClientError, MemberStatus, NodesReply, OperatorsReply,
-    STORES_OF_ALL, StoreInfo, StoreState,
+    Client, ClientError, MemberStatus, NodesReply, OperatorsReply, STORES_OF_ALL, StoreInfo,
+    StoreState,
 };
 
 use self::stores::Holdings;

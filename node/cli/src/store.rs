@@ -17,7 +17,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{MemberStatus, Names, NodeInfo, NodesReply};
 
-pub(crate) use self::sites::elected_homes;
+pub(crate) use self::sites::{declared_stores, elected_homes, find_store};
 
 #[derive(Subcommand)]
 pub(super) enum StoreVerb {

@@ -10,6 +10,7 @@ mod overrides;
 mod provider_settings;
 mod publishers;
 mod release_gate;
+mod replicated_stores;
 mod secrets;
 mod store_move;
 mod stores;

@@ -31,7 +31,7 @@ pub(crate) use self::check::check_stores;
 pub(crate) use self::election::elect_homes;
 pub(crate) use self::home_lookup::find_switched;
 pub(crate) use self::move_recovery::recover_moves;
-pub(crate) use self::requests::{check_moves, keeps_date};
+pub(crate) use self::requests::{check_moves, has_no_home, keeps_date};
 use self::sessions::StoreSessions;
 pub(crate) use self::sweep::sweep_stores;
 pub(crate) use self::transfer_protocol::STORE_TRANSFER;

@@ -50,7 +50,10 @@ impl KnownCells<'_> {
         for (name, on, part) in components.chain(providers) {
             let mut workloads = Workloads::default();
             workloads.add(&part);
-            let has_home = part.providers.values().any(|spec| spec.node.is_some() && spec.replication.is_none());
+            let has_home = part
+                .providers
+                .values()
+                .any(|spec| spec.node.is_some() && spec.replication.is_none());
             let is_promoted = |_: &&CellName, nodes: &mut Vec<(NodeId, &Labels)>| {
                 workloads.work_of(nodes.iter().copied()) >= CellWork::Home
             };

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels, NodeId};
-use wattle_contracts::record::{App, ProviderSpec, Record, RecordBody, RecordKey, Replication, Summary};
+use wattle_contracts::record::{
+    App, ProviderSpec, Record, RecordBody, RecordKey, Replication, Summary,
+};
 
 /// The hidden label in which a summary states its cell's role. The encoding of a summary can't gain a field.
 pub(super) const ROLE_LABEL: &str = "wattle.cell-role";

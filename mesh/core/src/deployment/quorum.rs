@@ -92,7 +92,8 @@ impl Quorum {
     pub fn holds(&self, remains: impl Fn(NodeId) -> bool) -> bool {
         let breaks_tie =
             !self.tiebreakers.is_empty() && self.tiebreakers.iter().all(|node| remains(*node));
-        let replicas = self.replicas.iter().filter(|node| remains(**node)).take(self.needed).count();
+        let replicas =
+            self.replicas.iter().filter(|node| remains(**node)).take(self.needed).count();
         replicas > 0 && replicas + usize::from(breaks_tie) >= self.needed
     }
 

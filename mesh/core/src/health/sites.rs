@@ -177,7 +177,8 @@ impl<'d, 'a> Assessor<'d, 'a> {
                     }
                 }
                 PartSpec::Provider(_) if instance.data == Some(DataLocation::Replicated) => {
-                    let warnings = obstacle.is_none().then(|| replicas::warnings(id, part, instance));
+                    let warnings =
+                        obstacle.is_none().then(|| replicas::warnings(id, part, instance));
                     let first = hosts.keys().copied().find(|at| self.deployment.has_contact(*at));
                     for (node, warning) in warnings.into_iter().flatten() {
                         self.note(site.or(node.map(ObservedNode::cell_site)).or(first), warning);

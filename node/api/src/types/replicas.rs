@@ -1,5 +1,7 @@
 //! The replicas of a store, and take-overs.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::ReplicationMode;
@@ -15,7 +17,9 @@ pub struct ReplicaSet {
     pub leader: Option<NodeId>,
     /// Whether it serves: it has a leader that reaches a majority, or in each-side mode, a replica that is in sync.
     pub quorum: bool,
-    /// Whether it serves with all the replicas for which nodes exist, and with no others.
+    /// Whether it serves with all the replicas for which nodes exist, and with no others. Some may be unreachable.
+    pub settled: bool,
+    /// Whether it is settled, and all its replicas work.
     pub complete: bool,
     /// The number of take-overs that it has had.
     pub generation: u64,
@@ -36,6 +40,9 @@ pub struct ReplicaInfo {
     pub reachable: bool,
     /// The number of changes that it lacks, if that is known.
     pub lag: Option<u64>,
+    /// The generation, term and index of the end of its log, if it has all the data and so can take over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<(u64, u64, u64)>,
     /// A problem that it reports.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
@@ -59,4 +66,29 @@ pub enum ReplicaRole {
     Detached,
     /// It was left behind by a take-over, and waits to be replaced.
     Fenced,
+}
+
+/// The name of the question that makes a replica the only one of its store. Its argument is the store's site, and
+/// its answer an [`AssignStatus`](crate::AssignStatus).
+pub const TAKE_OVER_QUESTION: &str = "take-over-store";
+
+impl ReplicaRole {
+    /// Whether a replica in this role has the data, and follows the changes.
+    pub fn works(self) -> bool {
+        !matches!(self, Self::Learner | Self::Detached | Self::Fenced)
+    }
+}
+
+impl fmt::Display for ReplicaRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Replica => "replica",
+            Self::Tiebreaker => "tiebreaker",
+            Self::Learner => "learner",
+            Self::Detached => "detached",
+            Self::Fenced => "fenced",
+        })
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, StoreInstance, StoreSite};
 use wattle_node_local::store_report::{Damage, StoreSize};
 
@@ -25,6 +25,9 @@ pub struct StoreInfo {
     /// The site whose data it is, if this node is or was its home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<StoreSite>,
+    /// The name under which the node keeps the data, if that is not the store's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_as: Option<ComponentId>,
     /// The role of the data on this node.
     pub state: StoreState,
     /// The provider that has its data, if it was switched to one.
@@ -57,6 +60,10 @@ pub enum StoreState {
     Switched,
     /// The store has moved away, and another change of its app has made this node its home again.
     Disputed,
+    /// It is a replica, or a tiebreaker's copy.
+    Replica,
+    /// A replica had it when a take-over fenced it. It may include writes that the store lacks.
+    Fenced,
 }
 
 /// The answer to a request for a check or a repair.
@@ -171,9 +178,9 @@ pub enum MoveStatus {
     },
 }
 
-/// A declared store whose home is elected, at one site. `GET /v1/stores` lists them.
+/// A declared store that is replicated or whose home is elected, at one site. `GET /v1/stores` lists them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ElectedHome {
+pub struct DeclaredStore {
     /// The store and its site. A store with `per` that has no site yet is listed once, without one.
     #[serde(flatten)]
     pub instance: StoreInstance,
@@ -181,11 +188,26 @@ pub struct ElectedHome {
     pub per: Option<String>,
     /// The nodes that have its data as its home: one, unless there is a problem.
     pub homes: Vec<NodeId>,
-    /// The reason why it has no home or several, with the remedy.
+    /// The reason why it does not serve or needs attention, with the remedy.
     pub problem: Option<String>,
     /// The replicas, if it is replicated. It then has no `homes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<ReplicaSet>,
+}
+
+/// The query of `GET /v1/stores`. Each field that is set narrows the list.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct StoresQuery {
+    /// An app.
+    pub app: Option<AppName>,
+    /// A store.
+    pub store: Option<ComponentId>,
+    /// A site, as `LABEL=VALUE`. Stores without that label are listed too.
+    pub site: Option<String>,
+    /// A node that may have a replica. It does not narrow the stores without replicas.
+    pub node: Option<NodeId>,
+    /// `false` leaves out the replicated stores, whose nodes would have to be queried.
+    pub replicas: Option<bool>,
 }
 
 /// A request to make a node the home of an elected store. It goes to each other home, and then to that node.

@@ -1,15 +1,16 @@
 //! Waiting until a declared version runs. This decides the exit status of `apply`, `deploy` and `revert`.
 
 mod sites;
+mod stores;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use wattle_contracts::id::{AppName, ComponentId};
+use wattle_contracts::id::{AppName, ComponentId, LabelSelector};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
-    AppInfo, AppsReply, Client, ComponentInfo, MemberStatus, NodeInfo, NodesReply, ProviderInfo,
-    Status, UpdateInfo, UpdateState,
+    AppInfo, AppsReply, Client, ComponentInfo, MemberStatus, NodeInfo, NodesReply, Status,
+    UpdateInfo, UpdateState,
 };
 
 use super::{Changes, SignedApp, State};
@@ -55,11 +56,8 @@ enum NotRunning {
         .id.app
     )]
     NoHome { id: ComponentId, on: String },
-    #[error(
-        "`{app}` is declared, but the nodes have not elected a home for the store {id}; calls to it fail until they \
-         have; see: wattle store ls {app}"
-    )]
-    NotElected { app: AppName, id: ComponentId },
+    #[error("`{app}` is declared, but {why}; see: wattle store ls {app}")]
+    StoreNotReady { app: AppName, why: String },
     #[error(
         "`{app}` is declared, but after {seconds} s these are not running yet: {components}; \
          see: wattle apps"
@@ -87,7 +85,6 @@ pub(super) async fn until_running(
     let deadline = app.manifest().update.time();
     let mut watch = Watch::new(name.clone(), command.clone(), patience, pause, deadline);
     let (begun, mut checked) = (Instant::now(), Instant::now());
-    let mut electing = None;
     loop {
         let asked = Instant::now();
         let reply: AppsReply = client.get("/v1/apps").await.with_context(lost)?;
@@ -100,24 +97,26 @@ pub(super) async fn until_running(
         }
         let info = reply.apps.iter().find(|info| info.name == *name);
         if let (Some(state), Some(info)) = (verdict?, info) {
-            if let Some(all) = info.update.as_ref().and_then(|update| update.sites.as_ref()) {
-                let version = versions::of(client, name).await?.version;
-                return Ok((state, sites::notes(all, version, &command)));
-            }
             let nodes: NodesReply = client.get("/v1/nodes").await.with_context(lost)?;
-            check_sleepers(info, &nodes.nodes)?;
-            check_stores(info, &nodes.nodes)?;
-            if let Some(store) = homeless_stores(info).next().filter(|_| state != State::Paused) {
-                let waited = electing.get_or_insert_with(Instant::now).elapsed();
-                if patience.map_or(waited > START_TIMEOUT, |patience| begun.elapsed() >= patience) {
-                    return Err(
-                        NotRunning::NotElected { app: name.clone(), id: store.id.clone() }.into()
-                    );
-                }
-                tokio::time::sleep(POLL_INTERVAL.max(queried * 2)).await;
-                continue;
+            let sites = info.update.as_ref().and_then(|update| update.sites.as_ref());
+            if sites.is_none() {
+                check_sleepers(info, &nodes.nodes)?;
+                stores::check_nodes(info, &nodes.nodes)?;
             }
-            let mut notes: Vec<String> = unreachable_replicas(name, &nodes).into_iter().collect();
+            let mut notes = Vec::new();
+            // After `--pause`, it is unknown which nodes run this version.
+            if state != State::Paused || !changes.only.is_empty() {
+                let only = LabelSelector::from_iter(changes.only.clone());
+                let until = patience.map(|patience| begun + patience);
+                notes = stores::until_serving(client, info, (&nodes.nodes, &only), until).await?;
+                check_not_replaced(client, app).await?;
+            }
+            if let Some(all) = sites {
+                let version = versions::of(client, name).await?.version;
+                notes.extend(sites::notes(all, version, &command));
+                return Ok((state, notes));
+            }
+            notes.extend(unreachable_replicas(name, &nodes));
             match (state, &info.update) {
                 (State::Paused, Some(UpdateInfo { proven, nodes, .. })) => notes.push(format!(
                     "this version is healthy on {proven} of {nodes} nodes, and the others keep the previous one; to \
@@ -152,21 +151,6 @@ fn check_sleepers(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
         if !nodes.iter().any(|node| is_alive(node) && carries(&node.labels, &component.on)) {
             let why = format!("no live node has the labels {}", selector(&component.on));
             return Err(NotRunning::Unplaced { id: component.id.clone(), why });
-        }
-    }
-    Ok(())
-}
-
-/// The stores without `per` that have no home yet.
-fn homeless_stores(app: &AppInfo) -> impl Iterator<Item = &ProviderInfo> {
-    app.providers.iter().filter(|one| one.is_store && one.per.is_none() && one.home.is_none())
-}
-
-/// Fails if a store has no home, and no node that could become one.
-fn check_stores(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
-    for store in homeless_stores(app) {
-        if !nodes.iter().any(|node| is_alive(node) && carries(&node.labels, &store.on)) {
-            return Err(NotRunning::NoHome { id: store.id.clone(), on: selector(&store.on) });
         }
     }
     Ok(())

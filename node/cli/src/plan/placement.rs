@@ -6,7 +6,7 @@ use serde::Serialize;
 use wattle_contracts::id::{ComponentId, LabelSelector, LocalName, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{App, ComponentSpec};
-use wattle_mesh_core::placement::{Candidate, choose_home, place_replicas};
+use wattle_mesh_core::placement::{Candidate, choose_home, place_replicas, replica_shortfalls};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::sites::nodes_by_site;
 
@@ -88,6 +88,14 @@ pub(super) fn steps(
     steps.extend(homes);
     steps.extend(declared.into_iter().flat_map(|app| staying(app, manifest, nodes)));
     unplaced.extend(homeless);
+    for (name, store) in &manifest.providers {
+        let (of, place) = (
+            ComponentId::new(manifest.app.clone(), name.clone()),
+            (&store.on, store.per.as_deref()),
+        );
+        let lacks = store.replication.iter().flat_map(|one| replica_shortfalls(one, place, nodes));
+        unplaced.extend(lacks.map(|why| Unplaced { of: of.clone(), why: format!("it {why}") }));
+    }
     (steps, unplaced)
 }
 
@@ -107,6 +115,7 @@ fn staying(declared: &App, manifest: &Manifest, nodes: &[Candidate<'_>]) -> Vec<
         let home = nodes.iter().find(|candidate| candidate.node == node);
         let why = match manifest.providers.get(name).filter(|next| next.kind == spec.kind) {
             None => "its data is no longer used, and is not deleted".into(),
+            Some(next) if next.replication.is_some() => return None,
             Some(next) if next.on != spec.on && !carries(home?.labels, &next.on) => {
                 format!("a store does not follow `on` to {}", selector(&next.on))
             }
@@ -127,35 +136,41 @@ fn homes(
     let (mut steps, mut unplaced) = (Vec::new(), Vec::new());
     let has = |name| {
         let provider = declared.and_then(|app| app.providers.get(name));
-        provider.is_some_and(|provider| provider.node.is_some())
+        provider.is_some_and(|provider| provider.node.is_some() || provider.replication.is_some())
     };
     let stores =
         manifest.providers.iter().filter(|(name, one)| one.kind.is_stateful() && !has(name));
     for (name, store) in stores {
         let of = ComponentId::new(manifest.app.clone(), name.clone());
-        if let Some(label) = &store.per {
-            let sites = by_site(Some(label), &store.on, nodes);
-            if sites.is_empty() {
-                unplaced.push(Unplaced { of: of.clone(), why: no_site(label, &store.on) });
-            }
-            let is_new = |app: &App| app.providers.get(name).is_none_or(|one| one.per != store.per);
-            for (site, nodes) in sites.into_iter().filter(|_| declared.is_none_or(is_new)) {
-                let Some(node) = choose_home(&of, &store.on, &nodes) else { continue };
-                let (of, site) = (of.clone(), site.map(String::from));
-                let why = "it is a new store; a site that has data keeps its home".into();
-                steps.push(Step { of, action: Action::Hold, node, from: None, site, why });
-            }
-            continue;
+        let sites = by_site(store.per.as_deref(), &store.on, nodes);
+        if let Some(label) = store.per.as_ref().filter(|_| sites.is_empty()) {
+            unplaced.push(Unplaced { of: of.clone(), why: no_site(label, &store.on) });
         }
-        match choose_home(&of, &store.on, nodes) {
-            Some(node) => {
-                let why = "it is a new store; one that had data before keeps its home".into();
-                steps.push(Step { of, action: Action::Hold, node, from: None, site: None, why });
-            }
-            None => {
+        let is_new = |app: &App| app.providers.get(name).is_none_or(|one| one.per != store.per);
+        let is_new = store.per.is_none() || declared.is_none_or(is_new);
+        for (site, nodes) in sites.into_iter().filter(|_| is_new) {
+            let (holders, why) = match (&store.replication, site) {
+                (Some(one), _) => (
+                    place_replicas(&of, one.replicas, &store.on, one.spread.as_deref(), &nodes)
+                        .nodes,
+                    "it is a replica of a new store",
+                ),
+                (None, site) => (
+                    Vec::from_iter(choose_home(&of, &store.on, &nodes)),
+                    match site {
+                        Some(_) => "it is a new store; a site that has data keeps its home",
+                        None => "it is a new store; one that had data before keeps its home",
+                    },
+                ),
+            };
+            if holders.is_empty() && site.is_none() {
                 let why = format!("no live node has the labels {}", selector(&store.on));
-                unplaced.push(Unplaced { of, why });
+                unplaced.push(Unplaced { of: of.clone(), why });
             }
+            steps.extend(holders.into_iter().map(|node| {
+                let (of, site) = (of.clone(), site.map(String::from));
+                Step { of, action: Action::Hold, node, from: None, site, why: why.into() }
+            }));
         }
     }
     (steps, unplaced)

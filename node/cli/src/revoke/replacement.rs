@@ -21,7 +21,10 @@ pub(crate) fn find<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo
         meant.retain(|node| !node.is_self);
     }
     match meant.as_slice() {
-        [] => bail!("`{}` is not a key, nor the name or short id of a node of this mesh; see: wattle nodes", shown(text)),
+        [] => bail!(
+            "`{}` is not a key, nor the name or short id of a node of this mesh; see: wattle nodes",
+            shown(text)
+        ),
         [node] => Ok(node),
         several => {
             let ids: Vec<String> = several.iter().map(|node| node.id.short()).collect();

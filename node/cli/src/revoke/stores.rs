@@ -31,7 +31,8 @@ impl Holdings {
                     replicas.push((one.instance, serves_without(&set, node)));
                 }
                 None if !one.homes.contains(&node) => {}
-                _ => only_copies.push((one.instance.store, one.per.is_some() || !one.homes.is_empty())),
+                _ => only_copies
+                    .push((one.instance.store, one.per.is_some() || !one.homes.is_empty())),
             }
         }
         for store in apps.apps.iter().flat_map(|app| &app.providers) {
@@ -64,7 +65,10 @@ impl Holdings {
         if self.only_copies.is_empty() || !is_interactive() {
             return Ok(());
         }
-        eprintln!("{}, and neither it nor its backup can come back once it is revoked.", self.warning());
+        eprintln!(
+            "{}, and neither it nor its backup can come back once it is revoked.",
+            self.warning()
+        );
         confirm()
     }
 
@@ -100,11 +104,13 @@ impl Holdings {
 }
 
 fn serves_without(set: &ReplicaSet, node: NodeId) -> bool {
-    let mut rest = set.members.iter().filter(|one| one.node != node && one.reachable && one.role.works());
+    let mut rest =
+        set.members.iter().filter(|one| one.node != node && one.reachable && one.role.works());
     match set.mode {
         ReplicationMode::EachSide => rest.next().is_some(),
         ReplicationMode::Majority => {
-            rest.filter(|one| one.voter).count() * 2 > set.members.iter().filter(|one| one.voter).count()
+            rest.filter(|one| one.voter).count() * 2
+                > set.members.iter().filter(|one| one.voter).count()
         }
     }
 }

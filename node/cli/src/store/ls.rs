@@ -188,7 +188,9 @@ pub(super) async fn stored(
     for (node, answer) in answers {
         match answer.and_then(|answer| answer.map_err(|error: ClientError| error.to_string())) {
             Ok(stores) => rows.extend(stores.into_iter().map(
-                |StoreInfo { store, site, state, switched_to, damaged, only_copy, size }| {
+                |StoreInfo {
+                     store, site, state, switched_to, damaged, only_copy, size, ..
+                 }| {
                     let (entries, bytes) =
                         ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
                     Row {
@@ -217,7 +219,7 @@ impl Row {
         let dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
         let state = match (self.state, self.reachable) {
             _ if self.damaged => "damaged (see wattle store check)".into(),
-            (StoreState::Home, true) => "".into(),
+            (StoreState::Replica | StoreState::Fenced, _) | (StoreState::Home, true) => "".into(),
             (StoreState::Home, false) => "its home can't be reached".into(),
             (StoreState::Undeclared, _) => "no app declares it".into(),
             (StoreState::Arriving, _) => "on its way here".into(),

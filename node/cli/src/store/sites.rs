@@ -4,19 +4,42 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
 use wattle_contracts::id::{Labels, NodeId};
-use wattle_contracts::record::StoreSite;
-use wattle_node_api::{Client, ClientError, ElectedHome, Names, NodeInfo, NodesReply};
+use wattle_contracts::record::{StoreInstance, StoreSite};
+use wattle_node_api::{Client, ClientError, DeclaredStore, Names, NodeInfo, NodesReply};
 
 use crate::output::shown;
 use crate::site::{SiteArgs, SiteName};
 
-/// The elected stores at all sites. A node older than 0.3 has none.
-pub(crate) async fn elected_homes(client: &Client) -> Result<Vec<ElectedHome>> {
-    match client.get("/v1/stores").await {
-        Ok(homes) => Ok(homes),
+/// The elected stores without replicas, at all sites.
+pub(crate) async fn elected_homes(client: &Client) -> Result<Vec<DeclaredStore>> {
+    declared_stores(client, &[("replicas", "false")]).await
+}
+
+/// The elected and the replicated stores that `query` selects. A node older than 0.3 has none.
+pub(crate) async fn declared_stores(
+    client: &Client,
+    query: &[(&str, &str)],
+) -> Result<Vec<DeclaredStore>> {
+    let escaped = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
+    let query: Vec<String> =
+        query.iter().map(|(name, value)| format!("{name}={}", escaped(value))).collect();
+    match client.get(&format!("/v1/stores?{}", query.join("&"))).await {
+        Ok(stores) => Ok(stores),
         Err(ClientError::Refused(_) | ClientError::TooOld { .. }) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// The store `instance`, if it is elected or replicated.
+pub(crate) async fn find_store(
+    client: &Client,
+    instance: &StoreInstance,
+) -> Result<Option<DeclaredStore>> {
+    let (store, site) =
+        (instance.store.to_string(), instance.site.as_ref().map(ToString::to_string));
+    let mut query = vec![("store", store.as_str())];
+    query.extend(site.as_deref().map(|site| ("site", site)));
+    Ok(declared_stores(client, &query).await?.into_iter().find(|one| one.instance == *instance))
 }
 
 /// The site that the flags name, if any.
@@ -42,7 +65,7 @@ pub(super) struct StoreScope {
     /// The site's nodes, and the nodes that have left it with its data.
     nodes: BTreeSet<NodeId>,
     /// The elected stores within the scope.
-    pub(super) elected: Vec<ElectedHome>,
+    pub(super) elected: Vec<DeclaredStore>,
 }
 
 impl StoreScope {

@@ -208,7 +208,11 @@ fn free_http() -> Result<String> {
 }
 
 /// Waits until the node responds. If it exits or the user interrupts, nothing is left running.
-pub(super) async fn started(client: &Client, background: &mut Background, data: &Path) -> Result<NodesReply> {
+pub(super) async fn started(
+    client: &Client,
+    background: &mut Background,
+    data: &Path,
+) -> Result<NodesReply> {
     let begun = Instant::now();
     let mut is_told = false;
     let interrupt = tokio::signal::ctrl_c();

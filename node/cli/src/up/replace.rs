@@ -55,7 +55,8 @@ pub(super) async fn run(complete: &mut Complete) -> Result<()> {
     let (name, mut labels) = match saved.filter(|(replaced, _)| *replaced == old) {
         Some((_, identity)) => identity,
         None => {
-            let signer = token.revocations.is_empty().then(|| admin_key(&token, &old)).transpose()?;
+            let signer =
+                token.revocations.is_empty().then(|| admin_key(&token, &old)).transpose()?;
             let (before, mut up) = (Before::of(&data)?, options.clone().read()?);
             process::admit(&mut up)?;
             settings.say("join", up.join.iter().map(ToString::to_string).collect());
@@ -152,7 +153,8 @@ impl Replacement<'_> {
     }
 
     fn check_is_meant(&self, node: &NodeInfo) -> Result<()> {
-        let keys: BTreeSet<&RecordKey> = self.token.revocations.iter().map(|one| &one.key).collect();
+        let keys: BTreeSet<&RecordKey> =
+            self.token.revocations.iter().map(|one| &one.key).collect();
         ensure!(
             keys.is_empty() || keys.contains(&RecordKey::Revocation(Revoked::Node(node.id))),
             "this invitation replaces another node than {}",

@@ -5,6 +5,7 @@ use wattle_contracts::manifest::ManifestProvider;
 use wattle_contracts::record::{ProviderSpec, RecordKey, StoreInstance};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::homes::{HomeState, HomeWait};
+use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
 
 use super::Deployer;
@@ -69,7 +70,11 @@ impl Deployer {
                 HomeSource::Record(None)
             }
             state => {
-                notes.extend(state.problem(&instance));
+                // The command waits for an election, and reports it only if it does not end.
+                let view = self.state.view().unwrap_or_default();
+                let will_end = matches!(&state, HomeState::Waiting(wait) if wait.awaited().is_some())
+                    && view.alive().any(|node| carries(&node.about.labels, &wanted.on));
+                notes.extend(state.problem(&instance).filter(|_| !will_end));
                 HomeSource::Election
             }
         })

@@ -6,8 +6,9 @@ use wattle_contracts::id::{AppName, ComponentId, LocalName};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{App, Record, RecordKey, UpdateVerdicts};
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::migrations::{MigrationEvidence, RewrittenMigration, Schema, check_history};
-use wattle_mesh_net::Mesh;
+use wattle_mesh_net::{Mesh, NodeView};
 use wattle_node_api::ApplyRequest;
 
 use super::{ApplyError, Deployer};
@@ -96,10 +97,18 @@ pub(super) fn evidence(mesh: &Mesh, provider: &ComponentId) -> MigrationEvidence
             evidence.add_verdict(app, &provider.name, verdict);
         }
     }
-    let is_shared = app.providers.get(&provider.name).is_some_and(|spec| spec.per.is_none());
+    let spec = app.providers.get(&provider.name);
+    let is_shared = spec.is_some_and(|spec| spec.per.is_none());
+    let site_of = |node: &NodeView| node.about.labels.get(spec?.per.as_ref()?).cloned();
+    // Only the leader of a replicated store reports its migrations, and so speaks for its site.
+    let is_pending = |node: &&NodeView| {
+        let trouble = node.runs.failing.get(provider).map(|one| ReplicaTrouble::of(&one.why));
+        trouble.is_some_and(|trouble| trouble != ReplicaTrouble::Degraded)
+    };
+    let pending: Vec<_> = view.nodes.values().filter(is_pending).map(site_of).collect();
     // Without an update, the homes are the only witnesses.
-    for runs in view.nodes.values().map(|node| &node.runs) {
-        match (runs.failing.get(provider), runs.components.get(provider)) {
+    for node in view.nodes.values() {
+        match (node.runs.failing.get(provider), node.runs.components.get(provider)) {
             (Some(failure), _)
                 if failure.declaration.app == record.version.at
                     && Reason::MigrationFailed.matches(&failure.why) =>
@@ -110,7 +119,7 @@ pub(super) fn evidence(mesh: &Mesh, provider: &ComponentId) -> MigrationEvidence
                     return MigrationEvidence { has_success: false, ..evidence };
                 }
             }
-            (None, Some(served)) => {
+            (_, Some(served)) if !pending.contains(&site_of(node)) => {
                 evidence.has_success |= app.update.is_none() && served.app == record.version.at
             }
             _ => {}

@@ -11,7 +11,7 @@ use wattle_node_api::{Base64Wire, HOME_IS_GONE, MovePlan, with_home};
 use super::Deployer;
 use super::drafts::is_drafting;
 use crate::apps::ChangeError;
-use crate::stores::{check_moves, keeps_date};
+use crate::stores::{check_moves, has_no_home, keeps_date};
 
 impl Deployer {
     /// Checks that a store can move, and drafts the record that makes `to` its home.
@@ -23,6 +23,9 @@ impl Deployer {
         let unknown = |why: String| ChangeError::Unknown(why);
         let desired = self.refresher.fresh_desired_state();
         let spec = match desired.target(store) {
+            Ok(Target::Provider(spec)) if spec.replication.is_some() => {
+                return Err(ChangeError::Invalid(has_no_home(store)));
+            }
             Ok(Target::Provider(spec)) if spec.kind.is_stateful() => spec,
             Ok(_) => return Err(unknown(format!("`{store}` is not a store"))),
             Err(error) => return Err(unknown(error.message)),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::manifest::{Manifest, ManifestProvider};
+use wattle_contracts::record::ReplicationMode::EachSide;
 use wattle_contracts::record::{App, ProviderKind, ProviderSpec};
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::desired_state::DesiredState;
@@ -45,6 +46,24 @@ pub(crate) enum StoreChangeError {
          assign` can then put it to use"
     )]
     SitesChanged { store: ComponentId, home: String, command: String },
+    /// The replicas of a store can't be converted.
+    #[error(
+        "{setting} of the replicated store `{store}` can't change, so nothing was changed: declare a store with another \
+         name, and move the data with `wattle store backup` and `wattle store restore`"
+    )]
+    Replicated { store: ComponentId, setting: &'static str },
+    /// A replicated store can't return to a single home.
+    #[error(
+        "store `{store}` can't do without `replicas`, so nothing was changed: {why}; for a single copy, declare \
+         replicas = 1"
+    )]
+    KeepsReplicas { store: ComponentId, why: String },
+    /// The replicas would have outdated data.
+    #[error(
+        "store `{store}` was switched to `{to}`, which has its current data, so it can't get replicas, and nothing was \
+         changed"
+    )]
+    ReplicatesSwitched { store: ComponentId, to: ComponentId },
     /// A link override would lead nowhere.
     #[error(
         "this would remove store `{store}`, which `{from}` uses through a link override, so nothing was changed: keep the \
@@ -66,7 +85,7 @@ pub(crate) enum StoreChangeError {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum HomeStatus {
+pub(super) enum HomeStatus {
     Alive,
     Unreachable,
     Revoked,
@@ -86,6 +105,21 @@ impl Deployer {
             let store = ComponentId::new(manifest.app.clone(), name.clone());
             let declared = before.and_then(|app| app.providers.get(name));
             let declared = declared.filter(|spec| spec.node.is_some() || spec.kind.is_stateful());
+            notes.extend(self.check_replication((&desired, &store), (declared, wanted)).await?);
+            let merges = wanted.replication.as_ref().is_some_and(|one| one.mode == EachSide);
+            // The home of a replicated store has only founded it. Another one would found a second, empty store.
+            let keep = |home: &NodeId| !merges || !self.state.is_gone(*home);
+            if let Some(spec) = declared.filter(|spec| spec.replication.is_some())
+                && (!request.new_stores || self.is_announced(&store))
+            {
+                let is_recorded = spec.per.is_none() && desired.elected_store(&store).is_none();
+                let founder = spec.node.filter(|_| is_recorded).filter(keep);
+                homes.extend(founder.map(|founder| (name.clone(), founder)));
+                continue;
+            }
+            if merges && declared.is_none() && wanted.per.is_some() {
+                continue;
+            }
             let source = self.home_source((&desired, &store), (declared, wanted), request, notes);
             let HomeSource::Record(elected) = source.await? else { continue };
             let last = match declared {
@@ -94,11 +128,19 @@ impl Deployer {
             };
             let last = last.or(elected);
             let last = last.map(|home| self.state.mesh().map_or(home, |mesh| mesh.present(home)));
+            if let Some(home) = last.filter(|_| declared.is_none())
+                && self.has_left_replicas(&store, wanted, home).await
+            {
+                notes.push(format!("store `{store}` continues with the data of its replicas"));
+                homes.extend(Some(home).filter(keep).map(|home| (name.clone(), home)));
+                continue;
+            }
             let home = match last {
                 Some(home) if self.keeps_home(&store, home, declared.is_some(), request)? => {
                     notes.extend(self.check_kept_home(&store, home, declared, wanted));
                     home
                 }
+                _ if merges => continue,
                 _ => {
                     let Some(home) = self.stores.new_home(&store, &wanted.on).await else {
                         notes.push(format!(
@@ -167,7 +209,9 @@ impl Deployer {
             ));
         }
         let view = self.state.view().unwrap_or_default();
-        if view.node(home).is_none_or(|node| carries(&node.about.labels, &wanted.on)) {
+        let is_eligible =
+            view.node(home).is_none_or(|node| carries(&node.about.labels, &wanted.on));
+        if is_eligible || wanted.replication.is_some() {
             return notes;
         }
         // A move is only accepted to a node with the declared labels, so they have to change first.
@@ -255,6 +299,9 @@ impl Deployer {
         let desired = self.state.desired();
         let left = left.filter_map(|(name, spec)| {
             let store = change.id(name);
+            if spec.replication.is_some() {
+                return Some((store, "on its replicas".to_owned()));
+            }
             if spec.per.is_some() {
                 let homes = desired.homes().holders().filter(|(one, _)| one.store == store).count();
                 return (homes > 0).then(|| (store, "at its sites".to_owned()));
@@ -271,7 +318,7 @@ impl Deployer {
         .collect()
     }
 
-    fn home_status(&self, home: NodeId) -> HomeStatus {
+    pub(super) fn home_status(&self, home: NodeId) -> HomeStatus {
         if self.state.is_gone(home) {
             HomeStatus::Revoked
         } else if self.state.view().is_ok_and(|view| view.alive().any(|node| node.id == home)) {

@@ -8,10 +8,12 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{HomeClaims, HomeRole, RecordKey, StoreInstance};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_node_api::{AssignStore, ElectedHome};
+use wattle_mesh_net::NodeView;
+use wattle_node_api::{AssignStore, DeclaredStore};
 use wattle_node_storage::state::Handoff;
 
 use super::StoreAdmin;
+use super::requests::{has_no_home, is_replicated};
 
 /// Maximum wait for the record of a home that has just resigned, and the interval of the checks.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl StoreAdmin {
     /// The declared elected stores at every site that this node knows.
-    pub(crate) fn elected_homes(&self) -> Vec<ElectedHome> {
+    pub(crate) fn elected_homes(&self) -> Vec<DeclaredStore> {
         let desired = self.refresher.fresh_desired_state();
         let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
         let mut holders: BTreeMap<&StoreInstance, Vec<NodeId>> = BTreeMap::new();
@@ -49,7 +51,7 @@ impl StoreAdmin {
                     let problem =
                         Some(format!("`{store}` has no home: it waits for a node with its labels"));
                     let instance = StoreInstance { store, site: None };
-                    all.push(ElectedHome {
+                    all.push(DeclaredStore {
                         instance,
                         per: per.clone(),
                         homes: Vec::new(),
@@ -57,7 +59,7 @@ impl StoreAdmin {
                         replication: None,
                     });
                 }
-                all.extend(states.into_iter().map(|(instance, state)| ElectedHome {
+                all.extend(states.into_iter().map(|(instance, state)| DeclaredStore {
                     homes: holders.get(&instance).cloned().unwrap_or_default(),
                     problem: state.problem(&instance),
                     per: per.clone(),
@@ -79,6 +81,14 @@ impl StoreAdmin {
             (StoreInstance { store: store.clone(), site: request.site }, self.state.id());
         let name = store.to_string();
         ensure!(!self.keyvalue.is_leaving(&name), "`{store}` is being moved or copied");
+        let view = self.state.view()?;
+        let has_replica = |node: &NodeView| {
+            node.runs.components.contains_key(store) && instance.is_used_by(&node.about.labels)
+        };
+        ensure!(
+            !is_replicated(&self.state.desired(), store) || !view.nodes.values().any(has_replica),
+            has_no_home(store)
+        );
         if request.to != me {
             let resigned = HomeRole::Gave { to: request.to, attempt: None };
             return self

@@ -33,6 +33,7 @@ impl StoreAdmin {
     ) -> Result<mpsc::Receiver<MoveStatus>> {
         let (to, name) = (request.to, store.to_string());
         let desired = self.refresher.fresh_desired_state();
+        ensure!(!is_replicated(&desired, store), has_no_home(store));
         ensure!(
             self.home_of(&desired, store) == Some(self.state.id()),
             "`{store}` is not on this node"
@@ -161,6 +162,19 @@ impl StoreAdmin {
 /// Whether an app declares `store` as an embedded store, with or without a home.
 pub(super) fn is_embedded(desired: &DesiredState, store: &ComponentId) -> bool {
     matches!(desired.target(store), Ok(Target::Provider(spec)) if spec.kind.is_stateful())
+}
+
+/// Whether an app declares `store` with replicas.
+pub(super) fn is_replicated(desired: &DesiredState, store: &ComponentId) -> bool {
+    matches!(desired.target(store), Ok(Target::Provider(spec)) if spec.replication.is_some())
+}
+
+/// The refusal to move or assign the home of a replicated store.
+pub(crate) fn has_no_home(store: &ComponentId) -> String {
+    format!(
+        "`{store}` has replicas instead of a home: to move them, change its `on` or the labels of a node; to continue \
+         without a quorum: wattle store take-over {store}"
+    )
 }
 
 /// Whether the record of a move can keep the date of its app's version, which all members must be able to read.

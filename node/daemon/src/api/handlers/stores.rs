@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, IdError};
-use wattle_node_api::{ElectedHome, PlanCopy, PlanMove};
+use wattle_node_api::{DeclaredStore, PlanCopy, PlanMove};
 
 use super::failure;
 use super::links::change_failure;
@@ -18,7 +18,9 @@ use crate::apps::ChangeError;
 use crate::deploy::Deployer;
 use crate::stores::StoreAdmin;
 
-pub(super) async fn elected_homes(State(stores): State<Arc<StoreAdmin>>) -> Json<Vec<ElectedHome>> {
+pub(super) async fn elected_homes(
+    State(stores): State<Arc<StoreAdmin>>,
+) -> Json<Vec<DeclaredStore>> {
     Json(stores.elected_homes())
 }
 

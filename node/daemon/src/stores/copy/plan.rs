@@ -67,6 +67,12 @@ impl<'a> Store<'a> {
     fn find(desired: &DesiredState, view: &View, id: &'a ComponentId) -> Result<Self, ChangeError> {
         let unknown = |why: String| Err(ChangeError::Unknown(why));
         let spec = match desired.target(id) {
+            Ok(Target::Provider(spec)) if spec.replication.is_some() => {
+                return Err(ChangeError::Invalid(format!(
+                    "`{id}` is replicated, which this command does not support: use `wattle store backup` and `wattle \
+                     store restore`, or copy the data before you declare `replicas`"
+                )));
+            }
             Ok(Target::Provider(spec)) if spec.kind.is_key_value() => spec,
             Ok(_) => return unknown(format!("`{id}` is not a key-value store")),
             Err(error) => return unknown(error.message),

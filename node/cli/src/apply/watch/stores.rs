@@ -1,0 +1,86 @@
+//! Waiting until the stores of an app serve: each has its home, or all the replicas for which nodes exist.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use wattle_contracts::id::LabelSelector;
+use wattle_mesh_core::routing::carries;
+use wattle_node_api::{AppInfo, Client, DeclaredStore, NodeInfo, ReplicaRole};
+
+use super::{MAX_START_TIMEOUT, NotRunning, POLL_INTERVAL, START_TIMEOUT, is_alive};
+use crate::output::{selector, shown};
+use crate::store::{declared_stores, find_store};
+
+/// Maximum number of stores that get a note each.
+const MAX_NOTES: usize = 5;
+
+/// Fails if a store that all sites share has no data, and no node that could take it.
+pub(super) fn check_nodes(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
+    let shared = app.providers.iter().filter(|one| one.is_store && one.per.is_none());
+    for store in shared.filter(|one| one.home.is_none() && one.replicas.is_empty()) {
+        if !nodes.iter().any(|node| is_alive(node) && carries(&node.labels, &store.on)) {
+            return Err(NotRunning::NoHome { id: store.id.clone(), on: selector(&store.on) });
+        }
+    }
+    Ok(())
+}
+
+/// Waits for the stores of `app` at the sites that have a live node with the labels `only`, at most `until` the
+/// operator's limit. Returns notes about those that serve with a problem.
+pub(super) async fn until_serving(
+    client: &Client,
+    app: &AppInfo,
+    (nodes, only): (&[NodeInfo], &LabelSelector),
+    until: Option<Instant>,
+) -> Result<Vec<String>> {
+    if app.providers.iter().all(|one| !one.is_store) {
+        return Ok(Vec::new());
+    }
+    let has_contact = |store: &DeclaredStore| {
+        let Some(spec) = app.providers.iter().find(|one| one.id == store.instance.store) else {
+            return false;
+        };
+        let is_at_site = |node: &&NodeInfo| {
+            store.per.is_none()
+                || (store.instance.site.as_ref().is_some_and(|site| site.contains(&node.labels))
+                    && carries(&node.labels, only))
+        };
+        (store.per.is_none() && !spec.replicas.is_empty())
+            || nodes
+                .iter()
+                .filter(is_at_site)
+                .any(|node| is_alive(node) && carries(&node.labels, &spec.on))
+    };
+    let (begun, mut notes) = (Instant::now(), Vec::new());
+    let mut all = declared_stores(client, &[("app", app.name.as_str())]).await?;
+    all.retain(has_contact);
+    for mut store in all {
+        while !serves(&store) {
+            let mut members = store.replication.iter().flat_map(|set| &set.members);
+            let is_copying = members.any(|one| one.reachable && one.role == ReplicaRole::Learner);
+            let timeout = if is_copying { MAX_START_TIMEOUT } else { START_TIMEOUT };
+            if Instant::now() >= until.unwrap_or(begun + timeout) {
+                let late = || format!("{} still lacks replicas", store.instance);
+                let why = shown(&store.problem.clone().unwrap_or_else(late));
+                return Err(NotRunning::StoreNotReady { app: app.name.clone(), why }.into());
+            }
+            tokio::time::sleep(POLL_INTERVAL * 2).await;
+            let found = find_store(client, &store.instance).await?;
+            store = found.ok_or_else(|| NotRunning::Removed(app.name.clone()))?;
+        }
+        // The node's reply to the declaration has named the nodes that are missing.
+        let mut members = store.replication.iter().flat_map(|set| &set.members);
+        if members.any(|one| !one.reachable || one.problem.is_some()) {
+            notes.extend(store.problem.as_deref().map(shown));
+        }
+    }
+    if notes.len() > MAX_NOTES {
+        let more = notes.split_off(MAX_NOTES).len();
+        notes.push(format!("{more} more stores need attention; see: wattle store ls {}", app.name));
+    }
+    Ok(notes)
+}
+
+fn serves(store: &DeclaredStore) -> bool {
+    store.replication.as_ref().map_or(!store.homes.is_empty(), |set| set.settled)
+}

@@ -1,0 +1,116 @@
+//! The changes of a replicated store that a declaration may make.
+
+use futures::future::join_all;
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::manifest::ManifestProvider;
+use wattle_contracts::record::{ProviderSpec, ReplicationMode};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::placement::{Candidate, replica_shortfalls};
+use wattle_mesh_core::routing::carries;
+
+use super::Deployer;
+use super::stores::{HomeStatus, StoreChangeError};
+use crate::apps::Notes;
+use crate::stores::find_switched;
+
+/// Maximum number of nodes that are asked for a replica of an undeclared store.
+const MAX_ASKED: usize = 32;
+
+impl Deployer {
+    /// Checks that the replication of `store` can change from `declared` to `wanted`, and returns notes about the nodes
+    /// that it lacks.
+    pub(super) async fn check_replication(
+        &self,
+        (desired, store): (&DesiredState, &ComponentId),
+        (declared, wanted): (Option<&ProviderSpec>, &ManifestProvider),
+    ) -> Result<Notes, StoreChangeError> {
+        let next = wanted.replication.as_ref().map(|replication| replication.mode);
+        let fixed = |setting| Err(StoreChangeError::Replicated { store: store.clone(), setting });
+        match declared.map(|spec| (spec, spec.replication_mode(), next)) {
+            Some((spec, Some(_), _)) if spec.kind != wanted.kind => return fixed("the contract"),
+            Some((spec, Some(_), _)) if spec.per != wanted.per => return fixed("`per`"),
+            Some((_, Some(mode), Some(next))) if mode != next => {
+                return fixed("`during_partition`");
+            }
+            Some((_, Some(ReplicationMode::EachSide), None)) => {
+                let why = "an each-side store stays one".into();
+                return Err(StoreChangeError::KeepsReplicas { store: store.clone(), why });
+            }
+            Some((spec, Some(_), None)) => self.check_homes_can_serve(desired, store, spec)?,
+            Some((ProviderSpec { node: Some(home), .. }, None, Some(_))) => {
+                if let Some(to) = find_switched(&self.state, &self.providers, *home, store).await {
+                    return Err(StoreChangeError::ReplicatesSwitched { store: store.clone(), to });
+                }
+            }
+            _ => {}
+        }
+        let view = self.state.view().unwrap_or_default();
+        let nodes = view.nodes.values();
+        let nodes: Vec<_> =
+            nodes.map(|node| Candidate { node: node.id, labels: &node.about.labels }).collect();
+        let place = (&wanted.on, wanted.per.as_deref());
+        let lacks =
+            wanted.replication.iter().flat_map(|one| replica_shortfalls(one, place, &nodes));
+        Ok(lacks.map(|why| format!("store `{store}` {why}")).collect())
+    }
+
+    /// Without `replicas`, a store returns to its home at each site.
+    fn check_homes_can_serve(
+        &self,
+        desired: &DesiredState,
+        store: &ComponentId,
+        spec: &ProviderSpec,
+    ) -> Result<(), StoreChangeError> {
+        let refuse = |why| Err(StoreChangeError::KeepsReplicas { store: store.clone(), why });
+        let mut homes = Vec::from_iter(spec.node);
+        if spec.per.is_some() || desired.elected_store(store).is_some() {
+            if spec.per.is_some() && self.state.view().is_ok_and(|view| view.is_partial) {
+                return refuse(
+                    "this node does not see the other sites; ask a node of a hub".into(),
+                );
+            }
+            let declared = desired.unlocalized(&store.app).map(|app| &app.providers);
+            let spec = declared.and_then(|all| all.get(&store.name)).unwrap_or(spec);
+            for (instance, state) in desired.homes().states(store, spec) {
+                let Some(home) = state.home() else {
+                    return refuse(format!("{instance} has no single home to return to"));
+                };
+                homes.push(home);
+            }
+        }
+        for home in homes.into_iter().map(|home| desired.homes().present(home)) {
+            let state = match self.home_status(home) {
+                HomeStatus::Alive => continue,
+                HomeStatus::Unreachable => "unreachable",
+                HomeStatus::Revoked => "revoked",
+            };
+            return refuse(format!(
+                "it would return to node {}, which is {state}",
+                self.name_of(home)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether a known node announces a replica of `store`.
+    pub(super) fn is_announced(&self, store: &ComponentId) -> bool {
+        let view = self.state.view().unwrap_or_default();
+        view.nodes.values().any(|node| node.runs.components.contains_key(store))
+    }
+
+    /// Whether the undeclared `store`, whose last home can't be reached, may have left replicas on other nodes.
+    pub(super) async fn has_left_replicas(
+        &self,
+        store: &ComponentId,
+        wanted: &ManifestProvider,
+        home: NodeId,
+    ) -> bool {
+        if wanted.replication.is_none() || self.home_status(home) == HomeStatus::Alive {
+            return false;
+        }
+        let view = self.state.view().unwrap_or_default();
+        let eligible = view.alive().filter(|node| carries(&node.about.labels, &wanted.on));
+        let asked = eligible.take(MAX_ASKED).map(|node| self.stores.may_have_data(node.id, store));
+        join_all(asked).await.contains(&true)
+    }
+}
