@@ -135,8 +135,8 @@ pub enum Body {
         term: u64,
         /// The point from which the log continues a copy that begins now.
         base: Base,
-        /// The earliest index from which the log continues a copy.
-        floor: u64,
+        /// The earliest point from which the log continues a copy.
+        floor: Position,
     },
     /// Requests a piece of the data.
     Fetch {

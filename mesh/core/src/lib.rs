@@ -14,6 +14,7 @@ pub mod authorization;
 pub mod backlog;
 pub mod cells;
 pub mod clock;
+pub mod consensus;
 pub mod deployment;
 pub mod desired_state;
 pub mod drain;

@@ -1,0 +1,259 @@
+//! One replica of a store in `majority` mode, from its invitation to its removal.
+//!
+//! Consensus is that of the crate `raft`, which only this module knows. Around it are the parts that Raft leaves to its
+//! user: who becomes a member, copies of the data, checksums, sleep, and take-overs. See `docs/decisions/0048`.
+//!
+//! The driver calls any of the input methods, then [`Replica::poll`], and executes the outputs in order.
+
+mod convert;
+mod copy;
+mod lifecycle;
+mod log;
+mod members;
+mod placement;
+mod planner;
+mod ready;
+mod receipts;
+mod receive;
+mod saved;
+mod tenure;
+mod timing;
+mod verify;
+mod work;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raft::{RawNode, StateRole};
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use wattle_contracts::consensus::{
+    Body, Member, MemberStatus, Membership, Message, ReplicaState, ReplicaStatus,
+};
+use wattle_contracts::id::NodeId;
+
+pub use self::lifecycle::TakeOverError;
+use self::log::Log;
+pub use self::placement::{KnownNode, Placement};
+pub use self::receipts::{Recalled, Receipts, RequestTag};
+pub use self::saved::{DiskWrite, Meta, Saved, Standing};
+pub use self::work::{Work, Worked};
+use crate::time::Time;
+
+/// An action for the driver.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Output {
+    /// Send a message to the replica on this node.
+    Send(NodeId, Message),
+    /// Write to the disk, after all earlier writes, and report it with [`Replica::handle_written`]. If a write fails, make
+    /// no later one: drop the replica, end its tenure, and load it again.
+    Write(Box<DiskWrite>),
+    /// Work on the data, and report it with [`Replica::handle_worked`]. There is one at a time.
+    Work(Work),
+    /// The proposal or confirmation with this ticket has succeeded.
+    Done(u64),
+    /// Admit no more requests, let those in progress end, and call [`Replica::handle_drained`].
+    Drain,
+    /// The tenure has ended. All open tickets have failed.
+    Deposed,
+}
+
+/// The saved state of a replica contradicts itself.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the replica's log is invalid: {0}")]
+pub struct InvalidLog(String);
+
+/// The state machine.
+pub struct Replica {
+    node: NodeId,
+    random: SmallRng,
+    /// All that is saved but the entries, which are in `raft`.
+    meta: Meta,
+    raft: RawNode<Log>,
+    /// The committed membership.
+    membership: Membership,
+    /// The last committed entry that is on the local disk.
+    committed: u64,
+    /// The index up to which all members have the log.
+    floor: u64,
+    /// The nodes of the Raft ids that have sent a message lately, and the time of that.
+    heard: BTreeMap<u64, (NodeId, Time)>,
+    disk: Disk,
+    data: work::Data,
+    copy: copy::Copier,
+    tenure: tenure::Tenure,
+    timing: timing::Timing,
+    members: members::Members,
+    verifier: verify::Verifier,
+    out: Vec<Output>,
+}
+
+/// The writes that are under way, and the messages that wait for them.
+#[derive(Default)]
+struct Disk {
+    issued: u64,
+    written: u64,
+    /// The last write before which no message may leave and no work may begin.
+    barrier: u64,
+    /// Pairs of a write and the number of Raft's `Ready`.
+    readies: VecDeque<(u64, u64)>,
+    held: Vec<(u64, NodeId, Message)>,
+}
+
+impl Replica {
+    /// The replica on `node` as it was `saved`. With the default, the node has none yet. `seed` must be random.
+    pub fn new(now: Time, node: NodeId, saved: Saved, seed: u64) -> Result<Self, InvalidLog> {
+        let Saved { meta, entries } = saved;
+        let mut random = SmallRng::seed_from_u64(seed);
+        let raft = log::start(&meta, entries)?;
+        Ok(Self {
+            node,
+            membership: meta.base.membership.clone(),
+            committed: meta.base.position.index,
+            floor: 0,
+            heard: BTreeMap::new(),
+            disk: Disk::default(),
+            data: work::Data::new(&meta, raft.raft.raft_log.last_index()),
+            copy: copy::Copier::default(),
+            tenure: tenure::Tenure::default(),
+            timing: timing::Timing::new(now, &mut random),
+            members: members::Members::default(),
+            verifier: verify::Verifier::default(),
+            out: Vec::new(),
+            random,
+            meta,
+            raft,
+        })
+    }
+
+    /// Does the work that is due, and returns the actions. Call it after inputs, and at [`Self::next_deadline`].
+    pub fn poll(&mut self, now: Time) -> Vec<Output> {
+        self.tick(now);
+        if self.is_active() {
+            self.begin_confirmation();
+            self.process_ready(now);
+            self.advance_tenure(now);
+            self.advance_members(now);
+            self.advance_verification(now);
+            self.process_ready(now);
+        }
+        self.advance_copy(now);
+        self.advance_work(now);
+        std::mem::take(&mut self.out)
+    }
+
+    /// The next time at which [`Self::poll`] has work.
+    pub fn next_deadline(&self) -> Time {
+        let leading = self.members.deadline().min(self.verifier.deadline());
+        let leading = if self.is_leader() { leading } else { Time::NEVER };
+        self.timing.deadline().min(self.data.deadline()).min(leading)
+    }
+
+    /// The state that is saved, or is being saved.
+    pub fn meta(&self) -> &Meta {
+        &self.meta
+    }
+
+    /// The committed members.
+    pub fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// Whether it is Raft's leader. It serves the store only from [`Work::Lead`] on.
+    pub fn is_leader(&self) -> bool {
+        self.is_active() && self.raft.raft.state == StateRole::Leader
+    }
+
+    /// The node that leads, as far as this replica knows.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.node_of(self.raft.raft.leader_id).filter(|_| self.is_active())
+    }
+
+    /// Its report; `None` if the node has no replica.
+    pub fn status(&self) -> Option<ReplicaStatus> {
+        let state = match self.meta.standing {
+            Standing::Absent | Standing::Retired | Standing::Dissolved => return None,
+            Standing::Member if self.tenure.is_serving() => ReplicaState::Leader,
+            Standing::Member | Standing::Dissolving => ReplicaState::Follower,
+            Standing::Joining | Standing::Copying { .. } => ReplicaState::Copying,
+            Standing::Detached { .. } if self.meta.fenced_by.is_none() => ReplicaState::Detached,
+            Standing::Detached { .. } | Standing::Leaving { .. } => ReplicaState::Fenced,
+        };
+        let commit = self.raft.raft.raft_log.committed;
+        let status = |member: &Member| MemberStatus {
+            member: *member,
+            lag: self.is_leader().then(|| commit.saturating_sub(self.matched(member.id))),
+        };
+        Some(ReplicaStatus {
+            state,
+            is_tiebreaker: self.meta.is_tiebreaker,
+            lineage: self.meta.lineage,
+            leader: self.leader(),
+            members: self.membership.members.iter().map(status).collect(),
+            last: self.log().last(),
+            commit,
+            has_data: self.has_data(),
+            verified: self.verifier.passes(),
+            problem: self.data.problem().or(self.verifier.problem()).map(str::to_owned),
+        })
+    }
+
+    /// Whether it takes part in Raft.
+    fn is_active(&self) -> bool {
+        use Standing::{Copying, Joining, Member};
+        matches!(self.meta.standing, Joining | Copying { .. } | Member) && self.data.is_open()
+    }
+
+    fn log(&self) -> &Log {
+        self.raft.store()
+    }
+
+    /// The last index that the leader knows the member `id` to have.
+    fn matched(&self, id: u64) -> u64 {
+        self.raft.raft.prs().get(id).map_or(0, |progress| progress.matched)
+    }
+
+    fn node_of(&self, id: u64) -> Option<NodeId> {
+        let member = self.membership.get(id).map(|member| member.node);
+        member.or_else(|| self.heard.get(&id).map(|(node, _)| *node))
+    }
+
+    /// The other members.
+    fn others(&self) -> Vec<Member> {
+        self.membership.members.iter().filter(|one| one.id != self.meta.id).copied().collect()
+    }
+
+    /// Sends `body` to the replica `to` on `node`, once all changes of this replica's identity and vote are on disk.
+    fn send(&mut self, (node, to): (NodeId, u64), body: Body) {
+        self.send_after(self.disk.barrier, (node, to), body);
+    }
+
+    fn send_after(&mut self, write: u64, (node, to): (NodeId, u64), body: Body) {
+        let lineage = self.meta.fenced_by.unwrap_or(self.meta.lineage);
+        let message = Message { lineage, from: self.meta.id, to, body };
+        if write <= self.disk.written {
+            self.out.push(Output::Send(node, message));
+        } else if self.disk.held.len() < MAX_HELD {
+            self.disk.held.push((write, node, message));
+        }
+    }
+
+    /// Writes the metadata, and `entries` that are already in the log.
+    fn write(&mut self, entries: &[raft::eraftpb::Entry]) {
+        self.disk.issued += 1;
+        self.out.push(Output::Write(Box::new(DiskWrite {
+            number: self.disk.issued,
+            meta: self.meta.clone(),
+            entries: entries.iter().map(convert::entry_from_raft).collect(),
+            last: self.log().last().index,
+        })));
+    }
+
+    /// Writes the metadata before anything else happens.
+    fn save(&mut self) {
+        self.write(&[]);
+        self.disk.barrier = self.disk.issued;
+    }
+}
+
+/// The maximum number of messages that wait for the disk. More are dropped.
+const MAX_HELD: usize = 4096;

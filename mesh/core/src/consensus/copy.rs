@@ -1,0 +1,195 @@
+//! Copies the data to a replica that the log can't bring up to date.
+//!
+//! The receiver fetches piece after piece while the data changes, and then replays the log from the point at which the copy
+//! began. It saves its cursor now and then, so a copy resumes after a restart, also from another leader.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use wattle_contracts::consensus::{Base, Body, Position, RaftKind};
+use wattle_contracts::id::NodeId;
+
+use super::{Meta, Replica, Standing, convert};
+use crate::time::Time;
+
+/// The size of a piece, in bytes. It doubles while pieces arrive quickly.
+const MIN_PIECE: u32 = 32 << 10;
+const MAX_PIECE: u32 = 4 << 20;
+const QUICK: Duration = Duration::from_millis(250);
+
+/// The timeout of a request for a piece. It doubles with each that is not answered.
+const MIN_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_TIMEOUT: Duration = Duration::from_secs(16);
+
+/// The maximum number of pieces that wait to be written.
+const MAX_WAITING: usize = 2;
+
+/// Both ends of copies.
+#[derive(Default)]
+pub(super) struct Copier {
+    /// The pieces that members have requested from this replica.
+    pub(super) requests: VecDeque<PieceRequest>,
+    /// The pieces that have arrived, each with the cursor after it.
+    pub(super) pieces: VecDeque<(Bytes, Option<Vec<u8>>)>,
+    /// The cursor after the last piece that is written and not flushed.
+    pub(super) written: Option<Option<Vec<u8>>>,
+    fetch: Option<Fetch>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct PieceRequest {
+    pub(super) from: (NodeId, u64),
+    pub(super) index: u64,
+    pub(super) cursor: Vec<u8>,
+    pub(super) size: usize,
+}
+
+struct Fetch {
+    /// `None` after the last piece.
+    cursor: Option<Vec<u8>>,
+    size: u32,
+    timeout: Duration,
+    /// The time of the open request, and the leader that it went to.
+    sent: Option<(Time, u64)>,
+}
+
+impl Replica {
+    /// Offers a copy to the members that need entries which the log no longer has.
+    pub(super) fn offer_copies(&mut self, now: Time) {
+        let (floor, index) = (self.log().base(), self.data.applied());
+        let Ok(applied_term) = self.raft.raft.raft_log.term(index) else { return };
+        if self.membership.index > index {
+            return;
+        }
+        for member in self.others() {
+            let next = self.raft.raft.prs().get(member.id).map(|progress| progress.next_idx);
+            if next.is_some_and(|next| next <= floor.index) && self.is_responsive(now, member.id) {
+                let position = Position { term: applied_term, index };
+                let base = Base { position, membership: self.membership.clone() };
+                let term = self.raft.raft.term;
+                self.send((member.node, member.id), Body::Offer { term, base, floor });
+            }
+        }
+    }
+
+    pub(super) fn handle_offer(
+        &mut self,
+        now: Time,
+        leader: (NodeId, u64),
+        term: u64,
+        base: Base,
+        floor: Position,
+    ) {
+        let is_valid = (1..=convert::MAX_NUMBER).contains(&base.position.index)
+            && (1..=base.position.index).contains(&floor.index)
+            && floor.term > 0
+            && (floor.term..=term).contains(&base.position.term)
+            && base.membership.get(self.meta.id).is_some();
+        if !is_valid || self.raft.raft.term != term || self.raft.raft.leader_id != leader.1 {
+            return;
+        }
+        let log = &self.raft.raft.raft_log;
+        let has_floor = log.committed >= floor.index || log.match_term(floor.index, floor.term);
+        match &self.meta.standing {
+            Standing::Member if has_floor => {
+                self.process_ready(now);
+                self.acknowledge(leader, floor.index);
+            }
+            Standing::Copying { base: own, .. } if own.position.index >= floor.index => {}
+            _ if has_floor => {}
+            _ => self.enter(Standing::Copying { base, cursor: None }),
+        }
+    }
+
+    /// Tells the leader that this replica has its log up to `index`.
+    fn acknowledge(&mut self, leader: (NodeId, u64), index: u64) {
+        let response = convert::plain(RaftKind::AppendResponse, self.meta.term, index, 0);
+        self.send_after(self.disk.issued, leader, Body::Raft(response));
+    }
+
+    pub(super) fn handle_fetch(
+        &mut self,
+        from: (NodeId, u64),
+        index: u64,
+        cursor: Vec<u8>,
+        size: u32,
+    ) {
+        if self.meta.standing == Standing::Member && self.data.applied() >= index {
+            let size = size.min(MAX_PIECE) as usize;
+            self.copy.requests.retain(|request| request.from != from);
+            self.copy.requests.push_back(PieceRequest { from, index, cursor, size });
+        }
+    }
+
+    pub(super) fn handle_piece(
+        &mut self,
+        now: Time,
+        (index, cursor): (u64, &[u8]),
+        (effect, next): (Bytes, Option<Vec<u8>>),
+        newest: u64,
+    ) {
+        let Standing::Copying { base, .. } = &self.meta.standing else { return };
+        let Some(fetch) = &mut self.copy.fetch else { return };
+        if index != base.position.index || fetch.cursor.as_deref() != Some(cursor) {
+            return;
+        }
+        if let Some((sent, _)) = fetch.sent.take() {
+            let size = if now.since(sent) < QUICK { fetch.size * 2 } else { fetch.size / 4 * 3 };
+            fetch.size = size.clamp(MIN_PIECE, MAX_PIECE);
+            fetch.timeout = (4 * now.since(sent)).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
+        }
+        fetch.cursor.clone_from(&next);
+        self.meta.whole_from = self.meta.whole_from.max(newest);
+        self.copy.pieces.push_back((effect, next));
+    }
+
+    /// Requests the next piece.
+    pub(super) fn advance_copy(&mut self, now: Time) {
+        let Standing::Copying { base, cursor: Some(cursor) } = &self.meta.standing else { return };
+        let (index, leader) = (base.position.index, self.raft.raft.leader_id);
+        let Some(node) = self.leader().filter(|_| self.copy.pieces.len() < MAX_WAITING) else {
+            return;
+        };
+        let fetch = self.copy.fetch.get_or_insert_with(|| Fetch {
+            cursor: Some(cursor.clone()),
+            size: MIN_PIECE,
+            timeout: MIN_TIMEOUT,
+            sent: None,
+        });
+        match fetch.sent {
+            Some((sent, to)) if to == leader && now.since(sent) < fetch.timeout => return,
+            Some(_) => {
+                (fetch.size, fetch.timeout) = (MIN_PIECE, MAX_TIMEOUT.min(2 * fetch.timeout))
+            }
+            None => {}
+        }
+        let Some(cursor) = fetch.cursor.clone() else { return };
+        fetch.sent = Some((now, leader));
+        let size = fetch.size;
+        self.send((node, leader), Body::Fetch { index, cursor, size });
+    }
+
+    /// Saves the progress of the copy after a flush, and ends it after the last piece.
+    pub(super) fn save_copy(&mut self, now: Time) {
+        let Standing::Copying { base, cursor } = &mut self.meta.standing else { return };
+        match self.copy.written.take() {
+            None => {}
+            Some(Some(next)) => {
+                *cursor = Some(next);
+                self.write(&[]);
+            }
+            Some(None) => {
+                let (base, leader) = (base.clone(), self.leader());
+                let (index, leader) =
+                    (base.position.index, leader.zip(Some(self.raft.raft.leader_id)));
+                self.process_ready(now);
+                let (standing, commit, applied) = (Standing::Member, index, index);
+                let meta = Meta { standing, commit, applied, base, ..self.meta.clone() };
+                self.restart(Meta { last_effect: index, ..meta }, Vec::new());
+                self.save();
+                leader.into_iter().for_each(|leader| self.acknowledge(leader, index));
+            }
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Executes the leader's [plan](super::planner) for the members.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raft::eraftpb::ConfChangeV2;
+use wattle_contracts::consensus::{Body, EntryKind, Member, Membership};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::trust::UnixMillis;
+
+use super::planner::{Planner, Seen, Step};
+use super::{Placement, Replica, Standing, convert, ready};
+use crate::time::Time;
+
+/// The interval of invitations at first, and after a node has ignored them for `INVITE_TIME`.
+const INVITE_INTERVAL: Duration = Duration::from_millis(100);
+const SLOW_INVITE_INTERVAL: Duration = Duration::from_secs(1);
+const INVITE_TIME: Duration = Duration::from_secs(10);
+
+/// The silence after which a learner makes way for another node.
+const STALL_TIME: Duration = Duration::from_secs(60);
+
+/// The number of entries that a member may lack to count as current.
+const MAX_LAG: u64 = 256;
+
+/// The silence up to which a member may become the next leader.
+const SUCCESSOR_SILENCE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Members {
+    /// `None` while the store is not declared.
+    placement: Option<Placement>,
+    is_due: bool,
+    is_busy: bool,
+    lost: BTreeSet<u64>,
+    invitation: Option<Invitation>,
+    ignoring: Vec<NodeId>,
+    /// The time of the last change of members, or at which this replica began to lead.
+    changed: Option<Time>,
+}
+
+struct Invitation {
+    node: NodeId,
+    is_tiebreaker: bool,
+    began: Time,
+    next: Time,
+    /// The Raft id under which the node has accepted.
+    id: Option<u64>,
+}
+
+impl Members {
+    pub(super) fn reconsider(&mut self) {
+        self.is_due = true;
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        !self.is_busy && self.lost.is_empty()
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.invitation.as_ref().map_or(Time::NEVER, |invitation| invitation.next)
+    }
+
+    /// Drops the state of a leader.
+    pub(super) fn forget(&mut self) {
+        (self.invitation, self.changed, self.is_busy) = (None, None, false);
+    }
+}
+
+impl Replica {
+    /// Sets the nodes on which the store should have replicas; `None` while it is not declared.
+    pub fn set_placement(&mut self, now: Time, placement: Option<Placement>) {
+        let before = std::mem::replace(&mut self.members.placement, placement);
+        let Some(after) = &self.members.placement else { return };
+        let facts = |placement: &Placement| {
+            let of = |one: &Member| {
+                (placement.candidate(one.node).cloned(), placement.revoked.contains(&one.node))
+            };
+            let members: Vec<_> = self.membership.members.iter().map(of).collect();
+            (members, placement.replicas, placement.has_tiebreaker, placement.dissolves)
+        };
+        if before.is_none_or(|before| facts(&before) != facts(after)) {
+            self.wake(now);
+        }
+        self.members.reconsider();
+    }
+
+    pub(super) fn handle_join(&mut self, now: Time, (node, id): (NodeId, u64)) {
+        let is_valid = id != 0 && self.membership.get(id).is_none();
+        if let Some(invitation) = &mut self.members.invitation
+            && invitation.node == node
+            && is_valid
+        {
+            invitation.id = Some(id);
+            self.members.reconsider();
+            self.wake(now);
+        }
+    }
+
+    pub(super) fn handle_lost(&mut self, now: Time, id: u64) {
+        self.members.lost.insert(id);
+        self.members.reconsider();
+        self.wake(now);
+    }
+
+    /// Takes a committed membership.
+    pub(super) fn handle_membership(&mut self, now: Time, next: Membership) {
+        let before = std::mem::replace(&mut self.membership, next);
+        self.members.lost.retain(|id| self.membership.get(*id).is_some());
+        self.members.reconsider();
+        if self.is_leader() {
+            self.members.changed = Some(now);
+            for member in before.members {
+                if self.membership.get(member.id).is_none() {
+                    self.send((member.node, member.id), Body::Removed(self.membership.index));
+                }
+            }
+        } else if self.membership.get(self.meta.id).is_none() {
+            self.leave();
+        }
+    }
+
+    pub(super) fn advance_members(&mut self, now: Time) {
+        if !std::mem::take(&mut self.members.is_due) && now < self.members.deadline() {
+            return;
+        }
+        if self.is_last_voter() {
+            // All committed entries needed this replica, so nothing is lost.
+            _ = self.take_over(now, UnixMillis(self.meta.lineage.began));
+            return self.members.lost.clear();
+        }
+        if !self.is_leader() {
+            return;
+        }
+        let changed = *self.members.changed.get_or_insert(now);
+        let raft = &self.raft.raft;
+        let is_free = !raft.has_pending_conf() && raft.commit_to_current_term();
+        self.members.is_busy = true;
+        let invitation = self.members.invitation.take();
+        if self.tenure.is_handing_over() {
+            return;
+        }
+        if self.shuns_lead() && self.hand_over_to_best(now) || !is_free {
+            return;
+        }
+        self.members.is_busy = false;
+        let members: Vec<Seen> =
+            self.membership.members.iter().map(|one| self.seen(now, changed, *one)).collect();
+        let Some(placement) = &self.members.placement else { return };
+        let (me, ignoring) = (self.meta.id, &self.members.ignoring);
+        let steps: Vec<_> =
+            Planner { placement, me, members: &members, ignoring }.steps().collect();
+        for step in steps {
+            match step {
+                Step::Invite(node, is_tiebreaker) => {
+                    return self.invite(now, (node, is_tiebreaker), invitation);
+                }
+                Step::Change(members) => return self.propose_members(now, members),
+                Step::HandOver if !self.hand_over_to_best(now) => continue,
+                Step::HandOver => {}
+                Step::Dissolve => self.hand_over(now, None),
+            }
+            self.members.is_busy = true;
+            return self.wake(now);
+        }
+    }
+
+    /// Whether the only other voter can never vote again.
+    fn is_last_voter(&self) -> bool {
+        let is_gone = |one: &Member| {
+            let revoked = self.members.placement.iter().flat_map(|placement| &placement.revoked);
+            self.members.lost.contains(&one.id) || revoked.copied().any(|node| node == one.node)
+        };
+        let (me, others): (Vec<&Member>, Vec<_>) =
+            self.membership.voters().partition(|one| one.id == self.meta.id);
+        let is_change = |entry| matches!(convert::kind(entry), EntryKind::Members(_));
+        self.meta.standing == Standing::Member
+            && me.len() == 1
+            && matches!(*others, [other] if is_gone(other))
+            && !self.log().after(self.membership.index).any(is_change)
+    }
+
+    fn seen(&self, now: Time, changed: Time, member: Member) -> Seen {
+        let (matched, log) = (self.matched(member.id), self.log());
+        Seen {
+            member,
+            is_responsive: self.is_responsive(now, member.id),
+            is_current: matched >= log.base().index && matched + MAX_LAG >= log.last().index,
+            is_lost: self.members.lost.contains(&member.id),
+            is_stalled: self.silence(now, member.id).min(now.since(changed)) > STALL_TIME,
+        }
+    }
+
+    /// Begins a handover to the replica that can lead soonest, if there is one.
+    fn hand_over_to_best(&mut self, now: Time) -> bool {
+        let placement = self.members.placement.as_ref();
+        let candidate = |one: &Member| placement.and_then(|known| known.candidate(one.node));
+        let able = self.others().into_iter().filter(|one| {
+            one.is_voter
+                && !one.is_tiebreaker
+                && self.silence(now, one.id) < SUCCESSOR_SILENCE
+                && self.matched(one.id) + MAX_LAG >= self.committed
+                && self.matched(one.id) >= self.log().base().index
+                && candidate(one).is_none_or(|candidate| candidate.is_alive)
+        });
+        let fits = |one: &Member| candidate(one).is_none_or(|it| it.as_tiebreaker == Some(false));
+        let best = able.max_by_key(|one| (fits(one), self.matched(one.id)));
+        best.inspect(|best| self.hand_over(now, Some(best.id))).is_some()
+    }
+
+    fn invite(
+        &mut self,
+        now: Time,
+        (node, is_tiebreaker): (NodeId, bool),
+        last: Option<Invitation>,
+    ) {
+        let last = last.filter(|last| (last.node, last.is_tiebreaker) == (node, is_tiebreaker));
+        let mut invitation =
+            last.unwrap_or(Invitation { node, is_tiebreaker, began: now, next: now, id: None });
+        let ignoring = &mut self.members.ignoring;
+        if let Some(id) = invitation.id {
+            ignoring.retain(|other| *other != node);
+            let learner = Member { id, node, is_voter: false, is_tiebreaker };
+            let members = self.membership.members.iter().copied().chain([learner]).collect();
+            return self.propose_members(now, members);
+        }
+        if now.since(invitation.began) >= INVITE_TIME {
+            let known = self.members.placement.as_ref();
+            ignoring.retain(|other| {
+                *other != node && known.is_some_and(|known| known.candidate(*other).is_some())
+            });
+            ignoring.push(node);
+            invitation.began = now;
+        }
+        if invitation.next <= now {
+            let is_slow = ignoring.contains(&node);
+            invitation.next =
+                now.plus(if is_slow { SLOW_INVITE_INTERVAL } else { INVITE_INTERVAL });
+            self.send((node, 0), Body::Invite { is_tiebreaker });
+        }
+        self.members.invitation = Some(invitation);
+    }
+
+    fn propose_members(&mut self, now: Time, members: Vec<Member>) {
+        let change: ConfChangeV2 = ready::change(&self.membership, &members);
+        let context = convert::new_entry(&EntryKind::Members(members), Default::default()).context;
+        _ = self.raft.propose_conf_change(context.to_vec(), change);
+        self.members.is_busy = true;
+        self.wake(now);
+    }
+}

@@ -1,0 +1,92 @@
+//! The nodes on which a store should have replicas.
+
+use wattle_contracts::id::{LabelCondition as _, Labels, NodeId};
+use wattle_contracts::record::{ProviderSpec, StoreInstance};
+
+/// A node of the mesh, by the first key that it had.
+#[derive(Debug, Clone, Copy)]
+pub struct KnownNode<'a> {
+    /// The node.
+    pub id: NodeId,
+    /// Its labels.
+    pub labels: &'a Labels,
+    /// Whether it is alive and can be reached.
+    pub is_alive: bool,
+}
+
+/// The declaration of a store, applied to the known nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Placement {
+    pub(super) replicas: usize,
+    pub(super) has_tiebreaker: bool,
+    /// The store's home, which keeps a replica if any is to be removed.
+    pub(super) home: Option<NodeId>,
+    /// Whether the store is to become an unreplicated one on its home.
+    pub(super) dissolves: bool,
+    /// The known nodes, the preferred ones first.
+    pub(super) nodes: Vec<Candidate>,
+    pub(super) revoked: Vec<NodeId>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Candidate {
+    pub(super) node: NodeId,
+    /// Whether it is eligible as a tiebreaker or as a replica; `None` if as neither.
+    pub(super) as_tiebreaker: Option<bool>,
+    pub(super) is_alive: bool,
+    /// Its value of the label `spread`.
+    pub(super) zone: Option<String>,
+}
+
+impl Placement {
+    /// The placement of `instance`, which `spec` declares for all sites. `revoked` must include the revoked members.
+    pub fn new<'a>(
+        instance: &StoreInstance,
+        (spec, home): (&ProviderSpec, Option<NodeId>),
+        known: impl Iterator<Item = KnownNode<'a>>,
+        revoked: Vec<NodeId>,
+    ) -> Self {
+        let replication = spec.replication.as_deref();
+        let spread = replication.and_then(|replication| replication.spread.as_ref());
+        let candidate = |node: KnownNode<'_>| Candidate {
+            node: node.id,
+            as_tiebreaker: match replication {
+                None => (Some(node.id) == home).then_some(false),
+                Some(_) => Self::role(instance, spec, node.labels),
+            },
+            is_alive: node.is_alive,
+            zone: spread.and_then(|label| node.labels.get(label)).cloned(),
+        };
+        let mut nodes: Vec<_> =
+            known.filter(|node| !revoked.contains(&node.id)).map(candidate).collect();
+        let seed = mix(0, instance.to_string().as_bytes());
+        nodes.sort_by_cached_key(|one| (Some(one.node) != home, mix(seed, one.node.as_bytes())));
+        Self {
+            replicas: replication.map_or(1, |replication| replication.replicas as usize),
+            has_tiebreaker: replication.is_some_and(|one| one.tiebreaker.is_some()),
+            home,
+            dissolves: replication.is_none(),
+            nodes,
+            revoked,
+        }
+    }
+
+    /// Whether a node with `labels` is eligible as a tiebreaker of `instance`, or as a replica; `None` if as neither.
+    pub fn role(instance: &StoreInstance, spec: &ProviderSpec, labels: &Labels) -> Option<bool> {
+        if instance.is_used_by(labels) && spec.on.matches(labels) {
+            return Some(false);
+        }
+        spec.replication.as_ref()?.tiebreaker.as_ref()?.matches(labels).then_some(true)
+    }
+
+    pub(super) fn candidate(&self, node: NodeId) -> Option<&Candidate> {
+        self.nodes.iter().find(|candidate| candidate.node == node)
+    }
+}
+
+/// FNV-1a with a final shuffle, for rendezvous hashing.
+fn mix(seed: u64, bytes: &[u8]) -> u64 {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = bytes.iter().fold(seed ^ 0xcbf2_9ce4_8422_2325, step);
+    (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}

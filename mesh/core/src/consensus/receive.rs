@@ -1,0 +1,129 @@
+//! Checks and dispatches the messages of other replicas.
+
+use wattle_contracts::consensus::{Body, Message, RaftKind, RaftMessage};
+use wattle_contracts::id::NodeId;
+
+use super::convert::{self, MAX_NUMBER};
+use super::{Replica, Standing};
+use crate::time::Time;
+
+/// The maximum number of senders that are remembered.
+const MAX_HEARD: usize = 64;
+
+impl Replica {
+    /// Handles a message from `node`, which the driver has found to be a member or eligible as one.
+    pub fn handle_message(&mut self, now: Time, node: NodeId, message: Message) {
+        let Message { lineage, from, to, body } = message;
+        let sender = (node, from);
+        let known = self.meta.fenced_by.unwrap_or(self.meta.lineage);
+        let is_absent = self.meta.standing == Standing::Absent;
+        if node == self.node || lineage.generation > MAX_NUMBER {
+            return;
+        }
+        if !is_absent && known.fences(&lineage) {
+            return self.send(sender, Body::Ping);
+        }
+        if !is_absent && lineage.fences(&known) {
+            self.fence(lineage);
+        }
+        match body {
+            Body::Invite { is_tiebreaker } => {
+                return self.handle_invite(now, sender, (lineage, is_tiebreaker));
+            }
+            Body::Removed(index) => return self.handle_removed(to, index),
+            _ => {}
+        }
+        let is_gone = !self.meta.standing.owns_data()
+            || matches!(self.meta.standing, Standing::Detached { .. } | Standing::Leaving { .. });
+        if self.meta.standing == Standing::Dissolved && lineage == known && from != 0 {
+            return self.send(sender, Body::Removed(self.membership.index));
+        }
+        if to != 0 && (is_gone || to != self.meta.id) {
+            if matches!(body, Body::Raft(_)) {
+                let lost = Message { lineage, from: to, to: from, body: Body::Lost };
+                self.disk.held.push((self.disk.barrier, node, lost));
+                self.handle_written(self.disk.written);
+            }
+            return;
+        }
+        if !self.is_active() {
+            return;
+        }
+        if body == Body::Join {
+            return self.handle_join(now, sender);
+        }
+        match self.membership.get(from) {
+            Some(member) if member.node != node => return,
+            None if self.tenure.is_serving() && body != Body::Lost && from != 0 => {
+                self.send(sender, Body::Removed(self.membership.index));
+            }
+            _ => {}
+        }
+        if from != 0 && from != self.meta.id && to != 0 {
+            self.handle_from_replica(now, sender, body);
+        }
+    }
+
+    fn handle_from_replica(&mut self, now: Time, sender: (NodeId, u64), body: Body) {
+        let (node, from) = sender;
+        let is_member = self.membership.get(from).is_some();
+        match body {
+            Body::Raft(message) => {
+                if self.heard.len() >= MAX_HEARD {
+                    self.heard.retain(|id, _| self.membership.get(*id).is_some());
+                }
+                self.heard.insert(from, (node, now));
+                self.handle_raft(now, from, message);
+            }
+            Body::Offer { term, base, floor } => self.handle_offer(now, sender, term, base, floor),
+            Body::Fetch { index, cursor, size } if is_member => {
+                self.handle_fetch(sender, index, cursor, size);
+            }
+            Body::Piece { index, cursor, effect, next, newest } => {
+                self.handle_piece(now, (index, &cursor), (effect, next), newest);
+            }
+            Body::Sleep { term, commit } => self.handle_sleep(now, from, term, commit),
+            Body::Ping if is_member && self.is_leader() => self.wake(now),
+            Body::Lost if is_member => self.handle_lost(now, from),
+            Body::Checksum(index, sum) if is_member => self.handle_checksum(from, index, sum),
+            Body::Diverged if from == self.raft.raft.leader_id => self.detach(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn handle_raft(&mut self, now: Time, from: u64, message: RaftMessage) {
+        let RaftMessage { kind, term, position, commit, .. } = message;
+        let numbers = [term, position.index, commit.index, message.rejection.unwrap_or(0)];
+        if term == 0 || numbers.iter().any(|number| *number > MAX_NUMBER) {
+            return;
+        }
+        let (raft, is_member) = (&self.raft.raft, self.meta.standing == Standing::Member);
+        let (last, is_current) = (raft.raft_log.last_index(), term >= raft.term);
+        let is_valid = match kind {
+            RaftKind::Append => {
+                position.index > 0
+                    && (1..=term).contains(&position.term)
+                    && convert::is_contiguous(position, &message.entries, term)
+                    // The log of a replica without data stays as it is. Its refusal makes the leader offer a copy.
+                    && (is_member || !raft.raft_log.match_term(position.index, position.term))
+            }
+            RaftKind::AppendResponse => position.index <= last,
+            // The leader knows that this replica had more entries, so its disk has gone back in time.
+            RaftKind::Heartbeat if is_current && commit.index > last => return self.give_up(true),
+            RaftKind::TimeoutNow => is_member && !self.shuns_lead(),
+            _ => true,
+        };
+        if !is_valid {
+            return;
+        }
+        if is_current && matches!(kind, RaftKind::Append | RaftKind::Heartbeat) {
+            self.floor = message.floor;
+        }
+        self.note_message(now, from, &message);
+        if let Some(message) = convert::message_to_raft(message, from, self.meta.id) {
+            // Raft refuses responses from replicas that are no members.
+            _ = self.raft.step(message);
+        }
+        self.check_tenure();
+    }
+}

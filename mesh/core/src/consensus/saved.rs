@@ -1,0 +1,132 @@
+//! The state of a replica on disk.
+
+use serde::{Deserialize, Serialize};
+use wattle_contracts::consensus::{Base, Entry, Lineage};
+
+/// All that a replica has on disk, apart from the data.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Saved {
+    /// Its metadata.
+    pub meta: Meta,
+    /// The entries after the base.
+    pub entries: Vec<Entry>,
+}
+
+/// The identity of a replica, and its progress.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Meta {
+    /// Its place in its life cycle.
+    pub standing: Standing,
+    /// The lineage of its data.
+    pub lineage: Lineage,
+    /// A later lineage that it has heard of.
+    pub fenced_by: Option<Lineage>,
+    /// Its Raft id.
+    pub id: u64,
+    /// Whether it never serves the store.
+    pub is_tiebreaker: bool,
+    /// Raft's current term.
+    pub term: u64,
+    /// Its vote in that term.
+    pub vote: u64,
+    /// An index that is committed.
+    pub commit: u64,
+    /// The index up to which the data on disk has all effects. It may have later ones.
+    pub applied: u64,
+    /// The index from which the data is whole again after a copy.
+    pub whole_from: u64,
+    /// The index of the last entry with an effect that has left the log.
+    pub last_effect: u64,
+    /// The start of the log.
+    pub base: Base,
+}
+
+/// The place of a replica in its life cycle.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// The node has never had a replica.
+    #[default]
+    Absent,
+    /// It has accepted an invitation, and has no data.
+    Joining,
+    /// It copies the data. It votes by its old log, which can't win an election.
+    Copying {
+        /// The point from which the log continues the copy.
+        base: Base,
+        /// The start of the next piece; `None` until the old data is deleted.
+        cursor: Option<Vec<u8>>,
+    },
+    /// It has the data and the log.
+    Member,
+    /// It has given up its Raft id for good, and keeps its data until a leader is found.
+    Detached {
+        /// Whether the data is complete and sound.
+        has_data: bool,
+        /// Whether the data comes from a backup, so that the log may not fit it.
+        is_restored: bool,
+    },
+    /// It deletes its data.
+    Leaving {
+        /// Whether the data is first copied to another store, because no other node may have it.
+        sets_aside: bool,
+    },
+    /// It has deleted its data.
+    Retired,
+    /// It is the last replica, and becomes an unreplicated store.
+    Dissolving,
+    /// Its data is an unreplicated store.
+    Dissolved,
+}
+
+/// One atomic change of a replica's [`Saved`] state.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DiskWrite {
+    /// Its number, which grows with each write.
+    pub number: u64,
+    /// The new metadata. Entries up to its base are deleted.
+    pub meta: Meta,
+    /// The entries to insert or replace.
+    pub entries: Vec<Entry>,
+    /// The index of the last entry. Later ones are deleted.
+    pub last: u64,
+}
+
+impl Standing {
+    /// Whether the data under the store's name is a replica's, so that the embedded backend must not use it.
+    pub fn owns_data(&self) -> bool {
+        !matches!(self, Self::Absent | Self::Retired | Self::Dissolved)
+    }
+}
+
+impl Meta {
+    /// Takes the vote of a replica that was restored from a backup: it may have forgotten votes and entries.
+    pub fn mark_restored(&mut self) {
+        let has_data = match self.standing {
+            Standing::Member | Standing::Dissolving => self.applied >= self.whole_from,
+            Standing::Detached { has_data, .. } => has_data,
+            Standing::Joining | Standing::Copying { .. } => false,
+            _ => return,
+        };
+        self.standing = Standing::Detached { has_data, is_restored: true };
+    }
+
+    /// The state of a replica with this metadata whose entries can't be read.
+    pub fn without_log(mut self) -> Saved {
+        if self.standing.owns_data() {
+            self.standing = Standing::Detached { has_data: false, is_restored: false };
+        }
+        (self.commit, self.applied) = (self.base.position.index, self.base.position.index);
+        Saved { meta: self, entries: Vec::new() }
+    }
+}
+
+impl Saved {
+    /// Makes the change that `write` describes.
+    pub fn apply(&mut self, write: DiskWrite) {
+        let end = write.entries.first().map_or(write.last + 1, |first| first.position.index);
+        let kept = write.meta.base.position.index + 1..end;
+        self.entries.retain(|entry| kept.contains(&entry.position.index));
+        self.entries.extend(write.entries);
+        self.meta = write.meta;
+    }
+}

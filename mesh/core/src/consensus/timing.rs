@@ -1,0 +1,227 @@
+//! Ticks: heartbeats, election timeouts, the leader's check of its quorum, and the sleep of an idle store.
+
+use std::time::Duration;
+
+use raft::StateRole;
+use rand::Rng as _;
+use rand::rngs::SmallRng;
+use wattle_contracts::consensus::{Body, Position, RaftKind, RaftMessage};
+
+use super::{Replica, Standing, convert};
+use crate::time::Time;
+
+const TICK: Duration = Duration::from_millis(50);
+
+/// The interval of heartbeats, in ticks.
+pub(super) const HEARTBEAT_TICKS: usize = 2;
+
+/// The time after a leader's message in which a follower votes for no other, in ticks.
+pub(super) const LEASE_TICKS: usize = 8;
+
+/// The election timeout, in ticks. It doubles with each vote that is not counted in time, as on a slow line.
+const ELECTION_TICKS: std::ops::Range<usize> = 10..18;
+const MAX_DOUBLINGS: u32 = 3;
+
+/// The time without a response after which a member counts as silent. A leader whose majority is silent steps down.
+const SILENCE: Duration = Duration::from_secs(2);
+
+/// The time without requests after which the store sleeps.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+
+/// The interval at which a sleeping leader calls members that lack entries, and a detached replica looks for a leader.
+const SLOW_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The time without a leader or a request after which a replica ticks ten times more slowly.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(super) struct Timing {
+    next_tick: Time,
+    is_asleep: bool,
+    /// The time since which members have had heartbeats to respond to.
+    leading_since: Option<Time>,
+    last_use: Time,
+    timeout: usize,
+    doublings: u32,
+    /// Whether a replica with a shorter log has asked for this one's vote since it last had a leader.
+    is_needed: bool,
+}
+
+impl Timing {
+    pub(super) fn new(now: Time, random: &mut SmallRng) -> Self {
+        Self {
+            next_tick: now,
+            is_asleep: false,
+            leading_since: None,
+            last_use: now,
+            timeout: random.random_range(ELECTION_TICKS),
+            doublings: 0,
+            is_needed: false,
+        }
+    }
+
+    /// Makes the next poll tick.
+    pub(super) fn interrupt(&mut self) {
+        (self.next_tick, self.is_asleep) = (Time::ZERO, false);
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.next_tick
+    }
+}
+
+impl Replica {
+    /// Ends the sleep. Call it when a caller looks for the leader.
+    pub fn wake(&mut self, now: Time) {
+        self.timing.last_use = now;
+        self.timing.next_tick = self.timing.next_tick.min(now.plus(TICK));
+        if std::mem::take(&mut self.timing.is_asleep) {
+            self.timing.leading_since = None;
+        }
+    }
+
+    /// Whether the member `id` has responded lately.
+    pub(super) fn is_responsive(&self, now: Time, id: u64) -> bool {
+        id == self.meta.id || self.silence(now, id) < SILENCE
+    }
+
+    /// The time since the last message of the member `id`.
+    pub(super) fn silence(&self, now: Time, id: u64) -> Duration {
+        self.heard.get(&id).map_or(Duration::MAX, |(_, at)| now.since(*at))
+    }
+
+    /// Whether all members have had the time to respond to this leader.
+    pub(super) fn has_listened(&self, now: Time) -> bool {
+        self.timing.leading_since.is_some_and(|since| now.since(since) >= SILENCE)
+    }
+
+    /// Wakes for a message, unless it is a late response to a leader that has gone to sleep.
+    pub(super) fn note_message(&mut self, now: Time, from: u64, message: &RaftMessage) {
+        use RaftKind::{Append, AppendResponse, Heartbeat, HeartbeatResponse, PreVote};
+        let (last, term) = (self.log().last(), self.raft.raft.term);
+        match message.kind {
+            AppendResponse | HeartbeatResponse
+                if message.term == term && self.matched(from) >= last.index => {}
+            Append | Heartbeat if message.term >= term => {
+                (self.timing.doublings, self.timing.is_needed) = (0, false);
+                self.wake(now);
+            }
+            _ if self.is_leader() && self.membership.get(from).is_none() => {}
+            kind => {
+                self.timing.is_needed |= kind == PreVote && message.position < last;
+                if self.is_leader() || self.timing.is_asleep || self.timing.is_needed {
+                    self.wake(now);
+                }
+            }
+        }
+    }
+
+    pub(super) fn handle_sleep(&mut self, now: Time, from: u64, term: u64, commit: u64) {
+        if self.log().last() == (Position { term, index: commit }) && self.raft.raft.term == term {
+            let floor = self.floor;
+            let heartbeat = convert::plain(RaftKind::Heartbeat, term, 0, commit);
+            self.handle_raft(now, from, RaftMessage { floor, ..heartbeat });
+            (self.timing.is_asleep, self.timing.next_tick) = (true, Time::NEVER);
+        }
+    }
+
+    /// Makes at most one tick, so that a node that was paused does not time out before it has read its messages.
+    pub(super) fn tick(&mut self, now: Time) {
+        if now < self.timing.next_tick {
+            return;
+        }
+        let is_patient = now.since(self.timing.last_use) > PATIENCE && !self.is_leader();
+        self.timing.next_tick = now.plus(if is_patient { 10 * TICK } else { TICK });
+        match self.meta.standing {
+            Standing::Detached { .. } => {
+                self.timing.next_tick = now.plus(SLOW_INTERVAL);
+                self.ping_members();
+            }
+            _ if !self.meta.standing.owns_data() => self.timing.next_tick = Time::NEVER,
+            _ if !self.is_active() => {}
+            _ if self.is_leader() => self.tick_leader(now),
+            _ => self.tick_follower(),
+        }
+    }
+
+    fn ping_members(&mut self) {
+        for member in self.others() {
+            let to = if self.meta.fenced_by.is_some() { 0 } else { member.id };
+            self.send((member.node, to), Body::Ping);
+        }
+    }
+
+    fn tick_follower(&mut self) {
+        (self.timing.leading_since, self.timing.is_asleep) = (None, false);
+        self.raft.tick();
+        let me = self.membership.get(self.meta.id);
+        let is_voter = me.is_some_and(|me| me.is_voter) && self.meta.standing == Standing::Member;
+        let is_alone = is_voter && self.membership.voters().count() == 1;
+        let raft = &mut self.raft.raft;
+        if raft.election_elapsed < self.timing.timeout << self.timing.doublings && !is_alone {
+            return;
+        }
+        let was_candidate = raft.state == StateRole::Candidate;
+        (raft.election_elapsed, raft.leader_id) = (0, raft::INVALID_ID);
+        self.timing.doublings = MAX_DOUBLINGS.min(self.timing.doublings + u32::from(was_candidate));
+        self.timing.timeout = self.random.random_range(ELECTION_TICKS);
+        // One that can't serve stands only to pass on the entries that the others lack.
+        if is_voter && (!self.shuns_lead() || self.timing.is_needed || is_alone) {
+            _ = self.raft.campaign();
+        } else {
+            self.ping_members();
+        }
+    }
+
+    fn tick_leader(&mut self, now: Time) {
+        if self.timing.is_asleep {
+            return self.call_laggards(now);
+        }
+        self.timing.leading_since.get_or_insert(now);
+        (self.timing.doublings, self.timing.is_needed) = (0, false);
+        let responsive = self.membership.voters().filter(|one| self.is_responsive(now, one.id));
+        let has_quorum = 2 * responsive.count() > self.membership.voters().count();
+        if self.has_listened(now) && !has_quorum {
+            let term = self.raft.raft.term;
+            self.raft.raft.become_follower(term, raft::INVALID_ID);
+            return self.check_tenure();
+        }
+        // Raft's own check of the quorum would come after one lease, which is too early on a slow line.
+        self.raft.raft.election_elapsed = 0;
+        self.members.reconsider();
+        self.offer_copies(now);
+        if now.since(self.timing.last_use) >= IDLE_TIME && self.may_sleep(now) {
+            let Position { term, index: commit } = self.log().last();
+            for member in self.others() {
+                self.send((member.node, member.id), Body::Sleep { term, commit });
+            }
+            self.timing.is_asleep = true;
+            self.call_laggards(now);
+        } else {
+            self.raft.tick();
+        }
+    }
+
+    fn may_sleep(&self, now: Time) -> bool {
+        let last = self.log().last().index;
+        let is_current = |id| self.matched(id) == last && self.is_responsive(now, id);
+        let is_silent = |id| self.has_listened(now) && !self.is_responsive(now, id);
+        self.committed == last
+            && self.tenure.is_idle()
+            && self.members.is_settled()
+            && self.verifier.is_idle()
+            && self.membership.members.iter().all(|one| is_current(one.id) || is_silent(one.id))
+    }
+
+    /// A member that has slept through the last entries learns of them only from the leader.
+    fn call_laggards(&mut self, now: Time) {
+        self.timing.next_tick = Time::NEVER;
+        let Position { term, index } = self.log().last();
+        for member in self.others() {
+            if self.matched(member.id) < index {
+                let heartbeat = convert::plain(RaftKind::Heartbeat, term, 0, 0);
+                self.send((member.node, member.id), Body::Raft(heartbeat));
+                self.timing.next_tick = now.plus(SLOW_INTERVAL);
+            }
+        }
+    }
+}

@@ -1,0 +1,376 @@
+//! Chooses the next work on the replica's data, and follows up on its result.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use wattle_contracts::consensus::{Body, EntryKind};
+
+use super::copy::PieceRequest;
+use super::{Meta, Output, Replica, Standing, convert};
+use crate::time::Time;
+
+/// The size of one batch of effects in bytes, unless it has only one, and its maximum number of entries.
+const BATCH_BYTES: usize = 4 << 20;
+const BATCH_ENTRIES: usize = 4096;
+
+/// Applied effects are flushed after this time, or this many bytes.
+const FLUSH_DELAY: Duration = Duration::from_millis(500);
+const FLUSH_BYTES: usize = 32 << 20;
+
+/// The pause after failed work.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The size of the applied log that is kept for a member that lags, in bytes. Beyond it, that member needs a copy.
+const MAX_LOG_BYTES: usize = 64 << 20;
+
+/// The same while a lagging member responds, so that its copy can end.
+const MAX_LOG_BYTES_FOR_COPY: usize = 256 << 20;
+
+/// Work on the data. See `Machine` in the crate `wattle-node-providers`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Work {
+    /// Take the data from the embedded backend, and prepare it.
+    Open {
+        /// Whether the data has no log yet.
+        is_new: bool,
+    },
+    /// Apply these effects, each with its index; 0 for a piece of a copy.
+    Apply(Vec<(u64, Bytes)>),
+    /// Make the applied effects durable. The result is [`Worked::Flushed`].
+    Flush,
+    /// Read about this many bytes from the cursor. The result is [`Worked::Piece`].
+    Read(Vec<u8>, usize),
+    /// The same, with the result [`Worked::Checksum`].
+    Checksum(Vec<u8>, usize),
+    /// Copy the data, if there is any, to an undeclared store.
+    SetAside,
+    /// Delete the data.
+    Clear,
+    /// Begin to serve, after the entry with this index. Requests count from now until [`Output::Deposed`].
+    Lead(u64),
+    /// Forget the effects of the last tenure that were not applied.
+    Follow,
+}
+
+/// The result of [`Work`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Worked {
+    /// Success, without a value.
+    Done,
+    /// The applied effects are durable, except those from this index on.
+    Flushed(Option<u64>),
+    /// A piece, and the cursor of the next.
+    Piece(Bytes, Option<Vec<u8>>),
+    /// The checksum of a piece, and the cursor of the next.
+    Checksum(u64, Option<Vec<u8>>),
+    /// The data is damaged.
+    Damaged(String),
+    /// The work has failed, and may succeed later.
+    Failed(String),
+}
+
+/// The purpose of the work in progress.
+enum Job {
+    Open,
+    Apply {
+        upto: u64,
+        bytes: usize,
+    },
+    WritePiece,
+    Flush,
+    Read(PieceRequest),
+    Checksum(u64),
+    SetAside,
+    Clear,
+    Lead,
+    Follow,
+    /// The replica's standing has changed since it began.
+    Obsolete,
+}
+
+/// The state of the data.
+#[derive(Default)]
+pub(super) struct Data {
+    job: Option<Job>,
+    is_open: bool,
+    is_new: bool,
+    needs_follow: bool,
+    /// Whether the last work was on the log, so that a copy has its turn.
+    has_applied: bool,
+    applied: u64,
+    /// The index up to which the data may have effects from before a restart.
+    replayed_until: u64,
+    unflushed_bytes: usize,
+    flush_at: Option<Time>,
+    retry_at: Option<Time>,
+    problem: Option<String>,
+}
+
+impl Data {
+    pub(super) fn new(meta: &Meta, last: u64) -> Self {
+        let applied = meta.applied.max(meta.base.position.index);
+        Self { applied, replayed_until: last, ..Self::default() }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    pub(super) fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    pub(super) fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.retry_at.or(self.flush_at).filter(|_| self.job.is_none()).unwrap_or(Time::NEVER)
+    }
+
+    pub(super) fn open_new(&mut self) {
+        (self.is_open, self.is_new) = (false, true);
+    }
+
+    pub(super) fn note_deposed(&mut self) {
+        self.needs_follow = true;
+    }
+
+    pub(super) fn rewind(&mut self, applied: u64, last: u64) {
+        (self.applied, self.replayed_until) = (applied, last);
+    }
+
+    pub(super) fn interrupt(&mut self) {
+        if !matches!(self.job, None | Some(Job::Open | Job::Follow)) {
+            self.job = Some(Job::Obsolete);
+        }
+        (self.flush_at, self.retry_at) = (None, None);
+    }
+
+    fn note_unflushed(&mut self, now: Time, bytes: usize) {
+        self.unflushed_bytes += bytes;
+        let due = if self.unflushed_bytes < FLUSH_BYTES { now.plus(FLUSH_DELAY) } else { now };
+        self.flush_at = Some(self.flush_at.map_or(due, |earlier| earlier.min(due)));
+    }
+}
+
+impl Replica {
+    /// Reports the result of the last [`Output::Work`].
+    pub fn handle_worked(&mut self, now: Time, result: Worked) {
+        let Some(job) = self.data.job.take() else { return };
+        let is_leaving = matches!(self.meta.standing, Standing::Leaving { .. });
+        match (job, result) {
+            (Job::Obsolete, _) => {}
+            (job, Worked::Damaged(_)) if is_leaving && !matches!(job, Job::Clear) => {
+                (self.data.is_open, self.data.needs_follow) = (true, false);
+                self.enter(Standing::Leaving { sets_aside: false });
+            }
+            (Job::Read(_), Worked::Failed(_)) => {}
+            (job, Worked::Damaged(why)) => {
+                self.detach();
+                // Only deleting it helps, which needs no preparation.
+                self.data.is_open |= matches!(self.meta.standing, Standing::Detached { .. });
+                self.handle_failed(now, &job, why);
+            }
+            (job, Worked::Failed(why)) => self.handle_failed(now, &job, why),
+            (job, result) => {
+                if !matches!(job, Job::Follow | Job::Read(_)) {
+                    self.data.problem = None;
+                }
+                self.handle_succeeded(now, job, result);
+            }
+        }
+    }
+
+    fn handle_failed(&mut self, now: Time, job: &Job, why: String) {
+        (self.data.problem, self.data.retry_at) = (Some(why), Some(now.plus(RETRY_DELAY)));
+        match job {
+            Job::Flush => self.data.flush_at = Some(now),
+            // The next checksum would fail as well, and stop the log.
+            Job::Checksum(index) => self.data.applied = *index,
+            Job::Read(_) => {}
+            _ => self.depose(),
+        }
+        self.wake(now);
+    }
+
+    fn handle_succeeded(&mut self, now: Time, job: Job, result: Worked) {
+        match (job, result) {
+            (Job::Open, _) => {
+                self.data.is_open = true;
+                self.timing.interrupt();
+                if std::mem::take(&mut self.data.is_new) {
+                    self.save();
+                }
+            }
+            (Job::Apply { upto, bytes }, _) => {
+                self.data.applied = upto;
+                self.data.note_unflushed(now, bytes);
+            }
+            (Job::WritePiece, _) => {
+                if let Some((effect, next)) = self.copy.pieces.pop_front() {
+                    let is_last = next.is_none();
+                    self.data.note_unflushed(now, if is_last { FLUSH_BYTES } else { effect.len() });
+                    self.copy.written = Some(next);
+                }
+            }
+            (Job::Flush, Worked::Flushed(first_left)) => self.handle_flushed(now, first_left),
+            (Job::Read(PieceRequest { from, index, cursor, .. }), Worked::Piece(effect, next)) => {
+                let newest = self.data.applied.max(self.meta.whole_from);
+                let newest = newest.max(self.data.replayed_until.min(self.log().last().index));
+                self.send(from, Body::Piece { index, cursor, effect, next, newest });
+            }
+            (Job::Checksum(index), Worked::Checksum(sum, next)) => {
+                self.data.applied = index;
+                self.data.note_unflushed(now, 0);
+                self.report_checksum(index, sum, next);
+            }
+            (Job::SetAside, _) => self.enter(Standing::Leaving { sets_aside: false }),
+            (Job::Clear, _) => match &mut self.meta.standing {
+                Standing::Copying { cursor, .. } => {
+                    (*cursor, self.meta.whole_from) = (Some(Vec::new()), 0);
+                    self.write(&[]);
+                }
+                _ => {
+                    self.retire(Standing::Retired);
+                    self.data.is_open = false;
+                }
+            },
+            (Job::Lead, _) => self.handle_leading(),
+            (Job::Follow, _) => self.data.needs_follow = false,
+            _ => {}
+        }
+    }
+
+    fn handle_flushed(&mut self, now: Time, first_left: Option<u64>) {
+        match self.meta.standing {
+            Standing::Copying { .. } => self.save_copy(now),
+            Standing::Dissolving if first_left.is_none() => {
+                self.retire(Standing::Dissolved);
+                self.data.is_open = false;
+            }
+            Standing::Member => {
+                let durable = first_left.map_or(self.data.applied, |index| index.saturating_sub(1));
+                let before = (self.meta.applied, self.log().base());
+                self.meta.applied = self.meta.applied.max(durable.min(self.data.applied));
+                let lags = |id| self.matched(id) < self.meta.applied && self.is_responsive(now, id);
+                let is_needed = self.is_leader() && self.others().iter().any(|one| lags(one.id));
+                let max_bytes = if is_needed { MAX_LOG_BYTES_FOR_COPY } else { MAX_LOG_BYTES };
+                self.raft.mut_store().compact(&mut self.meta, self.floor, max_bytes);
+                if before != (self.meta.applied, self.log().base()) {
+                    self.write(&[]);
+                }
+                if first_left.is_some() {
+                    self.data.note_unflushed(now, 0);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn advance_work(&mut self, now: Time) {
+        self.data.retry_at.take_if(|at| *at <= now);
+        if self.data.job.is_some() || self.data.retry_at.is_some() {
+            return;
+        }
+        if self.disk.written < self.disk.barrier {
+            // The end of the write brings the next poll.
+            self.data.flush_at = self.data.flush_at.map(|at| at.max(now.plus(FLUSH_DELAY)));
+        } else if let Some((job, work)) = self.next_work(now) {
+            self.data.has_applied = matches!(job, Job::Apply { .. });
+            self.data.job = Some(job);
+            self.out.push(Output::Work(work));
+        }
+    }
+
+    fn next_work(&mut self, now: Time) -> Option<(Job, Work)> {
+        if self.data.needs_follow {
+            return Some((Job::Follow, Work::Follow));
+        }
+        if self.meta.standing.owns_data() && !self.data.is_open {
+            return Some((Job::Open, Work::Open { is_new: self.data.is_new }));
+        }
+        if self.data.flush_at.take_if(|at| *at <= now).is_some() {
+            self.data.unflushed_bytes = 0;
+            return Some((Job::Flush, Work::Flush));
+        }
+        let last = self.log().last().index;
+        match &self.meta.standing {
+            Standing::Member => self.next_member_work(now),
+            Standing::Copying { cursor: None, .. } | Standing::Leaving { sets_aside: false } => {
+                Some((Job::Clear, Work::Clear))
+            }
+            Standing::Copying { .. } => {
+                let (effect, _) = self.copy.pieces.front()?;
+                let effects = (!effect.is_empty()).then(|| (0, effect.clone()));
+                Some((Job::WritePiece, Work::Apply(effects.into_iter().collect())))
+            }
+            Standing::Leaving { sets_aside: true } => {
+                self.next_batch(now, last).or(Some((Job::SetAside, Work::SetAside)))
+            }
+            Standing::Dissolving => self.next_batch(now, last).or(Some((Job::Flush, Work::Flush))),
+            _ => None,
+        }
+    }
+
+    fn next_member_work(&mut self, now: Time) -> Option<(Job, Work)> {
+        if !(self.data.has_applied && !self.copy.requests.is_empty())
+            && let Some(batch) = self.next_batch(now, self.committed)
+        {
+            return Some(batch);
+        }
+        if self.may_lead() {
+            self.begin_tenure();
+            return Some((Job::Lead, Work::Lead(self.data.applied)));
+        }
+        let request = self.copy.requests.pop_front()?;
+        let work = Work::Read(request.cursor.clone(), request.size);
+        Some((Job::Read(request), work))
+    }
+
+    /// The work for the entries up to `end` that are not applied. Entries that need none count as applied at once.
+    fn next_batch(&mut self, now: Time, end: u64) -> Option<(Job, Work)> {
+        let (mut effects, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut upto, mut checksum) = (self.data.applied, None);
+        let exact_from = self.data.replayed_until.max(self.meta.whole_from);
+        for entry in self.log().after(upto).take_while(|entry| entry.index <= end) {
+            match convert::kind(entry) {
+                EntryKind::Part => {
+                    parts.push(&*entry.data);
+                    continue;
+                }
+                EntryKind::Effect => {
+                    let effect = joined(&mut parts, &entry.data);
+                    bytes += effect.len();
+                    effects.push((entry.index, effect));
+                }
+                EntryKind::Verify if entry.index > exact_from && self.is_active() => {
+                    checksum = Some((entry.index, entry.data.to_vec()));
+                    break;
+                }
+                _ => parts.clear(),
+            }
+            upto = entry.index;
+            if bytes >= BATCH_BYTES || effects.len() >= BATCH_ENTRIES {
+                break;
+            }
+        }
+        if !effects.is_empty() {
+            return Some((Job::Apply { upto, bytes }, Work::Apply(effects)));
+        }
+        if std::mem::replace(&mut self.data.applied, upto) != upto {
+            self.data.note_unflushed(now, 0);
+        }
+        let (index, cursor) = checksum?;
+        Some((Job::Checksum(index), Work::Checksum(cursor, super::verify::PIECE_BYTES)))
+    }
+}
+
+/// Joins the parts of an effect.
+fn joined<'a>(parts: &mut Vec<&'a [u8]>, last: &'a Bytes) -> Bytes {
+    if parts.is_empty() {
+        return last.clone();
+    }
+    parts.push(last);
+    std::mem::take(parts).concat().into()
+}
