@@ -145,6 +145,7 @@ async fn redis_passes_the_conformance_suite() {
     let Some(server) = Server::ready(folder.path(), &[]).await else { return };
     // With only the documented rights.
     let redis = server.minimal_store();
+    server.run("ACL SETUSER shop +pttl +pexpire +persist +eval +get");
     answers(&*redis).await;
     Tested(redis).conforms("`redis`").await;
 
