@@ -145,6 +145,36 @@ async fn a_process_passes_the_key_value_conformance_suite_and_keeps_its_files() 
 }
 
 #[tokio::test]
+async fn a_program_that_announces_no_atomics_gets_none_of_their_requests() {
+    if !has_python() {
+        return;
+    }
+    // The SDK announces them only for a subclass of `KeyValue`.
+    const OLDER: &[u8] = b"#!/usr/bin/env python3\nfrom wattle_provider import serve\n\
+        class Older:\n  def exists(self, bucket, key): return key == 'k'\nserve(lambda welcome: Older())\n";
+    let folder = folder();
+    let processes = Processes::new(Vec::new(), folder.path().join("processes"));
+    let Service::KeyValue(store) = processes.start(program(KEY_VALUE, OLDER, &Arc::default()))
+    else {
+        panic!("it serves another contract");
+    };
+    let tested = Tested(store);
+    let refused = tested.ask("b", Op::Decrement("k".into(), 1)).await;
+    assert!(
+        matches!(&refused, KeyValueReply::Failed(why) if why.contains("SDK of Wattle 0.3")),
+        "{refused:?}"
+    );
+    for (key, lifetime) in [("k", Some(None)), ("other", None)] {
+        assert_eq!(
+            tested.ask("b", Op::TimeToLive(key.into())).await,
+            KeyValueReply::TimeToLive(lifetime)
+        );
+    }
+    drop(tested);
+    processes.ended(Duration::from_secs(10)).await;
+}
+
+#[tokio::test]
 async fn a_program_that_exits_immediately_is_reported_with_its_exit_status() {
     let folder = folder();
     let logged = Arc::<Mutex<Vec<String>>>::default();
