@@ -32,7 +32,7 @@ pub fn replica_shortfalls(
     };
     let short = short.map(|short| format!("{short}; it gets the rest when more nodes{with} join"));
     let tiebreaker = replication.tiebreaker.iter();
-    let tiebreaker = tiebreaker.filter(|on| !nodes.iter().any(|node| carries(node.labels, on)));
+    let tiebreaker = tiebreaker.filter(|&on| !nodes.iter().any(|node| carries(node.labels, on)));
     let tiebreaker = tiebreaker.map(|on| {
         format!("has no tiebreaker, and can't fail over, until a node with {on} has joined")
     });
