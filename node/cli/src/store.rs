@@ -1,6 +1,7 @@
 //! `wattle store`.
 
 mod assign;
+mod backup;
 mod check;
 mod copy;
 mod ls;
@@ -37,6 +38,14 @@ pub(super) enum StoreVerb {
     /// Apps keep using FROM meanwhile. Running the command again writes only the differences, so it updates a copy or
     /// resumes an interrupted one.
     Copy(copy::Copy),
+    /// Write the data of one store to a file, while apps use it.
+    ///
+    /// Each SQL database is a consistent snapshot. Keys and objects are read one by one.
+    Backup(backup::Backup),
+    /// Fill a store from the backup of a store, which may have had another name or mesh.
+    ///
+    /// The file is verified before anything is changed. Apps keep running, and see the data as it arrives.
+    Restore(backup::Restore),
     /// Delete the data of a store that no app declares any more.
     Rm(rm::Rm),
     /// Read all stored data on all nodes, and compare it with its checksums.
@@ -57,6 +66,8 @@ impl StoreVerb {
             Self::Mv(verb) => verb.run().await,
             Self::Assign(verb) => verb.run().await,
             Self::Copy(verb) => verb.run().await,
+            Self::Backup(verb) => verb.run().await,
+            Self::Restore(verb) => verb.run().await,
             Self::Rm(verb) => verb.run().await,
             Self::Check(verb) => verb.run().await,
             Self::Repair(verb) => verb.run().await,

@@ -1,7 +1,8 @@
-//! Serves `wattle sql` and `wattle kv` on the node that has the store, and audits them.
+//! Serves `wattle sql`, `wattle kv` and the backups of single stores on the node that has the store, and audits them.
 
 mod keyvalue;
 mod sql;
+mod store_backup;
 
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use wattle_mesh_net::BodyStream;
 use wattle_node_api::DataLine;
 use wattle_node_storage::audit::Audit;
 
+pub(crate) use self::store_backup::Uploads;
 use crate::peers::{Question, json_line};
 use crate::providers::ProviderHost;
 use crate::refresh::StateRefresher;
@@ -21,6 +23,7 @@ pub(crate) struct DataAccess {
     pub(crate) refresher: Arc<StateRefresher>,
     pub(crate) providers: Arc<ProviderHost>,
     pub(crate) audit: Arc<Audit>,
+    pub(crate) uploads: Arc<Uploads>,
     /// Whether operators may reach this node other than through its own socket.
     pub(crate) remote_operators: bool,
 }

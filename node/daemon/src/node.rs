@@ -29,7 +29,7 @@ use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
-use crate::data_access::DataAccess;
+use crate::data_access::{DataAccess, Uploads};
 use crate::deploy::Deployer;
 use crate::each_side;
 use crate::exporters::MetricSources;
@@ -238,6 +238,7 @@ impl Node {
                 refresher: refresher.clone(),
                 providers: providers.clone(),
                 audit: audit.clone(),
+                uploads: Uploads::new(data_dir.root()),
                 remote_operators,
             },
             outbox.clone(),

@@ -19,8 +19,9 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
-    ComponentCalls, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS, MIGRATIONS_QUESTION,
-    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS, SQL_QUESTION,
+    BACKUP_STORE_QUESTION, ComponentCalls, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS,
+    MIGRATIONS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS,
+    RESTORE_STORE_QUESTION, SQL_QUESTION,
 };
 use wattle_node_providers::keyvalue::in_parts;
 use wattle_runtime::CallContext;
@@ -97,6 +98,8 @@ impl QuestionService {
             OUTBOX_CHANGE_QUESTION => self.outbox.answer_change(question),
             SQL_QUESTION => self.data.answer_sql(question),
             KEY_VALUE_QUESTION => self.data.answer_key_value(question),
+            BACKUP_STORE_QUESTION => self.data.answer_backup(question),
+            RESTORE_STORE_QUESTION => self.data.answer_restore(question),
             MIGRATIONS_QUESTION => self.data.answer_migrations(question),
             unknown => {
                 let version = env!("CARGO_PKG_VERSION");

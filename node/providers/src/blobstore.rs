@@ -147,6 +147,13 @@ pub trait Containers: Send + Sync {
 
     /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+
+    /// Lists the containers, for a backup. The embedded backend can.
+    fn names(&self) -> BoxFuture<'_, Result<Vec<String>, BackendError>> {
+        Box::pin(async {
+            Err(BackendError::Unsupported("this backend can't list its containers".into()))
+        })
+    }
 }
 
 /// The replica of a store in `majority` mode, in the provider's `folder`. `None` in a build without the embedded backend.

@@ -16,10 +16,11 @@ mod serving;
 pub(crate) mod sqlite;
 mod transactions;
 
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use futures::future::BoxFuture;
-use wattle_contracts::id::ContractId;
+use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
 use crate::backends::catalog::CatalogEntry;
@@ -89,6 +90,29 @@ pub trait Databases: Send + Sync {
     fn names(&self) -> Option<Vec<String>> {
         None
     }
+
+    /// Writes a snapshot of a database to the new SQLite file `to`. The embedded backend can.
+    fn export<'a>(
+        &'a self,
+        _database: &'a str,
+        _to: PathBuf,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async { Err(has_no_files()) })
+    }
+
+    /// Replaces a database of `provider` in one transaction with the SQLite file `from`, which it may change.
+    fn import<'a>(
+        &'a self,
+        _database: &'a str,
+        _from: PathBuf,
+        _provider: &'a ComponentId,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async { Err(has_no_files()) })
+    }
+}
+
+fn has_no_files() -> SqlError {
+    SqlError::new(SqlErrorKind::Refused, "this backend keeps no SQLite files: use its own tools")
 }
 
 /// An open transaction. Dropping it rolls it back.

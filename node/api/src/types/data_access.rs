@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use wattle_contracts::id::Digest;
 use wattle_contracts::provider::SqlValue;
 
 /// The question whose arguments are an [`SqlQuery`].
@@ -11,6 +12,12 @@ pub const SQL_QUESTION: &str = "sql";
 
 /// The question whose arguments are a [`KeyValueQuery`].
 pub const KEY_VALUE_QUESTION: &str = "kv";
+
+/// The question for the backup of a store, without arguments. Its bytes arrive as [`DataLine::Value`].
+pub const BACKUP_STORE_QUESTION: &str = "backup-store";
+
+/// The question whose arguments are a [`RestoreStep`].
+pub const RESTORE_STORE_QUESTION: &str = "restore-store";
 
 /// The question for the status of a provider's migrations. Its argument is the digest of their artifact.
 pub const MIGRATIONS_QUESTION: &str = "migrations";
@@ -54,6 +61,33 @@ pub enum KeyValueAction {
     Ls(String),
 }
 
+/// One request of the restore of a store.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RestoreStep {
+    /// Announces a backup. The response has a [`DataLine::Upload`].
+    Begin {
+        /// The size of the backup, in bytes.
+        size: u64,
+        /// Whether the store's data may be deleted.
+        replace: bool,
+    },
+    /// Sends the next bytes.
+    Part {
+        /// The id of the upload.
+        upload: u64,
+        /// The bytes.
+        data: Base64Bytes,
+    },
+    /// Verifies the backup, and writes it into the store.
+    Finish {
+        /// The id of the upload.
+        upload: u64,
+        /// The digest of all its bytes.
+        digest: Digest,
+    },
+}
+
 /// One line of a response.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -69,7 +103,7 @@ pub enum DataLine {
     },
     /// More rows of that result.
     Rows(Vec<Vec<SqlCell>>),
-    /// The value of the key.
+    /// The value of the key, or the next bytes of a backup.
     Value(Base64Bytes),
     /// The key does not exist.
     NoSuchKey,
@@ -77,6 +111,10 @@ pub enum DataLine {
     Keys(Vec<String>),
     /// Some other buckets that have keys, if this one has none.
     OtherBuckets(Vec<String>),
+    /// The id under which the node receives a backup.
+    Upload(u64),
+    /// The number of keys, databases or objects that were backed up or restored.
+    Entries(u64),
     /// The request has succeeded.
     Done,
     /// The request has failed, for this reason.

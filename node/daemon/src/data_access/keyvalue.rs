@@ -24,10 +24,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_SUGGESTIONS: usize = 10;
 
 /// A bucket of a store that this node serves.
-struct OperatorBucket {
-    providers: Arc<ProviderHost>,
-    store: ComponentId,
-    name: String,
+pub(super) struct OperatorBucket {
+    pub(super) providers: Arc<ProviderHost>,
+    pub(super) store: ComponentId,
+    pub(super) name: String,
 }
 
 impl DataAccess {
@@ -98,7 +98,7 @@ impl OperatorBucket {
         })
     }
 
-    async fn ask(&self, operation: Op) -> Result<KeyValueReply, String> {
+    pub(super) async fn ask(&self, operation: Op) -> Result<KeyValueReply, String> {
         let request = KeyValueRequest { bucket: self.name.clone(), operation };
         request.check().map_err(|error| error.to_string())?;
         match timeout(REQUEST_TIMEOUT, self.providers.served_stores().execute(&self.store, request))

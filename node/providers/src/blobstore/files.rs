@@ -242,6 +242,11 @@ impl Containers for Files {
         })
     }
 
+    fn names(&self) -> BoxFuture<'_, Result<Vec<String>, BackendError>> {
+        let root = self.root.clone();
+        Box::pin(self.with("", move |_| container::names(&root)))
+    }
+
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(async move {
             let _pass = self.gate.pass().map_err(BackendError::other)?;

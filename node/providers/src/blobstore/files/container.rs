@@ -58,6 +58,29 @@ pub(super) fn shards(container: &Path) -> io::Result<Vec<String>> {
     Ok(shards)
 }
 
+/// The sorted names of the containers in the provider's folder `root`.
+pub(super) fn names(root: &Path) -> Result<Vec<String>, BackendError> {
+    let failed =
+        |error: io::Error| failed("list the containers in", &root.to_string_lossy(), &error);
+    let mut names = Vec::new();
+    for folder in names_in(root).map_err(failed)? {
+        match File::open(root.join(&folder).join(PLAIN_FILES)).and_then(Object::open) {
+            Ok(Object { header, .. }) if folder == *file_name(&header.name) => {
+                names.push(header.name)
+            }
+            Ok(_) => {
+                let why = "a container has lost its name in a repair: copy its objects to another one, and delete it";
+                return Err(BackendError::other(why));
+            }
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+            Err(error) => return Err(failed(error)),
+        }
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
 impl Container {
     /// The container `name` in the provider's folder `root`.
     pub(super) fn of(root: &Path, name: &str) -> Self {

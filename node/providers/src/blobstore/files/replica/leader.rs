@@ -339,6 +339,10 @@ impl Containers for Leader {
         })
     }
 
+    fn names(&self) -> BoxFuture<'_, Result<Vec<String>, BackendError>> {
+        Box::pin(async move { self.0.confirmed(self.0.files.names().await).await })
+    }
+
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         // A health check must not wake an idle store.
         Box::pin(async move { if self.0.is_over() { Err(moved()) } else { Ok(()) } })

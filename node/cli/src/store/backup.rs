@@ -1,0 +1,175 @@
+//! `wattle store backup` and `wattle store restore`.
+//!
+//! The node writes and reads the content of the file. Its last line is the digest of that content.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use serde_json::json;
+use tempfile::NamedTempFile;
+use wattle_contracts::id::{ComponentId, Digest};
+use wattle_node_api::{
+    BACKUP_STORE_QUESTION, Base64Bytes, DataLine, RESTORE_STORE_QUESTION, RestoreStep,
+};
+
+use super::bytes;
+use super::progress::Progress;
+use crate::data_access::StoreArgs;
+use crate::output::print_outcome;
+
+/// The first bytes of a backup.
+const MAGIC: &[u8] = b"{\"wattle-store-backup\":";
+
+/// The size of the last line: a line break, `sha256:`, 64 digits, and a line break.
+const TRAILER_BYTES: usize = 73;
+
+/// The size of one part of an upload, in bytes.
+const PART_BYTES: u64 = 4 << 20;
+
+#[derive(Args)]
+pub(crate) struct Backup {
+    /// The store, named by its provider.
+    #[arg(value_name = "APP/STORE")]
+    store: ComponentId,
+    /// The file to write. An earlier backup of a store is replaced once the new one is complete.
+    file: PathBuf,
+    #[command(flatten)]
+    at: StoreArgs,
+}
+
+#[derive(Args)]
+pub(crate) struct Restore {
+    /// A file that `wattle store backup` has written, in this mesh or another.
+    file: PathBuf,
+    /// The store to fill. An app must declare it, with the contract of the original.
+    #[arg(value_name = "APP/STORE")]
+    store: ComponentId,
+    /// Delete the data that the store has. By default, such a store is refused.
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    at: StoreArgs,
+}
+
+impl Backup {
+    pub(super) async fn run(self) -> Result<()> {
+        let (store, path) = (&self.store, self.file.display());
+        let failed = || format!("can't write {path}");
+        if let Ok(other) = self.file.metadata() {
+            let is_replaceable = other.is_file()
+                && (other.len() == 0 || is_backup(&File::open(&self.file).with_context(failed)?));
+            ensure!(
+                is_replaceable,
+                "{path} exists, and is not the backup of a store: choose another name"
+            );
+        }
+        let folder =
+            self.file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
+        let mut draft = NamedTempFile::new_in(folder).with_context(failed)?;
+        let (mut size, mut entries, mut progress) = (0, 0, Progress::new());
+        let mut on_line = |line| {
+            match line {
+                DataLine::Value(Base64Bytes(part)) => {
+                    draft.write_all(&part).with_context(failed)?;
+                    size += part.len() as u64;
+                    progress.tell(|| format!("{} received", bytes(size)));
+                }
+                DataLine::Entries(count) => entries = count,
+                _ => {}
+            }
+            Ok(true)
+        };
+        let received = self.at.ask(store, (BACKUP_STORE_QUESTION, &()), &mut on_line).await;
+        progress.end();
+        received.context("no backup was written")?;
+        let keep = || -> io::Result<()> {
+            let digest = Digest::of_parts(parts(draft.as_file(), size)?)?;
+            draft.write_all(format!("\n{digest}\n").as_bytes())?;
+            draft.as_file().sync_all()?;
+            draft.persist(&self.file)?;
+            File::open(folder)?.sync_all()
+        };
+        keep().with_context(failed)?;
+        let outcome =
+            json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
+        let text = format!("backed up {store} to {path}: {}\n", amount(entries, size));
+        print_outcome(self.at.node.json, &outcome, &text)
+    }
+}
+
+impl Restore {
+    pub(super) async fn run(self) -> Result<()> {
+        let (store, path) = (&self.store, self.file.display());
+        let failed = || format!("can't read {path}");
+        ensure!(
+            self.file.metadata().with_context(failed)?.is_file(),
+            "{path} is not a file; for the backup of a node, see: wattle restore"
+        );
+        let file = File::open(&self.file).with_context(failed)?;
+        ensure!(is_backup(&file), "{path} is not the backup of a store; see: wattle store backup");
+        let (size, digest) = verify(&file).with_context(failed)?.with_context(|| {
+            format!("{path} is damaged or incomplete: it differs from its checksum, so nothing was restored")
+        })?;
+
+        let upload = self.step(RestoreStep::Begin { size, replace: self.replace }).await?;
+        let (mut sent, mut progress) = (0, Progress::new());
+        for part in parts(&file, size).with_context(failed)? {
+            let data = Base64Bytes(part.with_context(failed)?);
+            sent += data.0.len() as u64;
+            let step = self.step(RestoreStep::Part { upload, data }).await;
+            step.inspect_err(|_| progress.end()).context("nothing was restored")?;
+            progress.tell(|| format!("{} of {} sent", bytes(sent), bytes(size)));
+        }
+        progress.end();
+        let entries = self.step(RestoreStep::Finish { upload, digest }).await?;
+        let outcome =
+            json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
+        let text = format!("restored {store} from {path}: {}\n", amount(entries, size));
+        print_outcome(self.at.node.json, &outcome, &text)
+    }
+
+    /// Executes `step`, and returns the number in its response.
+    async fn step(&self, step: RestoreStep) -> Result<u64> {
+        let mut number = 0;
+        let mut on_line = |line| {
+            if let DataLine::Upload(found) | DataLine::Entries(found) = line {
+                number = found;
+            }
+            Ok(true)
+        };
+        self.at.ask(&self.store, (RESTORE_STORE_QUESTION, &step), &mut on_line).await?;
+        Ok(number)
+    }
+}
+
+fn amount(entries: u64, size: u64) -> String {
+    format!("{entries} {} ({})", if entries == 1 { "entry" } else { "entries" }, bytes(size))
+}
+
+fn is_backup(file: &File) -> bool {
+    let mut start = [0; MAGIC.len()];
+    file.read_exact_at(&mut start, 0).is_ok() && start == MAGIC
+}
+
+/// The size and the digest of the content, or `None` if the last line has another digest.
+fn verify(file: &File) -> io::Result<Option<(u64, Digest)>> {
+    let Some(size) = file.metadata()?.len().checked_sub(TRAILER_BYTES as u64) else {
+        return Ok(None);
+    };
+    let (digest, mut trailer) = (Digest::of_parts(parts(file, size)?)?, [0; TRAILER_BYTES]);
+    file.read_exact_at(&mut trailer, size)?;
+    Ok((trailer == format!("\n{digest}\n").as_bytes()).then_some((size, digest)))
+}
+
+/// The first `size` bytes of `file`.
+fn parts(mut file: &File, size: u64) -> io::Result<impl Iterator<Item = io::Result<Vec<u8>>>> {
+    file.rewind()?;
+    Ok((0..size).step_by(PART_BYTES as usize).map(move |start| {
+        let mut part = vec![0; (size - start).min(PART_BYTES) as usize];
+        file.read_exact(&mut part).map(|()| part)
+    }))
+}

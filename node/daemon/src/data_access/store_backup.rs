@@ -1,0 +1,174 @@
+//! Backs up and restores one store, through the operations of its contract. So it works alike with and without replicas.
+//!
+//! A backup is streamed. For a restore, the node first receives the whole file in parts, and verifies it.
+
+mod dump;
+mod format;
+mod load;
+mod uploads;
+
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use tokio::sync::mpsc;
+use wattle_contracts::call::CallError;
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::provider::{KeyValueOperation, KeyValueReply};
+use wattle_contracts::record::Backend;
+use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_net::BodyStream;
+use wattle_node_api::{DataLine, RestoreStep};
+use wattle_node_providers::backends::{BackendSource as _, Service};
+use wattle_node_providers::blobstore::Containers;
+use wattle_node_providers::sql::Databases;
+
+use self::format::Writer;
+pub(crate) use self::uploads::Uploads;
+use super::keyvalue::OperatorBucket;
+use super::{DataAccess, invalid, response};
+use crate::peers::Question;
+use crate::providers::ProviderHost;
+
+/// The name of all buckets, databases or containers in the audit log.
+const ALL_PARTS: &str = "*";
+
+/// The number of lines that wait for a slow operator.
+const QUEUED_LINES: usize = 4;
+
+/// The number of keys or objects that are read or written at the same time.
+const CONCURRENCY: usize = 16;
+
+/// A store that this node serves.
+struct ServedStore {
+    providers: Arc<ProviderHost>,
+    id: ComponentId,
+    contract: String,
+    /// `None` for a key-value store.
+    backend: Option<Backend>,
+}
+
+/// The data of a [`ServedStore`].
+enum Contents {
+    Keys,
+    Databases(Arc<dyn Databases>),
+    Containers(Arc<dyn Containers>),
+}
+
+impl DataAccess {
+    /// Streams the backup of a store.
+    pub(crate) fn answer_backup(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
+        self.admit(question, ALL_PARTS, "backup".into())?;
+        let (sender, mut lines) = mpsc::channel(QUEUED_LINES);
+        // It ends at its next line once the operator has disconnected.
+        tokio::spawn(async move {
+            let count = dump::dump(&store, &uploads, Writer::new(sender.clone())).await;
+            for line in ending(count.map(|count| Some(DataLine::Entries(count)))) {
+                _ = sender.send(line).await;
+            }
+        });
+        Ok(response(
+            stream::poll_fn(move |context| lines.poll_recv(context)).map(|line| vec![line]),
+        ))
+    }
+
+    /// Executes one [`RestoreStep`].
+    pub(crate) fn answer_restore(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
+        let step: RestoreStep = question.read()?;
+        if let RestoreStep::Begin { replace, .. } = step {
+            self.admit(
+                question,
+                ALL_PARTS,
+                if replace { "restore, replace" } else { "restore" }.into(),
+            )?;
+        }
+        // A restore that has begun to write continues if the operator disconnects.
+        let task = tokio::spawn(async move {
+            match step {
+                RestoreStep::Begin { size, replace } => {
+                    if !replace {
+                        load::ensure_empty(&store, &store.open().await?).await?;
+                    }
+                    Ok(Some(DataLine::Upload(uploads.begin(&store.id, size, replace)?)))
+                }
+                RestoreStep::Part { upload, data } => {
+                    uploads.append(&store.id, upload, data.0).await.map(|()| None)
+                }
+                RestoreStep::Finish { upload, digest } => {
+                    let (file, replace) = uploads.finish(&store.id, upload, digest).await?;
+                    Ok(Some(DataLine::Entries(load::load(&store, &uploads, file, replace).await?)))
+                }
+            }
+        });
+        Ok(response(
+            task.map(|outcome| ending(outcome.unwrap_or_else(|error| Err(error.into()))))
+                .into_stream(),
+        ))
+    }
+
+    fn served_store(&self, id: &ComponentId) -> Result<ServedStore, CallError> {
+        let desired = self.refresher.fresh_desired_state();
+        let (spec, backend) = match desired.target(id)? {
+            Target::Provider(spec) if spec.kind.is_key_value() => {
+                self.providers.served_stores().backend(id, spec)?;
+                (spec, None)
+            }
+            Target::Provider(spec) if spec.kind.is_stateful() => {
+                (spec, Some(self.providers.served_backend(id, spec)?.clone()))
+            }
+            _ => {
+                return Err(invalid(format!(
+                    "`{id}` is neither a key-value store nor an embedded SQL or blob store: use the tools of its backend"
+                )));
+            }
+        };
+        let contract = spec.kind.contract().to_owned();
+        Ok(ServedStore {
+            providers: Arc::clone(&self.providers),
+            id: id.clone(),
+            contract,
+            backend,
+        })
+    }
+}
+
+impl ServedStore {
+    async fn open(&self) -> Result<Contents> {
+        let Some(backend) = &self.backend else { return Ok(Contents::Keys) };
+        match self.providers.open_backend(&self.id, backend).await? {
+            Service::Sql(databases) => Ok(Contents::Databases(databases)),
+            Service::Blobs(containers) => Ok(Contents::Containers(containers)),
+            _ => Err(anyhow!("`{}` keeps no data", self.id)),
+        }
+    }
+
+    /// Executes an operation on a key-value store.
+    async fn ask(&self, bucket: &str, operation: KeyValueOperation) -> Result<KeyValueReply> {
+        let bucket = OperatorBucket {
+            providers: Arc::clone(&self.providers),
+            store: self.id.clone(),
+            name: bucket.into(),
+        };
+        match bucket.ask(operation).await.map_err(anyhow::Error::msg)? {
+            KeyValueReply::NoSuchStore | KeyValueReply::AccessDenied => {
+                Err(anyhow!("the store refuses the bucket `{}`", bucket.name))
+            }
+            reply => Ok(reply),
+        }
+    }
+}
+
+/// The last lines of a response.
+fn ending(outcome: Result<Option<DataLine>>) -> Vec<DataLine> {
+    match outcome {
+        Ok(line) => line.into_iter().chain([DataLine::Done]).collect(),
+        Err(error) => vec![DataLine::Failed(format!("{error:#}"))],
+    }
+}
+
+/// The names of the databases.
+fn names_of(databases: &dyn Databases) -> Result<Vec<String>> {
+    databases.names().ok_or_else(|| anyhow!("the store's databases can't be listed"))
+}
