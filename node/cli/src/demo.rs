@@ -1,10 +1,11 @@
-//! `wattle demo`: Wattle's main job on one machine, with real processes and a real partition.
+//! `wattle demo`: Wattle's main job on one machine, with real processes, a real crash and a real partition.
 //!
-//! Three nodes, each a process of its own, discover each other. An app's component runs on one, its store on another,
-//! and the third serves it over HTTP. Then the component's node is partitioned, and the partition heals. The demo
-//! needs neither root nor multicast: the nodes communicate through UDP forwarders that can drop packets
-//! ([`wire::Wire`]).
+//! Three tills, each a process of its own, discover each other and replicate two stores. The till that leads the store
+//! of receipt numbers is killed, and the numbers go on. Then a till is partitioned, both sides keep selling, and their
+//! totals merge. The demo needs neither root nor multicast: the nodes communicate through UDP forwarders that can drop
+//! packets ([`wire::Wire`]).
 
+mod app;
 mod nodes;
 mod story;
 mod wire;
@@ -30,7 +31,7 @@ impl Demo {
             _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted")),
         };
         let ended = match played {
-            Ok(http) => story.end(http, self.keep).await,
+            Ok(()) => story.end(self.keep).await,
             Err(error) => Err(error),
         };
         match ended {

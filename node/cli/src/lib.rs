@@ -183,7 +183,7 @@ enum Verb {
     /// Simulate a mesh with partitions, crashes and bad disks.
     #[command(subcommand)]
     Sim(sim::SimVerb),
-    /// Run three local nodes with an app and a network partition.
+    /// Run three local nodes whose data survives a crash and a partition.
     Demo(demo::Demo),
 }
 

@@ -95,6 +95,11 @@ impl NodeProcess {
         if status.success() { Ok(()) } else { bail!("{}", self.ended(status)) }
     }
 
+    /// Ends it with SIGKILL.
+    pub(crate) async fn kill(&mut self) -> Result<()> {
+        Ok(self.process.kill().await?)
+    }
+
     fn ended(&self, status: ExitStatus) -> String {
         format!("the {} node exited ({status}); its log ends with\n{}", self.name, self.tail())
     }

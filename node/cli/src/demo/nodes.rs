@@ -4,16 +4,22 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
-use wattle_node_api::{Client, NodesReply};
+use wattle_contracts::id::NodeId;
+use wattle_node_api::{Client, MemberStatus, NodeInfo};
 
 use super::wire::{Cut, Wire};
 use crate::node_process::NodeProcess;
 
+/// The names of the nodes.
+pub(super) const NAMES: [&str; 3] = ["till-1", "till-2", "till-3"];
+
 /// A node process with the network in front of it.
 pub(super) struct DemoNode {
-    pub(super) role: &'static str,
+    pub(super) name: &'static str,
     pub(super) wire: Wire,
     process: NodeProcess,
+    /// Keeps other programs from the node's port while it is down.
+    port: Option<UdpSocket>,
 }
 
 /// The settings that all nodes of the demo share.
@@ -25,29 +31,12 @@ pub(super) struct Site {
 }
 
 impl DemoNode {
-    /// Starts a node that carries the label `role`.
-    pub(super) async fn start(site: &Site, role: &'static str, http: bool) -> Result<Self> {
+    pub(super) async fn start(site: &Site, name: &'static str) -> Result<Self> {
         // The port must be known before the node starts, since the forwarder sends to it.
         let free = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).context("can't open a UDP port")?;
-        let inside = free.local_addr()?;
+        let wire = Wire::to(free.local_addr()?, site.cut.clone()).await?;
         drop(free);
-        let wire = Wire::to(inside, site.cut.clone()).await?;
-        let (data, log) = (site.folder.join(role), site.folder.join(format!("{role}.log")));
-        let process = NodeProcess::start(role, data, log, |command| {
-            command
-                .args(["--no-mdns", "--trust", &site.trust])
-                .args(["--label", &format!("role={role}")])
-                .args(["--listen", &wire.inside().to_string()])
-                .args(["--advertise", &wire.host_services().to_string()])
-                .arg("--mesh-key")
-                .arg(&site.mesh_key)
-                .arg("--host-directory")
-                .arg(site.folder.join("host"));
-            if http {
-                command.args(["--http", "127.0.0.1:0"]);
-            }
-        })?;
-        Ok(Self { role, wire, process })
+        Ok(Self { name, process: spawn(site, name, &wire)?, wire, port: None })
     }
 
     pub(super) fn client(&self) -> Client {
@@ -58,16 +47,36 @@ impl DemoNode {
         self.process.data()
     }
 
-    /// The node's view of the mesh; `None` while it is starting.
-    pub(super) async fn nodes(&mut self) -> Result<Option<NodesReply>> {
-        self.process.nodes().await
+    /// Whether it is connected to all others. Fails if it has exited.
+    pub(super) async fn sees_all(&mut self) -> Result<bool> {
+        // A node's labels arrive by gossip, so a connection alone is not enough.
+        let is_known = |node: &&NodeInfo| {
+            node.is_self
+                || (node.status == MemberStatus::Alive && node.connected && !node.labels.is_empty())
+        };
+        let reply = self.process.nodes().await?;
+        Ok(reply.is_some_and(|reply| reply.nodes.iter().filter(is_known).count() == NAMES.len()))
     }
 
-    /// The address on which it serves HTTP.
-    pub(super) async fn http(&mut self) -> Result<SocketAddr> {
-        let nodes = self.nodes().await?.context("the node no longer responds")?;
+    /// Its id, and the address on which it serves HTTP.
+    pub(super) async fn identity(&mut self) -> Result<(NodeId, SocketAddr)> {
+        let nodes = self.process.nodes().await?.context("the node no longer responds")?;
         let me = nodes.nodes.into_iter().find(|node| node.is_self);
-        me.and_then(|me| me.http?.parse().ok()).context("the node has no HTTP gateway")
+        me.and_then(|me| Some((me.id, me.http?.parse().ok()?))).context("the node has no HTTP gateway")
+    }
+
+    /// Ends it with SIGKILL.
+    pub(super) async fn kill(&mut self) -> Result<()> {
+        self.process.kill().await?;
+        self.port = UdpSocket::bind(self.wire.inside()).ok();
+        Ok(())
+    }
+
+    /// Starts it again on the same data.
+    pub(super) fn restart(&mut self, site: &Site) -> Result<()> {
+        drop(self.port.take());
+        self.process = spawn(site, self.name, &self.wire)?;
+        Ok(())
     }
 
     /// Asks the node to stop, and waits until it has.
@@ -79,4 +88,19 @@ impl DemoNode {
     pub(super) fn tail(&self) -> String {
         self.process.tail()
     }
+}
+
+fn spawn(site: &Site, name: &str, wire: &Wire) -> Result<NodeProcess> {
+    let (data, log) = (site.folder.join(name), site.folder.join(format!("{name}.log")));
+    NodeProcess::start(name, data, log, |command| {
+        command
+            .args(["--no-mdns", "--trust", &site.trust, "--http", "127.0.0.1:0"])
+            .args(["--label", &format!("name={name}")])
+            .args(["--listen", &wire.inside().to_string()])
+            .args(["--advertise", &wire.host_services().to_string()])
+            .arg("--mesh-key")
+            .arg(&site.mesh_key)
+            .arg("--host-directory")
+            .arg(site.folder.join("host"));
+    })
 }

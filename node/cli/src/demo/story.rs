@@ -1,55 +1,33 @@
 //! The steps of the demo, narrated as they happen. Every statement is verified before it is printed.
 
-use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
-use http::{Request, Response};
-use http_body_util::{BodyExt as _, Empty};
-use hyper_util::rt::TokioIo;
+use anyhow::{Context as _, Result, ensure};
 use tempfile::TempDir;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
-use wattle_contracts::artifact;
-use wattle_contracts::id::{MeshId, PublisherKey};
+use wattle_contracts::id::PublisherKey;
 use wattle_contracts::key::SigningKey;
-use wattle_node_api::{AppsReply, MemberStatus};
 use wattle_node_local::data_dir::write_private;
 
-use super::nodes::{DemoNode, Site};
+use super::app;
+use super::nodes::{DemoNode, NAMES, Site};
 use super::wire::Cut;
 use crate::apply::{self, Changes};
 
-/// The counter, as `cargo xtask guests` builds it from `examples/counter`.
-const COUNTER: &[u8] = include_bytes!("counter.wasm");
+/// Timeout of a chapter, which also catches a node that never responds.
+const CHAPTER_TIMEOUT: Duration = Duration::from_secs(120);
 
-const MANIFEST: &str = r#"app = "counter"
+/// The pause between two requests of a client, and between two checks of a condition.
+const PAUSE: Duration = Duration::from_millis(40);
 
-[component.counter]
-wasm = "counter.wasm"
-on = { role = "compute" }
+/// Number of receipts that each of two clients draws before the crash, and after it.
+const RECEIPTS: u64 = 10;
 
-[provider.counts]
-contract = "wasi:keyvalue"
-on = { role = "store" }
-
-[[link]]
-from = "counter"
-contract = "wasi:keyvalue"
-to = "counts"
-
-[[http]]
-component = "counter"
-"#;
-
-/// Timeout of one step.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Timeout of a whole chapter, which also catches a node that never responds.
-const CHAPTER_TIMEOUT: Duration = Duration::from_secs(180);
+/// Number of sales on the small and on the large side of the partition.
+const SALES: (u64, u64) = (7, 12);
 
 pub(super) struct Story {
     begun: Instant,
@@ -63,282 +41,216 @@ impl Story {
         Self { begun: Instant::now(), nodes: Vec::new(), folder: None }
     }
 
-    /// Runs all chapters, and returns the address at which the app is served.
-    pub(super) async fn play(&mut self) -> Result<SocketAddr> {
-        println!("A Wattle mesh on this machine: three processes, no broker, no leader.\n");
+    /// Runs all chapters.
+    pub(super) async fn play(&mut self) -> Result<()> {
+        println!("A shop with three tills on this machine: three processes, no server, no database to install.\n");
         let folder = tempfile::Builder::new().prefix("wattle-demo-").tempdir()?;
-        let (site, manifest) = self.prepare(folder.path())?;
+        let (site, manifest) = prepare(folder.path())?;
         self.folder = Some(folder);
-        in_time(CHAPTER_TIMEOUT, "starting the nodes did not finish", self.start_nodes(&site))
-            .await?;
-        let http =
-            in_time(CHAPTER_TIMEOUT, "applying the app did not finish", self.apply(&manifest))
-                .await?;
-        let counted = in_time(CHAPTER_TIMEOUT, "counting did not finish", self.count(http)).await?;
-        in_time(
-            CHAPTER_TIMEOUT,
-            "the partition and its healing did not finish",
-            self.cut_and_heal(&site.cut, http, counted),
-        )
-        .await?;
-        Ok(http)
+        in_time("starting the tills", self.start(&site)).await?;
+        let leader = in_time("applying the app", self.apply(&manifest)).await?;
+        in_time("the failover", self.crash(leader)).await?;
+        let leader = in_time("the return of the till", self.restart(&site, leader)).await?;
+        in_time("the partition and the merge", self.partition(&site.cut, leader + 1)).await
     }
 
     /// Stops all nodes. If `kept`, it first waits for Ctrl-C.
-    pub(super) async fn end(&mut self, http: SocketAddr, kept: bool) -> Result<()> {
+    pub(super) async fn end(&mut self, kept: bool) -> Result<()> {
         if kept {
-            self.keep(http).await?;
+            self.keep().await?;
         }
-        self.stop().await?;
-        self.say("stopped all three nodes and removed their folders. Every step passed.");
+        for node in &mut self.nodes {
+            node.stop().await?;
+        }
+        self.nodes.clear();
+        self.folder.take().map_or(Ok(()), TempDir::close)?;
+        self.say("stopped the tills and removed their folders. No request failed.");
         Ok(())
     }
 
-    /// Keys for a mesh and a publisher, and the signed app.
-    fn prepare(&self, folder: &std::path::Path) -> Result<(Site, PathBuf)> {
-        let authority = SigningKey::generate()?;
-        let publisher = SigningKey::generate()?;
-        let mesh_key = folder.join("mesh.key");
-        write_private(&mesh_key, authority.to_text().as_bytes())?;
-        std::fs::write(folder.join("counter.wasm"), artifact::sign(COUNTER, &publisher)?)?;
-        let manifest = folder.join("app.toml");
-        std::fs::write(&manifest, MANIFEST)?;
-        let trust = PublisherKey::from_bytes(publisher.public()).to_string();
-        let mesh = MeshId::from_bytes(authority.public());
-        self.say(&format!("created {mesh}"));
-        self.say(&format!("signed the counter app as {trust}"));
-        Ok((Site { folder: folder.into(), mesh_key, trust, cut: Cut::default() }, manifest))
+    pub(super) fn failed(&mut self, error: &anyhow::Error) {
+        self.say(&format!("FAILED: {error:#}"));
+        for node in &self.nodes {
+            println!("\nthe end of the log of {}:\n{}", node.name, node.tail());
+        }
     }
 
-    async fn start_nodes(&mut self, site: &Site) -> Result<()> {
-        let begun = Instant::now();
-        for (role, http) in [("store", false), ("compute", false), ("edge", true)] {
-            self.nodes.push(DemoNode::start(site, role, http).await?);
+    async fn start(&mut self, site: &Site) -> Result<()> {
+        for name in NAMES {
+            self.nodes.push(DemoNode::start(site, name).await?);
         }
-        self.say("started three nodes: store, compute, edge; no addresses were given to them");
-        for at in 0..self.nodes.len() {
-            self.wait_for_mesh(at).await?;
-        }
-        self.say(&format!("each node sees the two others alive, after {}", seconds(begun)));
+        self.wait_for_mesh().await?;
+        self.say(&format!("{} have found each other; no addresses were given to them", NAMES.join(", ")));
         Ok(())
     }
 
-    async fn wait_for_mesh(&mut self, at: usize) -> Result<()> {
-        let begun = Instant::now();
-        loop {
-            let node = self.node(at)?;
-            if let Some(reply) = node.nodes().await? {
-                // A node's labels arrive by gossip, so a connection alone is not enough.
-                let known = |node: &wattle_node_api::NodeInfo| {
-                    node.is_self
-                        || (node.status == MemberStatus::Alive
-                            && node.connected
-                            && !node.labels.is_empty())
-                };
-                if reply.nodes.iter().filter(|node| known(node)).count() == 3 {
-                    return Ok(());
-                }
-            }
-            ensure!(
-                begun.elapsed() < STEP_TIMEOUT,
-                "the {} node does not see the others",
-                node.role
-            );
-            sleep(Duration::from_millis(20)).await;
-        }
+    /// Returns the index of the node that leads the receipt numbers.
+    async fn apply(&mut self, manifest: &Path) -> Result<usize> {
+        apply::send(&self.node(0)?.client(), manifest, Changes::default()).await?;
+        let leader = self.wait_for_replicas().await?;
+        self.say("applied the app: each till runs it, and has a replica of its two stores");
+        self.say("  receipt numbers: replicas = 3, so each number is drawn once");
+        self.say("  sales total: during_partition = \"each-side\", so a till can always sell");
+        Ok(leader)
     }
 
-    async fn apply(&mut self, manifest: &std::path::Path) -> Result<SocketAddr> {
-        let begun = Instant::now();
-        let edge = self.node(2)?;
-        apply::send(&edge.client(), manifest, Changes::default()).await?;
-        let component = loop {
-            let apps: AppsReply = edge.client().get("/v1/apps").await?;
-            let running = apps.apps.first().and_then(|app| app.components.first());
-            if let Some(node) = running.and_then(|component| component.running.first()) {
-                break *node;
-            }
-            ensure!(begun.elapsed() < STEP_TIMEOUT, "the component was not started: {apps:?}");
-            sleep(Duration::from_millis(20)).await;
-        };
-        let nodes = edge.nodes().await?.context("the edge node does not respond")?;
-        let label = |id| {
-            let node = nodes.nodes.iter().find(|node| node.id == id);
-            node.and_then(|node| node.labels.get("role").cloned()).unwrap_or_default()
-        };
-        ensure!(label(component) == "compute", "the component runs on the wrong node");
-        let apps: AppsReply = edge.client().get("/v1/apps").await?;
-        let home = apps.apps.first().and_then(|app| app.providers.first()?.home);
-        ensure!(home.is_some_and(|home| label(home) == "store"), "the store has the wrong home");
-        let http = edge.http().await?;
+    /// Kills the leader while two clients draw receipt numbers at the other tills.
+    async fn crash(&mut self, leader: usize) -> Result<()> {
+        let tills = [self.http(leader + 1).await?, self.http(leader + 2).await?];
+        draw_receipts(tills, 1).await?;
+        let (name, drawn) = (self.node(leader)?.name, 2 * RECEIPTS);
+        self.say(&format!("steady requests at two tills: receipts 1 to {drawn}"));
+        self.say(&format!("CRASH: kill -9 of {name}, which leads the store of receipt numbers"));
+        let (slowest, killed) = tokio::join!(draw_receipts(tills, drawn + 1), self.node(leader)?.kill());
+        killed?;
         self.say(&format!(
-            "applied the app on edge: its component went to compute (fetched, verified, compiled), \
-             its store to store, after {}",
-            seconds(begun)
+            "the count goes on: receipts {} to {}, none twice, none lost; the slowest request took {}",
+            drawn + 1,
+            2 * drawn,
+            seconds(slowest?)
         ));
-        self.say(&format!("edge serves it at http://{http}/"));
-        Ok(http)
+        Ok(())
     }
 
-    /// Counts to twenty from four clients at once. Each number must come exactly once.
-    async fn count(&mut self, http: SocketAddr) -> Result<u64> {
-        let begun = Instant::now();
-        let clients = (0..4).map(|_| async move {
-            let mut numbers = Vec::new();
-            for _ in 0..5 {
-                numbers.push(number(&get(http).await?)?);
-            }
-            Ok::<_, anyhow::Error>(numbers)
-        });
-        let all = futures::future::try_join_all(clients).await?;
-        let numbers: Vec<u64> = all.into_iter().flatten().collect();
-        let distinct: BTreeSet<u64> = numbers.iter().copied().collect();
-        ensure!(
-            distinct.into_iter().eq(1..=20),
-            "expected each number from 1 to 20 once, got {numbers:?}"
-        );
+    /// Starts the killed node again, and returns the index of the leader.
+    async fn restart(&mut self, site: &Site, killed: usize) -> Result<usize> {
+        self.node(killed)?.restart(site)?;
+        self.wait_for_mesh().await?;
+        let leader = self.wait_for_replicas().await?;
+        let names = (self.node(killed)?.name, self.node(leader)?.name);
+        self.say(&format!("{} is started again, and rejoins; {} leads", names.0, names.1));
+        Ok(leader)
+    }
+
+    async fn partition(&mut self, cut: &Cut, alone: usize) -> Result<()> {
+        let tills = [self.http(alone).await?, self.http(alone + 1).await?, self.http(alone + 2).await?];
+        let ([small, large, _], names) = (tills, (self.node(alone)?.name, self.node(alone + 1)?.name));
+        cut.around(&self.node(alone)?.wire);
+        self.say(&format!("PARTITION: every packet to and from {} is dropped", names.0));
+        tokio::try_join!(sell(small, SALES.0), sell(large, SALES.1))?;
         self.say(&format!(
-            "20 requests from 4 clients went edge -> compute -> store and back, in {}: counted 1 \
-             to 20, none twice, none lost",
-            seconds(begun)
+            "both sides keep selling: the total is {} at {}, and {} at {}",
+            SALES.0, names.0, SALES.1, names.1
         ));
-        Ok(20)
-    }
+        let (receipt, expected) = (app::receipt(large).await?, 4 * RECEIPTS + 1);
+        ensure!(receipt == expected, "expected receipt {expected}, got {receipt}");
+        self.say(&format!("the side with the majority also draws receipt {receipt}"));
 
-    async fn cut_and_heal(&mut self, cut: &Cut, http: SocketAddr, counted: u64) -> Result<()> {
-        let compute = self.node(1)?;
-        cut.around(&compute.wire);
-        self.say("PARTITION: every packet to and from compute is now dropped");
-        let mut kinds = BTreeSet::new();
-        for _ in 0..2 {
-            let begun = Instant::now();
-            let response = get(http).await?;
-            let kind = response.kind.clone().unwrap_or_default();
-            ensure!(
-                response.status >= 500 && ["unreachable", "deadline"].contains(&&*kind),
-                "expected a typed error during the partition, got {response:?}"
-            );
-            self.say(&format!(
-                "a request got HTTP {} after {}: {}",
-                response.status,
-                seconds(begun),
-                response.body.trim()
-            ));
-            kinds.insert(kind);
-        }
-        ensure!(kinds.contains("unreachable"), "the partition was never reported: {kinds:?}");
         cut.heal();
         self.say("HEAL: packets flow again");
-        let begun = Instant::now();
-        let next = loop {
-            let response = get(http).await?;
-            if response.status == 200 {
-                break number(&response)?;
+        let sum = SALES.0 + SALES.1;
+        for till in tills {
+            loop {
+                let total = app::total(till).await?;
+                ensure!(total <= sum, "the total is {total} after {sum} sales");
+                if total == sum {
+                    break;
+                }
+                sleep(PAUSE).await;
             }
-            ensure!(begun.elapsed() < STEP_TIMEOUT, "the mesh did not heal: {response:?}");
-            sleep(Duration::from_millis(100)).await;
-        };
-        ensure!(next == counted + 1, "expected {} after the partition, got {next}", counted + 1);
-        self.say(&format!(
-            "after {} the count continues with {next}: nothing was lost, nothing ran twice",
-            seconds(begun)
-        ));
-        for at in 0..self.nodes.len() {
-            self.wait_for_mesh(at).await?;
         }
-        self.say("each node sees the two others alive again");
+        self.say(&format!("the totals merge: {} + {} = {sum} at all three tills", SALES.0, SALES.1));
         Ok(())
     }
 
-    async fn keep(&mut self, http: SocketAddr) -> Result<()> {
-        let binary = std::env::current_exe()?;
-        println!("\nThe mesh stays up until Ctrl-C. Talk to it:\n  curl http://{http}/");
+    async fn keep(&mut self) -> Result<()> {
+        let (binary, port) = (std::env::current_exe()?, self.http(0).await?.port());
+        println!("\nThe mesh stays up until Ctrl-C. Talk to it:");
+        println!("  curl http://localhost:{port}/         # a receipt number");
+        println!("  curl http://sales.localhost:{port}/   # a sale");
         for node in &self.nodes {
-            println!(
-                "  {} nodes --data {}   # {}",
-                binary.display(),
-                node.data().display(),
-                node.role
-            );
+            println!("  {} store ls --data {}", binary.display(), node.data().display());
         }
         tokio::signal::ctrl_c().await?;
         println!();
         Ok(())
     }
 
-    async fn stop(&mut self) -> Result<()> {
+    async fn wait_for_mesh(&mut self) -> Result<()> {
         for node in &mut self.nodes {
-            node.stop().await?;
+            while !node.sees_all().await? {
+                sleep(PAUSE).await;
+            }
         }
-        self.nodes.clear();
-        self.folder.take().map_or(Ok(()), TempDir::close)?;
         Ok(())
     }
 
-    pub(super) fn failed(&mut self, error: &anyhow::Error) {
-        println!("{:>7}  FAILED: {error:#}", seconds(self.begun));
-        for node in &self.nodes {
-            println!("\nthe end of the log of {}:\n{}", node.role, node.tail());
+    /// Waits until each node sees the whole app on all nodes, and returns the index of the leader.
+    async fn wait_for_replicas(&mut self) -> Result<usize> {
+        loop {
+            let (mut ids, mut leaders) = (Vec::new(), Vec::new());
+            for node in &mut self.nodes {
+                ids.push(node.identity().await?.0);
+                leaders.push(app::leader_when_whole(&node.client(), NAMES.len()).await?);
+            }
+            let leads = |id: &_| leaders.iter().all(|leader| leader.as_ref() == Some(id));
+            if let Some(leader) = ids.iter().position(leads) {
+                return Ok(leader);
+            }
+            sleep(PAUSE).await;
         }
     }
 
+    async fn http(&mut self, at: usize) -> Result<SocketAddr> {
+        Ok(self.node(at)?.identity().await?.1)
+    }
+
+    /// The index wraps around.
     fn node(&mut self, at: usize) -> Result<&mut DemoNode> {
-        self.nodes.get_mut(at).context("the demo lost a node")
+        self.nodes.get_mut(at % NAMES.len()).context("the demo lost a node")
     }
 
     fn say(&self, sentence: &str) {
-        println!("{:>7}  {sentence}", seconds(self.begun));
+        println!("{:>7}  {sentence}", seconds(self.begun.elapsed()));
         let _ = std::io::stdout().flush();
     }
 }
 
-/// Waits for `part` for at most `limit`. `late` is the start of the timeout error.
-async fn in_time<T>(
-    limit: Duration,
-    late: &str,
-    part: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    match timeout(limit, part).await {
-        Ok(outcome) => outcome,
-        Err(_) => bail!("{late} within {limit:?}"),
-    }
+/// Creates the keys of a mesh and a publisher, and the signed app.
+fn prepare(folder: &Path) -> Result<(Site, PathBuf)> {
+    let (authority, publisher) = (SigningKey::generate()?, SigningKey::generate()?);
+    let mesh_key = folder.join("mesh.key");
+    write_private(&mesh_key, authority.to_text().as_bytes())?;
+    let trust = PublisherKey::from_bytes(publisher.public()).to_string();
+    let site = Site { folder: folder.into(), mesh_key, trust, cut: Cut::default() };
+    Ok((site, app::write(folder, &publisher)?))
 }
 
-fn seconds(since: Instant) -> String {
-    format!("{:.2} s", since.elapsed().as_secs_f64())
-}
-
-#[derive(Debug)]
-struct Answer {
-    status: u16,
-    /// The kind of error, as the gateway reports it.
-    kind: Option<String>,
-    body: String,
-}
-
-/// One request on a connection of its own.
-async fn get(http: SocketAddr) -> Result<Answer> {
-    let ask = async {
-        let stream = TcpStream::connect(http).await?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        let request = Request::builder()
-            .method("POST")
-            .uri("/")
-            .header(http::header::HOST, http.to_string())
-            .body(Empty::<bytes::Bytes>::new())?;
-        let response: Response<_> = sender.send_request(request).await?;
-        let header = response.headers().get("wattle-error");
-        let kind = header.and_then(|kind| kind.to_str().ok()).map(String::from);
-        let status = response.status().as_u16();
-        let body = response.into_body().collect().await?.to_bytes();
-        Ok(Answer { status, kind, body: String::from_utf8_lossy(&body).into_owned() })
+/// Draws receipts at both tills at once. Each number from `first` on must come exactly once. Returns the time of the
+/// slowest request.
+async fn draw_receipts(tills: [SocketAddr; 2], first: u64) -> Result<Duration> {
+    let client = async |till| {
+        let mut drawn = Vec::new();
+        for _ in 0..RECEIPTS {
+            let begun = Instant::now();
+            drawn.push((app::receipt(till).await?, begun.elapsed()));
+            sleep(PAUSE).await;
+        }
+        anyhow::Ok(drawn)
     };
-    in_time(STEP_TIMEOUT, "a request got no response", ask).await
+    let drawn = futures::future::try_join_all(tills.map(client)).await?;
+    let (mut numbers, times): (Vec<u64>, Vec<Duration>) = drawn.into_iter().flatten().unzip();
+    numbers.sort_unstable();
+    let expected = first..first + 2 * RECEIPTS;
+    ensure!(numbers.iter().copied().eq(expected.clone()), "expected each of {expected:?} once, got {numbers:?}");
+    Ok(times.into_iter().max().unwrap_or_default())
 }
 
-fn number(answer: &Answer) -> Result<u64> {
-    ensure!(answer.status == 200, "a request failed: {answer:?}");
-    answer.body.trim().parse().with_context(|| format!("not a number: {answer:?}"))
+/// Records `count` sales at a till, whose total must show these alone.
+async fn sell(till: SocketAddr, count: u64) -> Result<()> {
+    for expected in 1..=count {
+        let total = app::sell(till).await?;
+        ensure!(total == expected, "expected a total of {expected} during the partition, got {total}");
+        sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+async fn in_time<T>(chapter: &str, part: impl Future<Output = Result<T>>) -> Result<T> {
+    let late = || format!("{chapter} did not finish within {CHAPTER_TIMEOUT:?}");
+    timeout(CHAPTER_TIMEOUT, part).await.ok().with_context(late)?
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{:.2} s", time.as_secs_f64())
 }
