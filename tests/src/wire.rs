@@ -24,6 +24,8 @@ pub struct Wires {
     lost: Arc<AtomicU32>,
     /// The state of the random generator. Runs lose the same packets if their order is the same.
     drawn: Arc<AtomicU64>,
+    /// The bytes that each address has sent and received.
+    bytes: Arc<Mutex<HashMap<SocketAddr, u64>>>,
 }
 
 /// The forwarder in front of one node.
@@ -65,7 +67,16 @@ impl Wires {
         self.lose(0);
     }
 
-    fn drops(&self, from: SocketAddr, to: SocketAddr) -> bool {
+    /// The bytes of UDP payload that were sent to or by the node behind `wire`.
+    pub fn bytes(&self, wire: &Wire) -> u64 {
+        self.bytes.lock().unwrap().get(&wire.inside).copied().unwrap_or_default()
+    }
+
+    /// Counts a packet, and returns whether it is lost.
+    fn drops(&self, from: SocketAddr, to: SocketAddr, length: usize) -> bool {
+        for end in [from, to] {
+            *self.bytes.lock().unwrap().entry(end).or_default() += length as u64;
+        }
         let cut_off = self.cut_off.lock().unwrap();
         cut_off.contains(&from) || cut_off.contains(&to) || self.loses_one()
     }
@@ -108,7 +119,7 @@ async fn forward(outside: Arc<UdpSocket>, node: SocketAddr, wires: Wires) {
     loop {
         // An error is an ICMP message about an earlier packet: UDP goes on.
         let Ok((length, peer)) = outside.recv_from(&mut buffer).await else { continue };
-        if wires.drops(peer, node) {
+        if wires.drops(peer, node, length) {
             continue;
         }
         let flow = match flows.entry(peer) {
@@ -136,7 +147,7 @@ async fn back(
     let mut buffer = vec![0; DATAGRAM];
     loop {
         let Ok(length) = flow.recv(&mut buffer).await else { continue };
-        if !wires.drops(node, peer) {
+        if !wires.drops(node, peer, length) {
             let _ = outside.send_to(&buffer[..length], peer).await;
         }
     }

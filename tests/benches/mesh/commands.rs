@@ -8,12 +8,14 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
 Measures all rows, or the named ones: across same-node http durable blobs bodies stores sql
-messages adapters declared telemetry update page first-call first-steps idle.
+replicas merge idle-stores new-replica messages adapters declared telemetry update page
+first-call first-steps idle.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
-WATTLE_NATS_SERVER names the nats-server to compare with; else it is the one of the system.
+WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they are the system's.
+WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with the benchmark.
 Only a full run, without --quick and without names, writes docs/performance.md.";
 
-const ROWS: [&str; 17] = [
+const ROWS: [&str; 21] = [
     "across",
     "same-node",
     "http",
@@ -22,6 +24,10 @@ const ROWS: [&str; 17] = [
     "bodies",
     "stores",
     "sql",
+    "replicas",
+    "merge",
+    "idle-stores",
+    "new-replica",
     "messages",
     "adapters",
     "declared",

@@ -76,7 +76,7 @@ fn configuration(folder: &Path, synced: bool) -> Result<OsString> {
 }
 
 /// Whether this version has `sync_interval: always`, as 2.10 and later do.
-fn knows_sync(server: &str) -> Result<bool> {
+pub(crate) fn knows_sync(server: &str) -> Result<bool> {
     let output = Command::new(server).arg("--version").output();
     let output = output.with_context(|| format!("can't run `{server} --version`"))?;
     Ok(version(&String::from_utf8_lossy(&output.stdout)) >= (2, 10))

@@ -48,10 +48,16 @@ impl fmt::Display for Machine {
 
 fn servers() -> Vec<String> {
     let postgres = Postgres::programs().map(|folder| folder.join("postgres").display().to_string());
-    let programs = [crate::nats::server(), Some("redis-server".into()), postgres];
+    let programs = [
+        crate::nats::server(),
+        Some(crate::replicas::etcd::server()),
+        Some("redis-server".into()),
+        postgres,
+    ];
     let versions = programs.into_iter().flatten().filter_map(|it| said_by(&it, &["--version"]));
-    // Redis appends build details to its version.
-    versions.map(|said| said.split(" sha=").next().unwrap_or(&said).to_owned()).collect()
+    // Redis and etcd append build details to their versions.
+    let short = |said: String| Some(said.lines().next()?.split(" sha=").next()?.to_owned());
+    versions.filter_map(short).collect()
 }
 
 /// The average over the last minute.

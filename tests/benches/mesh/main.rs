@@ -36,6 +36,7 @@ mod postgres_client;
 mod quic;
 mod redb_client;
 mod redis_client;
+mod replicas;
 mod report;
 mod same_node;
 mod sql;
@@ -104,6 +105,7 @@ async fn measure(options: &Options) -> Result<()> {
     if options.wants("sql") {
         sql::measure(options, &mut report).await?;
     }
+    replicas::measure(options, &mut report).await?;
     if options.wants("messages") {
         messages::measure(options, &mut report).await?;
     }

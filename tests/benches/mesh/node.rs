@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::UnixStream;
+use wattle_tests::wire::Wire;
 
 use crate::places;
 
@@ -49,11 +50,31 @@ impl Site {
 
     /// Starts a node with these flags.
     pub(crate) async fn start_with(&self, name: &str, flags: &[&str]) -> Result<Node> {
+        self.start_at(name, "127.0.0.1:0", flags).await
+    }
+
+    /// Starts a node whose traffic passes through `wire`.
+    pub(crate) async fn start_behind(
+        &self,
+        name: &str,
+        wire: &Wire,
+        flags: &[&str],
+    ) -> Result<Node> {
+        let outside = wire.outside().to_string();
+        self.start_at(
+            name,
+            &wire.inside().to_string(),
+            &[flags, &["--advertise", &outside]].concat(),
+        )
+        .await
+    }
+
+    async fn start_at(&self, name: &str, listen: &str, flags: &[&str]) -> Result<Node> {
         let data = self.folder.path().join(name);
         let log = data.with_extension("log");
         let mut command = Command::new(&self.wattle);
         command
-            .args(["up", "--no-mdns", "--listen", "127.0.0.1:0", "--trust", &self.publisher])
+            .args(["up", "--no-mdns", "--listen", listen, "--trust", &self.publisher])
             .args(["--label", &format!("role={name}")])
             .arg("--data")
             .arg(&data)
@@ -82,10 +103,19 @@ impl Site {
             sign.arg("sign").arg(places::guest_path(guest)).arg("--out").arg(self.signed(guest));
             run(sign.arg("--key").arg(self.folder.path().join("publisher.key")))?;
         }
-        let path = self.folder.path().join("app.toml");
+        run(&mut self.apply_command(node, manifest)?).map(drop)
+    }
+
+    /// Applies a manifest whose guests are signed already, without waiting for the app.
+    pub(crate) fn declare(&self, node: &Node, manifest: &str) -> Result<()> {
+        run(self.apply_command(node, manifest)?.args(["--wait", "0"])).map(drop)
+    }
+
+    fn apply_command(&self, node: &Node, manifest: &str) -> Result<Command> {
+        let (path, mut command) = (self.folder.path().join("app.toml"), Command::new(&self.wattle));
         fs::write(&path, manifest)?;
-        run(Command::new(&self.wattle).arg("apply").arg(&path).arg("--data").arg(&node.data))?;
-        Ok(())
+        command.arg("apply").arg(&path).arg("--data").arg(&node.data);
+        Ok(command)
     }
 
     /// The path of a guest that was signed for an app.
@@ -149,12 +179,21 @@ impl Node {
 
     /// The address of its HTTP gateway.
     pub(crate) async fn http(&self) -> Result<std::net::SocketAddr> {
+        Ok(self.own("http").await?.as_str().context("it serves no HTTP")?.parse()?)
+    }
+
+    /// A field of its own entry in the list of nodes.
+    pub(crate) async fn own(&self, field: &str) -> Result<Value> {
         let reply = self.get("/v1/nodes").await?;
         let nodes = reply.get("nodes").and_then(Value::as_array).context("no list of nodes")?;
         let own = nodes.iter().find(|node| node.get("self").and_then(Value::as_bool) == Some(true));
-        let address =
-            own.and_then(|node| node.get("http")?.as_str()).context("it serves no HTTP")?;
-        Ok(address.parse()?)
+        Ok(own.and_then(|node| node.get(field)).cloned().unwrap_or_default())
+    }
+
+    /// Ends it with SIGKILL.
+    pub(crate) fn kill(&mut self) -> Result<()> {
+        self.process.kill()?;
+        Ok(self.process.wait().map(drop)?)
     }
 
     /// Calls a function with arguments in WAVE text.
@@ -219,6 +258,10 @@ impl Node {
     }
 
     fn stop(&mut self) -> Result<()> {
+        // The id of a process that was waited for may belong to another one.
+        if self.process.try_wait()?.is_some() {
+            return Ok(());
+        }
         let id = i32::try_from(self.process.id()).ok().and_then(Pid::from_raw);
         kill_process(id.context("no process id")?, Signal::TERM)?;
         let begun = Instant::now();

@@ -22,8 +22,11 @@ pub(crate) fn on_disk(name: &str) -> Result<TempDir> {
     made.with_context(|| format!("can't make a folder in {}", parent.display()))
 }
 
-/// The node's binary, built with the same profile as this.
+/// The node's binary, built with the same profile as this, unless `WATTLE_BENCH_PROGRAM` names another.
 pub(crate) fn wattle() -> Result<PathBuf> {
+    if let Some(program) = env::var_os("WATTLE_BENCH_PROGRAM") {
+        return Ok(program.into());
+    }
     let own = env::current_exe().context("can't tell where this program is")?;
     // target/dist/deps/mesh-0123, and target/dist/wattle.
     let found = own.ancestors().skip(1).take(2).map(|folder| folder.join("wattle"));

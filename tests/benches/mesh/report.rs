@@ -43,6 +43,10 @@ pub(crate) enum Target {
     MoreAtMost(f64),
     /// Ours alone, in microseconds.
     Within(f64),
+    /// A maximum of ours alone, with its unit.
+    Below(f64, &'static str),
+    /// A minimum of ours alone, with its unit.
+    Above(f64, &'static str),
 }
 
 impl Target {
@@ -52,6 +56,8 @@ impl Target {
             Self::AtLeast(limit) => format!("at least {limit}x"),
             Self::MoreAtMost(limit) => format!("at most {limit} µs more"),
             Self::Within(limit) => format!("at most {limit} µs"),
+            Self::Below(limit, unit) => format!("at most {limit} {unit}"),
+            Self::Above(limit, unit) => format!("at least {limit} {unit}"),
         }
     }
 
@@ -60,16 +66,21 @@ impl Target {
             Self::AtMost(_) | Self::AtLeast(_) => format!("{found:.2}x"),
             Self::MoreAtMost(_) => format!("{found:+.1} µs"),
             Self::Within(_) => format!("{found:.1} µs"),
+            Self::Below(_, unit) | Self::Above(_, unit) => format!("{found:.1} {unit}"),
         }
     }
 
     fn verdict(self, found: Option<f64>) -> &'static str {
         let reached = match (self, found) {
             (_, None) => return "not measured",
-            (Self::AtMost(limit) | Self::MoreAtMost(limit) | Self::Within(limit), Some(found)) => {
-                found <= limit
-            }
-            (Self::AtLeast(limit), Some(found)) => found >= limit,
+            (
+                Self::AtMost(limit)
+                | Self::MoreAtMost(limit)
+                | Self::Within(limit)
+                | Self::Below(limit, _),
+                Some(found),
+            ) => found <= limit,
+            (Self::AtLeast(limit) | Self::Above(limit, _), Some(found)) => found >= limit,
         };
         if reached { "yes" } else { "**no**" }
     }
@@ -82,6 +93,11 @@ impl Report {
         let found = found.map_or_else(String::new, |found| format!(": {}", target.found(found)));
         eprintln!("  {what}: {ours}, against {theirs}{found} ({})", target.text());
         self.comparisons.push(comparison);
+    }
+
+    /// Adds a result that has a target and no baseline, and shows it.
+    pub(crate) fn check(&mut self, what: &'static str, ours: String, found: f64, target: Target) {
+        self.compare(Comparison { what, ours, theirs: "-".into(), found: Some(found), target });
     }
 
     /// Adds a figure without a target, and shows it.
@@ -101,7 +117,9 @@ impl Report {
             let _ = writeln!(text, "| --- | --- | --- | --- |{lines}");
         }
         for Comparison { what, ours, theirs, found, target } in &self.comparisons {
-            let ratio = found.filter(|_| !matches!(target, Target::Within(_)));
+            let ratio = found.filter(|_| {
+                !matches!(target, Target::Within(_) | Target::Below(..) | Target::Above(..))
+            });
             let ratio = ratio.map_or_else(|| "-".into(), |ratio| target.found(ratio));
             let _ = write!(text, "| {what} | {ours} | {theirs} | {ratio} |");
             if with_targets {

@@ -153,6 +153,7 @@ pub(crate) fn compared(
         Target::AtMost(_) | Target::AtLeast(_) => ours / theirs,
         Target::MoreAtMost(_) => (ours - theirs) / 1e3,
         Target::Within(_) => ours / 1e3,
+        Target::Below(..) | Target::Above(..) => ours,
     };
     Comparison {
         what,

@@ -25,6 +25,9 @@ const FOR_BENCH: &[(&str, &str)] =
 /// NATS for the benchmark, unless `WATTLE_NATS_SERVER` names one.
 const NATS: &[(&str, &str)] = &[("nats-server", "nats-server")];
 
+/// etcd for the benchmark, unless `WATTLE_ETCD` names one.
+const ETCD: &[(&str, &str)] = &[("etcd", "etcd-server")];
+
 /// Third-party clients and servers. With systemd, Debian's packages start some of them as services. Without them, the
 /// tests that need them are skipped.
 const COUNTERPARTS: &[(&str, &str)] = &[
@@ -110,7 +113,8 @@ pub(crate) fn downloads() {
 /// Installs the dependencies of benchmarks, where possible.
 pub(crate) fn for_bench() {
     let nats = if env::var_os("WATTLE_NATS_SERVER").is_none() { NATS } else { &[] };
-    let lists = [FOR_TESTS, FOR_BENCH, nats];
+    let etcd = if env::var_os("WATTLE_ETCD").is_none() { ETCD } else { &[] };
+    let lists = [FOR_TESTS, FOR_BENCH, nats, etcd];
     announce(&lists);
     lists.into_iter().for_each(optional);
 }

@@ -62,7 +62,8 @@ impl DemoNode {
     pub(super) async fn identity(&mut self) -> Result<(NodeId, SocketAddr)> {
         let nodes = self.process.nodes().await?.context("the node no longer responds")?;
         let me = nodes.nodes.into_iter().find(|node| node.is_self);
-        me.and_then(|me| Some((me.id, me.http?.parse().ok()?))).context("the node has no HTTP gateway")
+        me.and_then(|me| Some((me.id, me.http?.parse().ok()?)))
+            .context("the node has no HTTP gateway")
     }
 
     /// Ends it with SIGKILL.

@@ -43,7 +43,9 @@ impl Story {
 
     /// Runs all chapters.
     pub(super) async fn play(&mut self) -> Result<()> {
-        println!("A shop with three tills on this machine: three processes, no server, no database to install.\n");
+        println!(
+            "A shop with three tills on this machine: three processes, no server, no database to install.\n"
+        );
         let folder = tempfile::Builder::new().prefix("wattle-demo-").tempdir()?;
         let (site, manifest) = prepare(folder.path())?;
         self.folder = Some(folder);
@@ -80,7 +82,10 @@ impl Story {
             self.nodes.push(DemoNode::start(site, name).await?);
         }
         self.wait_for_mesh().await?;
-        self.say(&format!("{} have found each other; no addresses were given to them", NAMES.join(", ")));
+        self.say(&format!(
+            "{} have found each other; no addresses were given to them",
+            NAMES.join(", ")
+        ));
         Ok(())
     }
 
@@ -101,7 +106,8 @@ impl Story {
         let (name, drawn) = (self.node(leader)?.name, 2 * RECEIPTS);
         self.say(&format!("steady requests at two tills: receipts 1 to {drawn}"));
         self.say(&format!("CRASH: kill -9 of {name}, which leads the store of receipt numbers"));
-        let (slowest, killed) = tokio::join!(draw_receipts(tills, drawn + 1), self.node(leader)?.kill());
+        let (slowest, killed) =
+            tokio::join!(draw_receipts(tills, drawn + 1), self.node(leader)?.kill());
         killed?;
         self.say(&format!(
             "the count goes on: receipts {} to {}, none twice, none lost; the slowest request took {}",
@@ -123,8 +129,10 @@ impl Story {
     }
 
     async fn partition(&mut self, cut: &Cut, alone: usize) -> Result<()> {
-        let tills = [self.http(alone).await?, self.http(alone + 1).await?, self.http(alone + 2).await?];
-        let ([small, large, _], names) = (tills, (self.node(alone)?.name, self.node(alone + 1)?.name));
+        let tills =
+            [self.http(alone).await?, self.http(alone + 1).await?, self.http(alone + 2).await?];
+        let ([small, large, _], names) =
+            (tills, (self.node(alone)?.name, self.node(alone + 1)?.name));
         cut.around(&self.node(alone)?.wire);
         self.say(&format!("PARTITION: every packet to and from {} is dropped", names.0));
         tokio::try_join!(sell(small, SALES.0), sell(large, SALES.1))?;
@@ -149,7 +157,10 @@ impl Story {
                 sleep(PAUSE).await;
             }
         }
-        self.say(&format!("the totals merge: {} + {} = {sum} at all three tills", SALES.0, SALES.1));
+        self.say(&format!(
+            "the totals merge: {} + {} = {sum} at all three tills",
+            SALES.0, SALES.1
+        ));
         Ok(())
     }
 
@@ -232,7 +243,10 @@ async fn draw_receipts(tills: [SocketAddr; 2], first: u64) -> Result<Duration> {
     let (mut numbers, times): (Vec<u64>, Vec<Duration>) = drawn.into_iter().flatten().unzip();
     numbers.sort_unstable();
     let expected = first..first + 2 * RECEIPTS;
-    ensure!(numbers.iter().copied().eq(expected.clone()), "expected each of {expected:?} once, got {numbers:?}");
+    ensure!(
+        numbers.iter().copied().eq(expected.clone()),
+        "expected each of {expected:?} once, got {numbers:?}"
+    );
     Ok(times.into_iter().max().unwrap_or_default())
 }
 
@@ -240,7 +254,10 @@ async fn draw_receipts(tills: [SocketAddr; 2], first: u64) -> Result<Duration> {
 async fn sell(till: SocketAddr, count: u64) -> Result<()> {
     for expected in 1..=count {
         let total = app::sell(till).await?;
-        ensure!(total == expected, "expected a total of {expected} during the partition, got {total}");
+        ensure!(
+            total == expected,
+            "expected a total of {expected} during the partition, got {total}"
+        );
         sleep(PAUSE).await;
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! An HTTP client that tells requests that were never sent from those whose outcome is unknown.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -23,6 +24,15 @@ pub(super) enum Failure {
     NotSent,
     /// The request may have had its effect, or may have it later.
     Unknown(String),
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NotSent => "the connection was refused",
+            Self::Unknown(why) => why,
+        })
+    }
 }
 
 impl Gateway {

@@ -163,9 +163,7 @@ impl Shared {
                 Ok(true) => self.record().written[at][store] = called,
                 Ok(false) => {}
                 Err(failure) => {
-                    self.record()
-                        .failures
-                        .push(format!("gateway {at}, store {store}: {failure:?}"));
+                    self.record().failures.push(format!("gateway {at}, store {store}: {failure}"));
                     pause = BACKOFF;
                 }
             }
@@ -258,7 +256,7 @@ impl fmt::Display for Record {
 /// Repeats a request until it succeeds.
 async fn insist(gateway: &Gateway, path: &str) -> String {
     eventually(&format!("{path} is served"), RECOVERY, async || {
-        gateway.get(path).await.map_err(|failure| format!("{failure:?}"))
+        gateway.get(path).await.map_err(|failure| failure.to_string())
     })
     .await
 }

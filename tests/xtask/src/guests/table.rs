@@ -53,6 +53,7 @@ pub(crate) const GUESTS: &[Guest] = &[
         source: Source::Rust("bench_client"),
         may_import: &[
             "wasi:clocks/",
+            "wasi:keyvalue/batch@",
             "wasi:keyvalue/store@",
             "wattle:messaging/",
             "wattle:sql/database@",
