@@ -28,6 +28,12 @@ pub trait Machine: Send + Sync {
     /// another node, and are validated. During a tenure, they are exactly the proposed ones, in their order.
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>>;
 
+    /// Reports that the replay after `open` or after a copy is complete: the data is exactly that of the last applied
+    /// index. Until then it may mix several states, and a check can't tell that from damage. `lead` implies it.
+    fn caught_up(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Makes the applied effects durable. During a tenure it may leave some out, and then returns the index of the first
     /// of those. It must not wait for a commit.
     fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>>;

@@ -16,8 +16,8 @@ mod serving;
 pub(crate) mod sqlite;
 mod transactions;
 
-use std::path::PathBuf;
-use std::sync::LazyLock;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use wattle_contracts::id::{ComponentId, ContractId};
@@ -26,6 +26,7 @@ use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement}
 use crate::backends::catalog::CatalogEntry;
 use crate::backends::{ContractEntry, Service};
 use crate::error::{BackendError, Variant};
+use crate::replication::Machine;
 
 pub use self::answer::RowCollector;
 pub use self::component::ComponentDatabases;
@@ -67,6 +68,17 @@ pub(crate) const ENTRY: ContractEntry = ContractEntry {
     process: |client| Service::Sql(client),
     files: Some(files::FORMAT),
 };
+
+/// A replica of the embedded databases in a provider's `folder`; `None` in a build without SQLite. It opens nothing yet.
+pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
+    #[cfg(feature = "sqlite")]
+    return Some(Arc::new(sqlite::SqliteReplica::new(folder)));
+    #[cfg(not(feature = "sqlite"))]
+    {
+        _ = folder;
+        None
+    }
+}
 
 /// The databases of one provider. Dropping a pending future cancels its work.
 pub trait Databases: Send + Sync {

@@ -11,6 +11,7 @@ mod memory;
 mod pool;
 mod quota;
 mod reclaim;
+mod replica;
 mod statement;
 mod vfs;
 
@@ -30,6 +31,8 @@ pub(super) use self::check::{check, count_rows, is_database, repair};
 pub(super) use self::copy::{SqlSnapshot, check_sql_copy, checkpoint};
 pub use self::memory::{MemoryDatabases, SqlEnvironment};
 use self::pool::{InUse, Pool};
+use self::replica::Lead;
+pub(super) use self::replica::SqliteReplica;
 use crate::backends::{Kind, Service};
 use crate::error::BackendError;
 use crate::sql::files::{CHECKSUMS, FILE};
@@ -56,16 +59,23 @@ struct SqliteDatabases {
     gate: Arc<StoreGate>,
     /// The databases that were used since the node started, by name.
     open: Mutex<HashMap<String, Arc<Pool>>>,
+    /// The tenure, if these are the databases of a replica.
+    lead: Option<Arc<Lead>>,
 }
 
 impl SqliteDatabases {
     fn new(files: &Path) -> Self {
-        Self { files: files.to_owned(), gate: StoreGate::of(files), open: Mutex::default() }
+        Self {
+            files: files.to_owned(),
+            gate: StoreGate::of(files),
+            open: Mutex::default(),
+            lead: None,
+        }
     }
 
     fn pool(&self, database: &str) -> Result<Arc<Pool>, SqlError> {
         let mut open = self.open.lock();
-        if let Some(pool) = open.get(database) {
+        if let Some(pool) = open.get(database).filter(|pool| !pool.is_closed()) {
             return Ok(Arc::clone(pool));
         }
         // The name becomes part of a path, so guard against path traversal.
@@ -76,7 +86,9 @@ impl SqliteDatabases {
         {
             return Err(too_many_databases());
         }
-        let pool = Pool::new(folder.join(FILE), Arc::clone(&self.gate));
+        let view = self.lead.as_ref().map(|lead| lead.view(database)).transpose()?;
+        let path = view.as_ref().map_or_else(|| folder.join(FILE), |view| view.path().to_owned());
+        let pool = Pool::new(path, view, Arc::clone(&self.gate));
         open.insert(database.to_owned(), Arc::clone(&pool));
         Ok(pool)
     }

@@ -1,11 +1,12 @@
 //! The integrity check of one database, its repair, and its number of rows.
 
 use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use rusqlite::{Connection, Error, ErrorCode, ffi};
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_node_local::data_dir::make_private_folder;
@@ -13,6 +14,8 @@ use wattle_node_local::store_report::Damage;
 use wattle_node_storage::state::{IsCancelled, note_damage};
 
 use super::checksums::PageChecksums;
+use super::connection::size_of_database;
+use super::replica::Source;
 use super::{CHECKSUMS, FILE, vfs};
 
 /// The folder of a store into which a repair moves damaged databases.
@@ -45,27 +48,41 @@ pub(crate) fn is_database(folder: &Path) -> bool {
     [FILE, CHECKSUMS].iter().any(|file| folder.join(file).is_file())
 }
 
-fn connect(folder: &Path) -> Result<Connection> {
-    let connection = vfs::connect(&folder.join(FILE))?;
+fn connect(source: &Source) -> Result<Connection> {
+    let connection = vfs::connect(source.path())?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
     // A restored database has no log yet, and a long read would keep apps from switching to one.
-    if fs::metadata(folder.join(FILE))?.len() > 0 {
+    if size_of_database(source.path())? > 0 {
         connection.execute_batch("PRAGMA journal_mode = WAL")?;
     }
     Ok(connection)
 }
 
 fn is_sound(folder: &Path, is_cancelled: &IsCancelled) -> Result<bool> {
-    let (mut connection, file, poll) =
-        (connect(folder)?, folder.join(FILE), Arc::clone(is_cancelled));
+    let source = Source::of(&folder.join(FILE))?;
+    let outcome = scan(&source, is_cancelled);
+    if !matches!(outcome, Ok(true)) {
+        source.check_conclusive()?;
+    }
+    outcome
+}
+
+fn scan(source: &Source, is_cancelled: &IsCancelled) -> Result<bool> {
+    let (mut connection, poll) = (connect(source)?, Arc::clone(is_cancelled));
     connection.progress_handler(POLL_INTERVAL, Some(move || poll()))?;
     connection.execute_batch("PRAGMA ignore_check_constraints = ON")?;
-    let checksums = PageChecksums::open(&file)?.context("the database was deleted")?;
     let free_pages: i64 = connection.query_row("PRAGMA freelist_count", [], |row| row.get(0))?;
-    let mismatches =
-        if free_pages > 0 { checksums.mismatches(&file, &**is_cancelled)? } else { Vec::new() };
+    let mut mismatches = None;
+    match source {
+        _ if free_pages == 0 => {}
+        Source::Replica(view) => view.verify(&**is_cancelled)?,
+        Source::Direct { file, .. } => {
+            let checksums = PageChecksums::open(file)?.context("the database was deleted")?;
+            mismatches = Some((checksums.mismatches(file, &**is_cancelled)?, checksums));
+        }
+    }
     let verdict: String = connection.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
-    if verdict == "ok" {
+    if let Some((mismatches, checksums)) = mismatches.filter(|_| verdict == "ok") {
         // These pages are not in use. They would fail every backup, which copies free pages too.
         checksums.forget(&mismatches)?;
     }
@@ -74,8 +91,10 @@ fn is_sound(folder: &Path, is_cancelled: &IsCancelled) -> Result<bool> {
 
 /// Reads every page in use of the database in `folder`, which verifies it, and checks the structure.
 pub(crate) fn check(store: &str, folder: &Path, is_cancelled: &IsCancelled) -> Result<Vec<Damage>> {
+    let is_invalid = |error: &io::Error| error.kind() == ErrorKind::InvalidData;
     match folder.join(FILE).exists().then(|| is_sound(folder, is_cancelled)) {
         Some(Ok(true)) => return Ok(Vec::new()),
+        Some(Err(error)) if error.downcast_ref().is_some_and(is_invalid) => {}
         Some(Err(error)) if !error.downcast_ref().is_some_and(is_damage) => return Err(error),
         _ => {}
     }
@@ -94,6 +113,11 @@ pub(crate) fn repair(store: &str, folder: &Path, is_cancelled: &IsCancelled) -> 
     if check(store, folder, is_cancelled)?.is_empty() {
         return Ok(());
     }
+    let source = Source::of(&folder.join(FILE))?;
+    ensure!(
+        matches!(source, Source::Direct { .. }),
+        "the database belongs to a replica, which is repaired from the other replicas, or from a backup of the store"
+    );
     let (root, name) =
         folder.parent().zip(folder.file_name()).context("the database has no folder")?;
     make_private_folder(&root.join(SET_ASIDE))?;
@@ -105,9 +129,14 @@ pub(crate) fn repair(store: &str, folder: &Path, is_cancelled: &IsCancelled) -> 
 
 /// The rows in all tables, without those of SQLite itself and of full-text indexes.
 pub(crate) fn count_rows(folder: &Path) -> Result<u64> {
+    let source = Source::of(&folder.join(FILE))?;
+    count(&source).or_else(|error| source.check_conclusive().map_err(Into::into).and(Err(error)))
+}
+
+fn count(source: &Source) -> Result<u64> {
     const TABLES: &str = "SELECT name FROM pragma_table_list \
                           WHERE schema = 'main' AND type IN ('table', 'virtual') AND name NOT GLOB 'sqlite_*'";
-    let connection = connect(folder)?;
+    let connection = connect(source)?;
     let snapshot = connection.unchecked_transaction()?;
     let mut tables = snapshot.prepare(TABLES)?;
     let mut rows = 0;

@@ -60,6 +60,16 @@ impl PageChecksums {
         Ok(Some(Self(file)))
     }
 
+    /// The checksums of a replica's database, whose length may differ from theirs after a crash.
+    pub(super) fn of_replica(database: &Path) -> io::Result<Self> {
+        open_private(&path_of(database)).map(Self)
+    }
+
+    /// The number of pages up to the last one that has a checksum.
+    pub(super) fn count(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len() / ENTRY_BYTES)
+    }
+
     /// Verifies the page at `offset`. If it has no checksum, it gets one if it `is_complete`.
     pub(super) fn verify(&self, offset: u64, page: &[u8], is_complete: bool) -> io::Result<bool> {
         let stored = self.stored(offset)?;
@@ -113,11 +123,16 @@ impl PageChecksums {
 
     pub(super) fn written(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if bytes.len() == PAGE_BYTES && offset.is_multiple_of(PAGE_BYTES as u64) {
-            return self.0.write_all_at(&xxh3_64(bytes).to_le_bytes(), entry_offset(offset));
+            return self.set(offset, xxh3_64(bytes));
         }
         let last = entry_offset(offset + bytes.len().saturating_sub(1) as u64);
         let mut entries = (entry_offset(offset)..=last).step_by(ENTRY_BYTES as usize);
         entries.try_for_each(|entry| self.0.write_all_at(&[0; ENTRY_BYTES as usize], entry))
+    }
+
+    /// Stores the checksum of the page at `offset`.
+    pub(super) fn set(&self, offset: u64, checksum: u64) -> io::Result<()> {
+        self.0.write_all_at(&checksum.to_le_bytes(), entry_offset(offset))
     }
 
     /// Drops the checksums beyond a database of `size` bytes.

@@ -17,6 +17,7 @@ use wattle_node_storage::state::Reserve;
 
 use super::foreign_keys::ForeignKeys;
 use super::quota::heap;
+use super::replica::View;
 
 /// Timeout of a statement's wait for other writers.
 pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,11 +85,13 @@ impl Guarded {
     pub(super) fn open(path: &Path) -> anyhow::Result<Self> {
         anyhow::ensure!(heap::is_installed(), "this build can't limit SQLite's memory");
         let folder = path.parent().unwrap_or(path);
-        make_private_folder(folder)?;
-        drop(open_private(path)?);
+        if View::of(path).is_none() {
+            make_private_folder(folder)?;
+            drop(open_private(path)?);
+        }
         let connection = super::vfs::connect(path)?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
-        if fs::metadata(path)?.len() == 0 {
+        if size_of_database(path)? == 0 {
             // Lets the file shrink. Later, only a rebuild can switch it on.
             connection.execute_batch("PRAGMA auto_vacuum = INCREMENTAL")?;
         }
@@ -172,7 +175,7 @@ impl Guarded {
         self.state.has_written.store(true, Ordering::Relaxed);
         let Some(left) = self.reserve.left() else { return Ok(()) };
         let path = self.connection.path().unwrap_or_default();
-        let size = fs::metadata(path).map_or(0, |file| file.len());
+        let size = size_of_database(Path::new(path)).unwrap_or(0);
         // A change is temporarily stored twice: in the database and in the log.
         let pages = ((size + left / 2) / PAGE).clamp(1, u64::from(u32::MAX) - 1);
         // The log must start over before it reaches its limit.
@@ -187,6 +190,11 @@ impl Guarded {
             && !self.state.has_temporary_objects.load(Ordering::Relaxed)
             && self.foreign_keys().is_enforced()
     }
+}
+
+/// The size of a database or a view without its log, in bytes.
+pub(super) fn size_of_database(path: &Path) -> std::io::Result<u64> {
+    View::of(path).map_or_else(|| Ok(fs::metadata(path)?.len()), |view| view.size())
 }
 
 impl AuthorizerState {

@@ -1,5 +1,6 @@
 //! Snapshots of databases that are in use, and the check of a copy.
 
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,6 +11,8 @@ use rusqlite::{Connection, OpenFlags};
 use wattle_node_local::data_dir::open_private;
 
 use super::check::{damaged, is_damage};
+use super::checksums::PAGE_BYTES;
+use super::replica::Source;
 
 /// Maximum wait for a database that nobody can read, for example during its recovery after a crash.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,19 +21,21 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAGES_PER_STEP: i32 = 4096;
 
 /// An open read transaction. The database's log can't be truncated until it is dropped.
-pub(crate) struct SqlSnapshot(Connection);
+pub(crate) struct SqlSnapshot(Connection, Source);
 
 impl SqlSnapshot {
     /// Opens the database `file` and begins a read transaction on it.
     pub(crate) fn begin(file: &Path) -> Result<Self> {
+        let source = Source::of(file)?;
+        let explain = |error| explain_for(&source, error);
         // Verifies each page against its checksum.
-        let connection = super::vfs::connect(file)?;
+        let connection = super::vfs::connect(source.path())?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
         // In any other journal mode, as after a restore, a reader blocks writers.
         connection.execute_batch("PRAGMA journal_mode = WAL; BEGIN").map_err(explain)?;
         // The first read fixes the snapshot.
         connection.query_row("PRAGMA schema_version", [], |_| Ok(())).map_err(explain)?;
-        Ok(Self(connection))
+        Ok(Self(connection, source))
     }
 
     /// Copies the snapshot to the new file `to`. An error of `on_step` aborts the copy.
@@ -42,7 +47,7 @@ impl SqlSnapshot {
         // `VACUUM INTO` can't run in a transaction.
         let backup = Backup::new(&self.0, &mut copy)?;
         loop {
-            match backup.step(PAGES_PER_STEP).map_err(explain)? {
+            match backup.step(PAGES_PER_STEP).map_err(|error| explain_for(&self.1, error))? {
                 StepResult::Done => break,
                 StepResult::More => on_step()?,
                 _ => bail!("the database is locked"),
@@ -52,14 +57,19 @@ impl SqlSnapshot {
         drop(copy);
         // The copy has the source's journal mode. It must be readable without a log beside it.
         let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = DELETE";
-        Ok(open(to)?.execute_batch(settings)?)
+        open(to)?.execute_batch(settings)?;
+        // The pages of a replica that has not caught up may be intact, and yet not fit together.
+        self.1
+            .check_conclusive()
+            .or_else(|unsettled| check_sql_copy(to).map_err(|_| unsettled.into()))
     }
 }
 
 /// Copies the commits in the log of the database `file` into that file. If it `must_complete`, no writer is active, and it
 /// fails if a reader holds any commit back.
 pub(crate) fn checkpoint(file: &Path, must_complete: bool) -> Result<()> {
-    let connection = super::vfs::connect(file)?;
+    let source = Source::of(file)?;
+    let connection = super::vfs::connect(source.path())?;
     connection.busy_timeout(BUSY_TIMEOUT)?;
     // The first read opens the log.
     connection.query_row("PRAGMA schema_version", [], |_| Ok(())).map_err(explain)?;
@@ -72,6 +82,25 @@ pub(crate) fn checkpoint(file: &Path, must_complete: bool) -> Result<()> {
         "a backup or a check is reading it; try again when that has ended"
     );
     Ok(())
+}
+
+/// Moves all commits into the database `file` and empties its log, durably, before a replica takes the file over.
+/// Connections that are still closing then have nothing left to write.
+pub(super) fn empty_log(file: &Path) -> Result<()> {
+    let connection = super::vfs::connect(file)?;
+    connection.busy_timeout(BUSY_TIMEOUT)?;
+    connection.execute_batch("PRAGMA journal_mode = WAL")?;
+    let page_size: i64 = connection.query_row("PRAGMA page_size", [], |row| row.get(0))?;
+    ensure!(
+        page_size == PAGE_BYTES as i64,
+        "its pages have {page_size} bytes instead of {PAGE_BYTES}"
+    );
+    // The first read opens the log.
+    connection.query_row("PRAGMA schema_version", [], |_| Ok(()))?;
+    let is_busy: bool =
+        connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |row| row.get(0))?;
+    ensure!(!is_busy, "it is still in use");
+    Ok(File::open(file.with_file_name(format!("{}-wal", super::FILE)))?.sync_all()?)
 }
 
 /// Runs SQLite's integrity check on a database that is not in use.
@@ -89,6 +118,10 @@ pub(crate) fn check_sql_copy(file: &Path) -> Result<()> {
 
 fn explain(error: rusqlite::Error) -> anyhow::Error {
     if is_damage(&error) { anyhow::Error::msg(damaged().why) } else { error.into() }
+}
+
+fn explain_for(source: &Source, error: rusqlite::Error) -> anyhow::Error {
+    source.check_conclusive().map_or_else(Into::into, |()| explain(error))
 }
 
 /// Opens a copy, which has no checksums beside it.

@@ -17,6 +17,7 @@ use super::check::{damaged, is_damage};
 use super::connection::Guarded;
 use super::quota::{MAX_HEAP, Quota};
 use super::reclaim;
+use super::replica::View;
 
 /// Maximum number of connections. One writes at a time, while the others read.
 const MAX_CONNECTIONS: usize = 8;
@@ -27,6 +28,8 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The connections to one database.
 pub(super) struct Pool {
     path: PathBuf,
+    /// The view that has this path, on the leader of a replicated store.
+    view: Option<Arc<View>>,
     gate: Arc<StoreGate>,
     idle: Mutex<Vec<Guarded>>,
     permits: Arc<Semaphore>,
@@ -47,10 +50,11 @@ pub(super) struct InUse {
 }
 
 impl Pool {
-    pub(super) fn new(path: PathBuf, gate: Arc<StoreGate>) -> Arc<Self> {
+    pub(super) fn new(path: PathBuf, view: Option<Arc<View>>, gate: Arc<StoreGate>) -> Arc<Self> {
         let pool = Arc::new(Self {
             quota: Quota::new(&path),
             path,
+            view,
             gate,
             idle: Mutex::default(),
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
@@ -69,6 +73,11 @@ impl Pool {
     /// The database's file.
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Whether its view is closed, so that no connection works any more.
+    pub(super) fn is_closed(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| view.is_closed())
     }
 
     pub(super) async fn take(self: Arc<Self>) -> Result<InUse, SqlError> {
@@ -130,6 +139,11 @@ impl InUse {
             running.begin(connection.interrupt_handle())?;
             let outcome = work(connection);
             running.end();
+            // On this thread, so that it happens even if the caller has given up.
+            if let Some(Err(error)) = self.pool.view.as_ref().map(|view| view.record()) {
+                let why = format!("{error}: a write may have been executed");
+                return Err(SqlError::new(SqlErrorKind::Unavailable, why));
+            }
             Ok::<_, SqlError>((outcome?, self))
         });
         let broke_off = |error: JoinError| {
@@ -161,8 +175,9 @@ impl Drop for Pool {
         // Ends the task that returns free space.
         self.written.notify_one();
         let idle = std::mem::take(&mut *self.idle());
+        let view = self.view.take();
         if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn_blocking(move || drop(idle));
+            runtime.spawn_blocking(move || drop((idle, view)));
         }
     }
 }

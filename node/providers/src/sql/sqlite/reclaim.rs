@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use wattle_contracts::provider::SqlErrorKind;
 
-use super::connection::{BUSY_TIMEOUT, Guarded, MAX_IDLE_WAL, PAGE};
+use super::connection::{BUSY_TIMEOUT, Guarded, MAX_IDLE_WAL, PAGE, size_of_database};
 use super::pool::Pool;
 use super::quota::AppUsage;
 use super::statement::explain;
@@ -112,8 +112,8 @@ pub(super) fn step(connection: &Guarded, has_begun: bool) -> rusqlite::Result<Pr
     let left = connection.reserve().left().unwrap_or(u64::MAX);
     let transient = connection.reserve().left_for_transient().unwrap_or(u64::MAX);
     // The file shrinks only with a checkpoint.
-    let is_log_due =
-        has_begun || file_size(connection, "") > size || is_log_long(connection, transient);
+    let file_size = size_of_database(path(connection).as_ref()).unwrap_or(0);
+    let is_log_due = has_begun || file_size > size || is_log_long(connection, transient);
     if is_log_due && !truncate_log(connection)? {
         return Ok(Progress::Blocked);
     }
@@ -182,11 +182,10 @@ fn truncate_log(connection: &Guarded) -> rusqlite::Result<bool> {
 
 /// Whether the log takes too much of the `transient` space that the disk has for such files.
 fn is_log_long(connection: &Guarded, transient: u64) -> bool {
-    file_size(connection, "-wal") > (transient / 4).clamp(MIN_FREE_BYTES / 4, MAX_IDLE_WAL)
+    let size = fs::metadata(format!("{}-wal", path(connection))).map_or(0, |file| file.len());
+    size > (transient / 4).clamp(MIN_FREE_BYTES / 4, MAX_IDLE_WAL)
 }
 
-/// The size of the database's file, or of the one beside it whose name has this suffix.
-fn file_size(connection: &Guarded, suffix: &str) -> u64 {
-    let path = connection.of_component().path().unwrap_or_default();
-    fs::metadata(format!("{path}{suffix}")).map_or(0, |file| file.len())
+fn path(connection: &Guarded) -> &str {
+    connection.of_component().path().unwrap_or_default()
 }

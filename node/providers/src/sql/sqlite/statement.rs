@@ -9,7 +9,8 @@ use wattle_node_storage::state::StoreWrite;
 use super::check::{damaged, is_damage};
 use super::connection::Guarded;
 use super::quota::MAX_HEAP;
-use super::reclaim;
+use super::replica::MAX_TRANSACTION_BYTES;
+use super::{reclaim, vfs};
 use crate::sql::RowCollector;
 
 const REFUSED: &str = "the statement is not allowed: it may not begin or end a transaction (there \
@@ -207,6 +208,17 @@ fn found(value: ValueRef<'_>, column: &str, is_boolean: bool) -> Result<SqlValue
 pub(super) fn explain(error: Error) -> SqlError {
     if is_damage(&error) {
         return damaged();
+    }
+    if error
+        .sqlite_error()
+        .is_some_and(|error| error.extended_code.get() == vfs::TRANSACTION_TOO_LARGE)
+    {
+        let why = format!(
+            "a transaction of a replicated database can write at most {} MiB, so this one was rolled back: change \
+             fewer rows at a time",
+            MAX_TRANSACTION_BYTES >> 20
+        );
+        return SqlError::new(SqlErrorKind::TooLarge, why);
     }
     let (code, message) = match &error {
         Error::SqliteFailure(error, message) => {

@@ -1,4 +1,5 @@
-//! A shim over the [quota's VFS](super::quota::file_system) that keeps and verifies [checksums](super::checksums).
+//! A shim over the [quota's VFS](super::quota::file_system) that keeps and verifies [checksums](super::checksums), and
+//! that redirects the files of a [`View`].
 //!
 //! SQLite calls each method with a file that [`open_file`] has set up and that is not closed yet, from one thread at a
 //! time, and with buffers of the stated length. All unsafe code here relies on that.
@@ -20,8 +21,12 @@ use rusqlite::ffi::{self, SQLITE_OK, sqlite3_file, sqlite3_io_methods, sqlite3_v
 use rusqlite::{Connection, OpenFlags};
 
 use super::checksums::{LogChecksums, PAGE_BYTES, PageChecksums};
+use super::replica::View;
 
 const NAME: &CStr = c"wattle-checksums";
+
+/// The error of a transaction that is too large to replicate. SQLite leaves this code to extensions.
+pub(super) const TRANSACTION_TOO_LARGE: c_int = ffi::SQLITE_IOERR_AUTH;
 
 /// SQLite reads parts of this header without a lock. It reads the whole first page before it trusts them.
 const DATABASE_HEADER_BYTES: usize = 100;
@@ -31,7 +36,9 @@ pub(super) fn connect(path: &Path) -> Result<Connection> {
     static REGISTERED: OnceLock<c_int> = OnceLock::new();
     let code = *REGISTERED.get_or_init(register);
     ensure!(code == SQLITE_OK, "can't set up SQLite: error {code}");
-    PageChecksums::create(path)?;
+    if View::of(path).is_none() {
+        PageChecksums::create(path)?;
+    }
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags_and_vfs(path, flags, NAME)?;
     super::math::register(&connection)?;
@@ -42,12 +49,15 @@ pub(super) fn connect(path: &Path) -> Result<Connection> {
 #[repr(C, align(8))]
 struct Shim {
     base: sqlite3_file,
-    checksums: Checksums,
+    role: Role,
 }
 
-enum Checksums {
+enum Role {
     Database(PageChecksums),
-    Log(Arc<LogChecksums>),
+    /// The inner file only provides the locks.
+    View(Arc<View>),
+    /// The log of a database, or of this view.
+    Log(Arc<LogChecksums>, Option<Arc<View>>),
 }
 
 fn register() -> c_int {
@@ -88,23 +98,27 @@ unsafe extern "C" fn open_file(
             ErrorKind::InvalidData => ffi::SQLITE_IOERR_DATA,
             _ => ffi::SQLITE_CANTOPEN,
         };
-        let pages = match (flags & ffi::SQLITE_OPEN_MAIN_DB != 0).then(|| PageChecksums::open(path))
-        {
-            Some(Ok(None)) => return open(parent, name, file, flags, out_flags),
-            Some(Ok(pages)) => pages,
-            Some(Err(error)) => return failed(error),
-            None => None,
+        let database = match (flags & ffi::SQLITE_OPEN_MAIN_DB != 0, View::of(path)) {
+            (false, _) => None,
+            (true, Some(view)) => Some(Role::View(view)),
+            (true, None) => match PageChecksums::open(path) {
+                Ok(Some(pages)) => Some(Role::Database(pages)),
+                Ok(None) => return open(parent, name, file, flags, out_flags),
+                Err(error) => return failed(error),
+            },
         };
         (*inner(file)).pMethods = ptr::null();
-        let checksums = match (open(parent, name, inner(file), flags, out_flags), pages) {
-            (SQLITE_OK, Some(pages)) => Ok(Checksums::Database(pages)),
-            (SQLITE_OK, None) => LogChecksums::open(path).map(Checksums::Log).map_err(failed),
+        let role = match (open(parent, name, inner(file), flags, out_flags), database) {
+            (SQLITE_OK, Some(database)) => Ok(database),
+            (SQLITE_OK, None) => {
+                LogChecksums::open(path).map(|log| Role::Log(log, View::of(path))).map_err(failed)
+            }
             (code, _) => Err(code),
         };
-        match checksums {
-            Ok(checksums) => {
+        match role {
+            Ok(role) => {
                 let base = sqlite3_file { pMethods: &raw const METHODS };
-                file.cast::<Shim>().write(Shim { base, checksums });
+                file.cast::<Shim>().write(Shim { base, role });
                 SQLITE_OK
             }
             Err(code) => {
@@ -124,9 +138,9 @@ fn inner(file: *mut sqlite3_file) -> *mut sqlite3_file {
 /// # Safety
 ///
 /// `file` is a [`Shim`] that stays open during `'f`.
-unsafe fn checksums<'f>(file: *mut sqlite3_file) -> &'f Checksums {
+unsafe fn role<'f>(file: *mut sqlite3_file) -> &'f Role {
     // SAFETY: guaranteed by the caller.
-    unsafe { &(*file.cast::<Shim>()).checksums }
+    unsafe { &(*file.cast::<Shim>()).role }
 }
 
 /// Defines functions that call a method of the default VFS's file.
@@ -148,7 +162,7 @@ forward! {
     write_inner = xWrite(buffer: *const c_void, length: c_int, offset: i64);
     truncate_inner = xTruncate(size: i64);
     sync_inner = xSync(flags: c_int);
-    file_size = xFileSize(size: *mut i64);
+    file_size_inner = xFileSize(size: *mut i64);
     lock = xLock(level: c_int);
     unlock = xUnlock(level: c_int);
     check_reserved_lock = xCheckReservedLock(result: *mut c_int);
@@ -212,9 +226,17 @@ unsafe extern "C" fn read(
         let is_page = at.is_multiple_of(PAGE_BYTES as u64)
             && size <= PAGE_BYTES
             && (at > 0 || size > DATABASE_HEADER_BYTES);
-        match checksums(file) {
+        match role(file) {
+            Role::View(view) => {
+                // The buffer may be uninitialized.
+                buffer.cast::<u8>().write_bytes(0, size);
+                code_of(
+                    view.read(at, slice::from_raw_parts_mut(buffer.cast(), size)),
+                    ffi::SQLITE_IOERR_READ,
+                )
+            }
             // SQLite reads only the used part of an overflow page.
-            Checksums::Database(pages) if is_page => {
+            Role::Database(pages) if is_page => {
                 let mut page = [0; PAGE_BYTES];
                 let code = read_inner(file, page.as_mut_ptr().cast(), PAGE_BYTES as c_int, offset);
                 if code != SQLITE_OK && code != ffi::SQLITE_IOERR_SHORT_READ {
@@ -227,8 +249,8 @@ unsafe extern "C" fn read(
                     Err(_) => ffi::SQLITE_IOERR_READ,
                 }
             }
-            Checksums::Database(_) => read_inner(file, buffer, length, offset),
-            Checksums::Log(log) => match read_inner(file, buffer, length, offset) {
+            Role::Database(_) => read_inner(file, buffer, length, offset),
+            Role::Log(log, _) => match read_inner(file, buffer, length, offset) {
                 SQLITE_OK if !log.verify(at, slice::from_raw_parts(buffer.cast(), size)) => {
                     ffi::SQLITE_IOERR_DATA
                 }
@@ -247,11 +269,24 @@ unsafe extern "C" fn write(
     // SAFETY: see the module's comment.
     unsafe {
         let bytes = slice::from_raw_parts(buffer.cast::<u8>(), length as usize);
-        match (write_inner(file, buffer, length, offset), checksums(file)) {
-            (SQLITE_OK, Checksums::Database(pages)) => {
+        match role(file) {
+            Role::View(view) => {
+                return code_of(view.write(offset as u64, bytes), ffi::SQLITE_IOERR_WRITE);
+            }
+            Role::Log(_, Some(view)) => match view.admit_log_write(offset as u64) {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+                    return TRANSACTION_TOO_LARGE;
+                }
+                Err(_) => return ffi::SQLITE_IOERR_WRITE,
+            },
+            Role::Database(_) | Role::Log(_, None) => {}
+        }
+        match (write_inner(file, buffer, length, offset), role(file)) {
+            (SQLITE_OK, Role::Database(pages)) => {
                 code_of(pages.written(offset as u64, bytes), ffi::SQLITE_IOERR_WRITE)
             }
-            (SQLITE_OK, Checksums::Log(log)) => {
+            (SQLITE_OK, Role::Log(log, _)) => {
                 log.written(offset as u64, bytes);
                 SQLITE_OK
             }
@@ -263,8 +298,11 @@ unsafe extern "C" fn write(
 unsafe extern "C" fn truncate(file: *mut sqlite3_file, size: i64) -> c_int {
     // SAFETY: see the module's comment.
     unsafe {
-        match (truncate_inner(file, size), checksums(file)) {
-            (SQLITE_OK, Checksums::Database(pages)) => {
+        if let Role::View(view) = role(file) {
+            return code_of(view.truncate(size as u64), ffi::SQLITE_IOERR_TRUNCATE);
+        }
+        match (truncate_inner(file, size), role(file)) {
+            (SQLITE_OK, Role::Database(pages)) => {
                 code_of(pages.truncate(size as u64), ffi::SQLITE_IOERR_TRUNCATE)
             }
             (code, _) => code,
@@ -275,12 +313,24 @@ unsafe extern "C" fn truncate(file: *mut sqlite3_file, size: i64) -> c_int {
 unsafe extern "C" fn sync(file: *mut sqlite3_file, flags: c_int) -> c_int {
     // SAFETY: see the module's comment.
     unsafe {
-        match (sync_inner(file, flags), checksums(file)) {
-            (SQLITE_OK, Checksums::Database(pages)) => {
-                code_of(pages.sync(), ffi::SQLITE_IOERR_FSYNC)
-            }
+        match role(file) {
+            Role::View(_) => return SQLITE_OK,
+            // Each checkpoint begins with this. Its commits are durable through the replicated log.
+            Role::Log(_, Some(view)) => return code_of(view.record(), ffi::SQLITE_IOERR_FSYNC),
+            Role::Database(_) | Role::Log(_, None) => {}
+        }
+        match (sync_inner(file, flags), role(file)) {
+            (SQLITE_OK, Role::Database(pages)) => code_of(pages.sync(), ffi::SQLITE_IOERR_FSYNC),
             (code, _) => code,
         }
+    }
+}
+
+unsafe extern "C" fn file_size(file: *mut sqlite3_file, size: *mut i64) -> c_int {
+    // SAFETY: see the module's comment.
+    unsafe {
+        let Role::View(view) = role(file) else { return file_size_inner(file, size) };
+        code_of(view.size().map(|bytes| size.write(bytes as i64)), ffi::SQLITE_IOERR_FSTAT)
     }
 }
 
@@ -288,6 +338,8 @@ fn code_of(outcome: io::Result<()>, failure: c_int) -> c_int {
     match outcome {
         Ok(()) => SQLITE_OK,
         Err(error) if error.kind() == ErrorKind::StorageFull => ffi::SQLITE_FULL,
+        Err(error) if error.kind() == ErrorKind::InvalidData => ffi::SQLITE_IOERR_DATA,
+        Err(error) if error.kind() == ErrorKind::UnexpectedEof => ffi::SQLITE_IOERR_SHORT_READ,
         Err(_) => failure,
     }
 }

@@ -1,0 +1,314 @@
+//! The databases of a replicated store. See `docs/decisions/0049`.
+//!
+//! On every replica, a [database's file](file) has the applied effects and nothing else. On the leader, the embedded
+//! backend works on [views](view) of the files, and a [recorder] proposes its commits.
+
+mod effect;
+mod file;
+mod lead;
+mod overlay;
+mod recorder;
+mod service;
+mod source;
+mod view;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use wattle_contracts::provider::SqlRequest;
+use wattle_node_local::data_dir::make_private_folder;
+use wattle_node_storage::state::StoreWrite;
+
+use self::effect::{Effect, Encoder};
+use self::file::{DatabaseFile, UNFLUSHED};
+pub(super) use self::lead::Lead;
+use self::service::LeaderDatabases;
+use self::source::Claim;
+pub(super) use self::source::Source;
+pub(super) use self::view::View;
+use super::checksums::PAGE_BYTES;
+use super::{MAX_DATABASES, check, copy};
+use crate::backends::Service;
+use crate::error::BackendError;
+use crate::replication::{Machine, Piece, Tenure};
+use crate::sql::files::FILE;
+
+/// Maximum size of the pages that one transaction writes, in bytes.
+pub(super) const MAX_TRANSACTION_BYTES: usize = 250 << 20;
+
+const MAX_TRANSACTION_PAGES: usize = MAX_TRANSACTION_BYTES / PAGE_BYTES;
+
+// One more change leaves room for the head of the effect.
+const _: () =
+    assert!((MAX_TRANSACTION_PAGES + 1) * Encoder::MAX_CHANGE_BYTES <= Tenure::MAX_EFFECT);
+
+/// Maximum number of databases that effects may create. The embedded backend's own limit is not exact.
+const MAX_REPLICATED_DATABASES: usize = 10 * MAX_DATABASES;
+
+/// One replica of the databases in a provider's folder.
+pub(in crate::sql) struct SqliteReplica {
+    store: Arc<Store>,
+    /// Maximum number of pages that one transaction writes.
+    max_pages: u32,
+}
+
+struct Store {
+    folder: PathBuf,
+    state: Mutex<StoreState>,
+}
+
+#[derive(Default)]
+struct StoreState {
+    claim: Option<Claim>,
+    databases: BTreeMap<String, Arc<DatabaseFile>>,
+    /// Effects may be older than the data, until [`Machine::caught_up`].
+    is_replaying: bool,
+    /// The index of the effect at which the last call of `apply` has failed.
+    failed_at: u64,
+    lead: Option<Arc<Lead>>,
+    /// The leader's views, by database.
+    views: BTreeMap<String, Weak<View>>,
+}
+
+impl SqliteReplica {
+    pub(in crate::sql) fn new(folder: &Path) -> Self {
+        let store = Arc::new(Store { folder: folder.to_owned(), state: Mutex::default() });
+        Self { store, max_pages: MAX_TRANSACTION_PAGES as u32 }
+    }
+
+    /// Runs `work` on a blocking thread.
+    fn work<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Arc<Store>) -> io::Result<T> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, BackendError>> {
+        let store = Arc::clone(&self.store);
+        Box::pin(async move {
+            let done = tokio::task::spawn_blocking(move || work(&store)).await;
+            done.map_err(BackendError::other)?.map_err(|error| match error.kind() {
+                ErrorKind::InvalidData => {
+                    BackendError::Damaged("an SQL database differs from its checksums".into())
+                }
+                ErrorKind::InvalidInput => BackendError::Protocol(error.into()),
+                ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+                    BackendError::Full(error.into())
+                }
+                _ => BackendError::other(error),
+            })
+        })
+    }
+}
+
+impl Machine for SqliteReplica {
+    fn open(&self, is_new: bool) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.work(move |store| {
+            store.open(is_new).map_err(|error| match error.kind() {
+                // No other replica has this data yet. The operator's tools work on it as before.
+                ErrorKind::InvalidData if is_new => io::Error::other(check::damaged().why),
+                _ => error,
+            })
+        })
+    }
+
+    fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.work(move |store| store.apply(effects))
+    }
+
+    fn caught_up(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.work(|store| store.caught_up())
+    }
+
+    fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>> {
+        self.work(|store| {
+            store.databases().iter().try_for_each(|database| database.flush()).map(|()| None)
+        })
+    }
+
+    fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>> {
+        self.work(move |store| store.read(&cursor, size))
+    }
+
+    fn clear(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.work(Store::clear)
+    }
+
+    fn lead(&self, tenure: Tenure) -> BoxFuture<'_, Result<Service, BackendError>> {
+        let lead = Lead::new(&self.store, tenure, self.max_pages);
+        self.work(move |store| {
+            store.follow();
+            store.caught_up()?;
+            store.state.lock().lead = Some(Arc::clone(&lead));
+            Ok(Service::Sql(Arc::new(LeaderDatabases::new(&store.folder, lead))))
+        })
+    }
+
+    fn follow(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.work(|store| {
+            store.follow();
+            Ok(())
+        })
+    }
+}
+
+impl Store {
+    fn open(self: &Arc<Self>, is_new: bool) -> io::Result<()> {
+        let mut state = StoreState::new(self.claim()?, !is_new);
+        for entry in fs::read_dir(&self.folder)? {
+            let entry = entry?;
+            let (folder, name) =
+                (entry.path(), entry.file_name().into_string().unwrap_or_default());
+            if SqlRequest::check_name(&name).is_err() || !check::is_database(&folder) {
+                continue;
+            }
+            View::delete_all(&folder)?;
+            let has_data =
+                |name: &str| fs::metadata(folder.join(name)).is_ok_and(|file| file.len() > 0);
+            if has_data(FILE) && (is_new || has_data(&format!("{FILE}-wal"))) {
+                copy::empty_log(&folder.join(FILE)).map_err(|error| {
+                    let is_damage = error.downcast_ref().is_some_and(check::is_damage);
+                    let kind = if is_damage { ErrorKind::InvalidData } else { ErrorKind::Other };
+                    io::Error::new(
+                        kind,
+                        format!("the database `{name}` can't be replicated: {error:#}"),
+                    )
+                })?;
+            }
+            if is_new {
+                _ = fs::remove_file(folder.join(UNFLUSHED));
+            }
+            state.database(&self.folder, &name)?;
+        }
+        *self.state.lock() = state;
+        Ok(())
+    }
+
+    fn apply(&self, effects: Vec<(u64, Bytes)>) -> io::Result<()> {
+        let failed_at = self.state.lock().failed_at;
+        // A backup takes its snapshots of the databases and of the log at one moment.
+        let _write = StoreWrite::begin();
+        for (index, bytes) in
+            effects.into_iter().filter(|(index, _)| *index == 0 || *index >= failed_at)
+        {
+            let effect = Effect::decode(bytes)
+                .filter(|effect| SqlRequest::check_name(&effect.database).is_ok());
+            let mut state = self.state.lock();
+            state.failed_at = index;
+            state.is_replaying |= index == 0;
+            let effect = effect.ok_or_else(|| {
+                io::Error::new(ErrorKind::InvalidInput, "an SQL effect is malformed")
+            })?;
+            let (database, is_replay) =
+                (state.database(&self.folder, &effect.database)?, state.is_replaying);
+            drop(state);
+            database.apply(&effect, is_replay)?;
+        }
+        self.state.lock().failed_at = 0;
+        Ok(())
+    }
+
+    fn caught_up(&self) -> io::Result<()> {
+        self.state.lock().is_replaying = false;
+        for database in self.databases() {
+            let was_replaying = std::mem::take(&mut database.state.write().is_replaying);
+            if was_replaying {
+                database.flush()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A cursor is the number of a page, and the name of its database.
+    fn read(&self, cursor: &[u8], size: usize) -> io::Result<Piece> {
+        let (first, name) = cursor.split_first_chunk().unwrap_or((&[0; 4], &[]));
+        let name = String::from_utf8_lossy(name);
+        let from = (Bound::Included(&*name), Bound::Unbounded);
+        let all: Vec<_> = self
+            .state
+            .lock()
+            .databases
+            .range::<str, _>(from)
+            .map(|(_, file)| Arc::clone(file))
+            .collect();
+        // A deposed leader may have an empty database that no other replica has.
+        let mut databases = all.iter().filter(|database| database.state.read().size > 0);
+        let Some(database) = databases.next() else { return Ok(Piece::default()) };
+        let first = if database.name == name { u32::from_be_bytes(*first) } else { 0 };
+        let count = (size / PAGE_BYTES).clamp(1, MAX_TRANSACTION_PAGES);
+        let (effect, next) = database.piece(first, count as u32)?;
+        let next = next.map(|page| (page, database)).or_else(|| Some((0, databases.next()?)));
+        let next =
+            next.map(|(page, database)| [&page.to_be_bytes(), database.name.as_bytes()].concat());
+        Ok(Piece { effect, next })
+    }
+
+    fn clear(self: &Arc<Self>) -> io::Result<()> {
+        let state = StoreState::new(self.claim()?, true);
+        *self.state.lock() = state;
+        let _write = StoreWrite::begin();
+        fs::remove_dir_all(&self.folder)?;
+        File::open(self.folder.parent().unwrap_or(&self.folder))?.sync_all()
+    }
+
+    fn follow(&self) {
+        let mut state = self.state.lock();
+        state.lead = None;
+        for view in std::mem::take(&mut state.views).values().filter_map(Weak::upgrade) {
+            view.close();
+        }
+        state.databases.values().for_each(|database| database.state.write().proposed.clear());
+    }
+
+    /// Closes the databases, and takes the folder from its direct readers.
+    fn claim(self: &Arc<Self>) -> io::Result<Claim> {
+        self.follow();
+        let mut old = std::mem::take(&mut *self.state.lock());
+        make_private_folder(&self.folder)?;
+        old.claim.take().map_or_else(|| Claim::new(self), Ok)
+    }
+
+    fn databases(&self) -> Vec<Arc<DatabaseFile>> {
+        self.state.lock().databases.values().cloned().collect()
+    }
+}
+
+impl StoreState {
+    fn new(claim: Claim, is_replaying: bool) -> Self {
+        let mut state = Self::default();
+        (state.claim, state.is_replaying) = (Some(claim), is_replaying);
+        state
+    }
+
+    /// The database `name`, which is created if it is missing.
+    fn database(&mut self, folder: &Path, name: &str) -> io::Result<Arc<DatabaseFile>> {
+        if let Some(database) = self.databases.get(name) {
+            return Ok(Arc::clone(database));
+        }
+        if self.databases.len() >= MAX_REPLICATED_DATABASES {
+            return Err(io::Error::new(
+                ErrorKind::InvalidInput,
+                "the store has too many databases",
+            ));
+        }
+        let database = Arc::new(DatabaseFile::open(folder, name)?);
+        self.databases.insert(name.to_owned(), Arc::clone(&database));
+        Ok(database)
+    }
+}
+
+/// Closes all views: from now on, the files may change without preserving their pages.
+impl Drop for StoreState {
+    fn drop(&mut self) {
+        self.databases.values().for_each(|database| database.state.write().overlays.clear());
+    }
+}
+
+#[cfg(test)]
+mod history_tests;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,215 @@
+//! The file of one database of a replica. Only committed effects write it; SQLite reads it through [views](super::view).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use wattle_node_local::data_dir::{make_private_folder, open_private};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::effect::{Effect, Encoder, Page};
+use super::overlay::Overlay;
+use crate::sql::files::FILE;
+use crate::sql::sqlite::checksums::{PAGE_BYTES, PageChecksums};
+
+/// Exists beside a database from before a write until that is durable. After a crash, the database may be torn.
+pub(super) const UNFLUSHED: &str = "data.sqlite-unflushed";
+
+/// The folders whose entries lead to a new database: its own, the provider's, the app's, and that of all apps.
+const FOLDER_DEPTH: usize = 4;
+
+pub(super) struct DatabaseFile {
+    pub(super) name: String,
+    pub(super) folder: PathBuf,
+    file: File,
+    checksums: PageChecksums,
+    pub(super) state: RwLock<State>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The number of pages.
+    pub(super) size: u32,
+    /// The file may mix the states of several indexes, until the log is replayed over it.
+    pub(super) is_replaying: bool,
+    /// An effect has failed halfway, and will be repeated.
+    pub(super) is_torn: bool,
+    /// The open views, by id.
+    pub(super) overlays: BTreeMap<u64, Overlay>,
+    /// The effects of this tenure that are not applied yet, oldest first.
+    pub(super) proposed: VecDeque<Effect>,
+    is_unflushed: bool,
+    /// The folders have been synced.
+    is_linked: bool,
+}
+
+/// The position of a page, in bytes.
+pub(super) fn offset(number: u32) -> u64 {
+    u64::from(number) * PAGE_BYTES as u64
+}
+
+impl DatabaseFile {
+    /// Opens the database `name` of the provider in `root`. A new one is empty. `InvalidData` if it has lost pages.
+    pub(super) fn open(root: &Path, name: &str) -> io::Result<Self> {
+        let folder = root.join(name);
+        make_private_folder(&folder)?;
+        let file = open_private(&folder.join(FILE))?;
+        let checksums = PageChecksums::of_replica(&folder.join(FILE))?;
+        let size = file.metadata()?.len().div_ceil(PAGE_BYTES as u64);
+        let is_unflushed = folder.join(UNFLUSHED).try_exists()?;
+        let size = u32::try_from(size).map_err(|_| ErrorKind::InvalidData)?;
+        let state = State { size, is_unflushed, is_replaying: is_unflushed, ..State::default() };
+        let opened = Self { name: name.into(), folder, file, checksums, state: state.into() };
+        opened.check_size(&opened.state.read())?;
+        Ok(opened)
+    }
+
+    /// `InvalidData` if the file is shorter than its checksums.
+    pub(super) fn check_size(&self, state: &State) -> io::Result<()> {
+        if !state.is_replaying && self.checksums.count()? > u64::from(state.size.max(1)) {
+            return Err(ErrorKind::InvalidData.into());
+        }
+        Ok(())
+    }
+
+    /// Reads a page, which consists of zeros beyond the end. Returns whether it matches its checksum.
+    pub(super) fn read(&self, state: &State, number: u32, page: &mut Page) -> io::Result<bool> {
+        page.fill(0);
+        if number >= state.size {
+            return Ok(true);
+        }
+        let is_complete = match self.file.read_exact_at(page, offset(number)) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => false,
+            read => read.map(|()| true)?,
+        };
+        self.checksums.verify(offset(number), page, is_complete && state.is_settled())
+    }
+
+    /// Reads a page as it is after all proposed effects. Returns whether it is known to be sound.
+    pub(super) fn read_proposed(&self, number: u32, page: &mut Page) -> io::Result<bool> {
+        let state = self.state.read();
+        let is_sound = self.read(&state, number, page)?;
+        state.proposed.iter().for_each(|effect| effect.patch(number, page));
+        Ok(is_sound)
+    }
+
+    /// The effect that writes up to `count` pages from `first` on, and the page after them, if there is one.
+    pub(super) fn piece(&self, first: u32, count: u32) -> io::Result<(Bytes, Option<u32>)> {
+        let state = self.state.read();
+        self.check_size(&state)?;
+        let (mut effect, mut page) = (Encoder::new(&self.name, state.size), [0; PAGE_BYTES]);
+        let end = first.saturating_add(count).min(state.size);
+        for number in first..end {
+            if !self.read(&state, number, &mut page)? {
+                return Err(if state.is_settled() {
+                    ErrorKind::InvalidData.into()
+                } else {
+                    unsettled()
+                });
+            }
+            effect.add(number, None, &page, xxh3_64(&page));
+        }
+        Ok((effect.finish(), (end < state.size).then_some(end)))
+    }
+
+    /// Writes a committed effect. `InvalidData` if a page turns out differently than on the leader.
+    pub(super) fn apply(&self, effect: &Effect, is_replay: bool) -> io::Result<()> {
+        self.mark_unflushed()?;
+        let state = &mut *self.state.write();
+        state.is_replaying |= is_replay;
+        state.is_torn = true;
+        self.resize(state, effect.size)?;
+        let mut page = [0; PAGE_BYTES];
+        for change in &effect.changes {
+            self.preserve(state, change.number, &mut page)?;
+            change.patch(&mut page);
+            if !state.is_replaying && xxh3_64(&page) != change.checksum {
+                return Err(ErrorKind::InvalidData.into());
+            }
+            self.file.write_all_at(&page, offset(change.number))?;
+            self.checksums.set(offset(change.number), change.checksum)?;
+            state
+                .overlays
+                .retain(|_, view| view.share_if_equal(change.number, change.checksum).is_ok());
+        }
+        state.is_torn = false;
+        state.proposed.pop_front();
+        Ok(())
+    }
+
+    /// Makes the applied effects durable.
+    pub(super) fn flush(&self) -> io::Result<()> {
+        if !self.state.read().is_unflushed {
+            return Ok(());
+        }
+        self.file.sync_data()?;
+        self.checksums.sync()?;
+        let mut state = self.state.write();
+        if state.is_settled() {
+            fs::remove_file(self.folder.join(UNFLUSHED))?;
+            state.is_unflushed = false;
+        }
+        Ok(())
+    }
+
+    /// Creates [`UNFLUSHED`] durably. Readers do not wait for that.
+    fn mark_unflushed(&self) -> io::Result<()> {
+        let state = self.state.read();
+        if state.is_unflushed && state.is_linked {
+            return Ok(());
+        }
+        let depth = if state.is_linked { 1 } else { FOLDER_DEPTH };
+        drop(state);
+        open_private(&self.folder.join(UNFLUSHED))?;
+        self.folder
+            .ancestors()
+            .take(depth)
+            .try_for_each(|folder| File::open(folder)?.sync_all())?;
+        let mut state = self.state.write();
+        (state.is_unflushed, state.is_linked) = (true, true);
+        Ok(())
+    }
+
+    fn resize(&self, state: &mut State, size: u32) -> io::Result<()> {
+        if size == state.size && !state.is_replaying {
+            return Ok(());
+        }
+        let shared = state.overlays.values().map(Overlay::size).max().unwrap_or(0);
+        let mut page = [0; PAGE_BYTES];
+        for number in size..state.size.min(shared) {
+            self.preserve(state, number, &mut page)?;
+        }
+        // A crash may have left checksums beyond the old end.
+        self.checksums.truncate(offset(size.min(state.size)))?;
+        self.file.set_len(offset(size))?;
+        state.size = size;
+        Ok(())
+    }
+
+    /// Reads a page that is about to change, and gives it to the views that share it. One that can't keep it is closed.
+    fn preserve(&self, state: &mut State, number: u32, page: &mut Page) -> io::Result<()> {
+        let is_sound = self.read(state, number, page)?;
+        state
+            .overlays
+            .retain(|_, view| !view.shares(number) || view.insert(number, page, is_sound).is_ok());
+        Ok(())
+    }
+}
+
+impl State {
+    /// Whether the file is a database as it was after some transaction.
+    pub(super) fn is_settled(&self) -> bool {
+        !self.is_replaying && !self.is_torn
+    }
+}
+
+/// The error of a reader that can't tell damage from an incomplete replay.
+pub(super) fn unsettled() -> io::Error {
+    io::Error::other(
+        "the replica has not caught up with its log yet: start its node if it is stopped, and try again",
+    )
+}

@@ -1,0 +1,147 @@
+//! Turns the transactions in the write-ahead log of a leader's view into effects, and proposes them.
+//!
+//! It runs after each piece of work, so that a reply knows the proposals that it has to wait for, and before each
+//! checkpoint, after which SQLite may reuse the log. Any thread records the commits of all threads, in their order.
+//!
+//! The formats: <https://sqlite.org/walformat.html>.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::effect::{Effect, Encoder, Page};
+use super::file::offset;
+use super::lead::Lead;
+use super::view::{View, closed};
+use crate::sql::sqlite::checksums::PAGE_BYTES;
+use crate::sql::sqlite::log::{FRAME_BYTES, FRAME_HEADER_BYTES, LOG_HEADER_BYTES};
+
+/// The size of each of the two copies of the header of the log's index.
+const INDEX_HEADER_BYTES: usize = 48;
+
+/// The attempts to read that header while a writer is between its copies, and the pause after each.
+const INDEX_ATTEMPTS: usize = 100_000;
+const INDEX_PAUSE: Duration = Duration::from_micros(50);
+
+pub(super) struct Recorder {
+    lead: Arc<Lead>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// The first page has been recorded. SQLite writes it without the log when it sets up a database.
+    has_begun: bool,
+    /// The number of frames that have been recorded since the log started over.
+    frames: u32,
+}
+
+impl Recorder {
+    pub(super) fn new(lead: Arc<Lead>) -> Self {
+        Self { lead, progress: Mutex::default() }
+    }
+
+    pub(super) fn record(&self, view: &View) -> io::Result<()> {
+        let mut progress = self.progress.lock();
+        let size = view.size()?;
+        if !progress.has_begun {
+            let size = (size / offset(1)) as u32;
+            self.propose(view, size, [(0, 0)].into(), |at, page| view.read(at, page))?;
+            progress.has_begun = true;
+        }
+        let committed = committed_frames(view)?;
+        if committed <= progress.frames {
+            return Ok(());
+        }
+        let (log, mut pages) = (File::open(view.side_file("-wal"))?, BTreeMap::new());
+        for frame in progress.frames..committed {
+            let (at, mut header) = (frame_offset(frame), [[0; 4]; 2]);
+            log.read_exact_at(header.as_flattened_mut(), at)?;
+            let [page, size_after_commit] = header.map(u32::from_be_bytes);
+            pages.insert(page.wrapping_sub(1), at + FRAME_HEADER_BYTES as u64);
+            if size_after_commit != 0 {
+                let read = |at, page: &mut Page| log.read_exact_at(page, at);
+                self.propose(view, size_after_commit, std::mem::take(&mut pages), read)?;
+                progress.frames = frame + 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Observes a write to the log at `at`, and refuses a transaction before it outgrows an effect.
+    pub(super) fn admit(&self, view: &View, at: u64) -> io::Result<()> {
+        if at == 0 {
+            self.progress.lock().frames = 0;
+        }
+        let fits =
+            || at < frame_offset(self.progress.lock().frames.saturating_add(self.lead.max_pages));
+        // The previous transaction may not be recorded yet.
+        if fits() || view.record().map(|()| fits())? {
+            Ok(())
+        } else {
+            Err(ErrorKind::FileTooLarge.into())
+        }
+    }
+
+    /// Proposes a transaction. `read` gets each of its `pages` from the position that is given for it.
+    fn propose(
+        &self,
+        view: &View,
+        size: u32,
+        pages: BTreeMap<u32, u64>,
+        read: impl Fn(u64, &mut Page) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let database = &view.database;
+        let mut encoder = Encoder::new(&database.name, size);
+        let (mut old, mut new) = ([0; PAGE_BYTES], [0; PAGE_BYTES]);
+        for (&number, &at) in pages.range(..size) {
+            read(at, &mut new)?;
+            let is_sound = database.read_proposed(number, &mut old)?;
+            encoder.add(number, is_sound.then_some(&old), &new, xxh3_64(&new));
+        }
+        let bytes = encoder.finish();
+        let effect = Effect::decode(bytes.clone()).ok_or(ErrorKind::InvalidInput)?;
+        let mut state = database.state.write();
+        if !state.overlays.contains_key(&view.id) {
+            return Err(closed());
+        }
+        if !effect.changes.is_empty()
+            || size != state.proposed.back().map_or(state.size, |last| last.size)
+        {
+            state.proposed.push_back(effect);
+            self.lead.propose(bytes);
+        }
+        Ok(())
+    }
+}
+
+fn frame_offset(frame: u32) -> u64 {
+    LOG_HEADER_BYTES as u64 + u64::from(frame) * FRAME_BYTES as u64
+}
+
+/// The number of frames that readers see, from the header of the log's index.
+fn committed_frames(view: &View) -> io::Result<u32> {
+    let index = match File::open(view.side_file("-shm")) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
+        index => index?,
+    };
+    let mut copies = [[0; INDEX_HEADER_BYTES]; 2];
+    for _ in 0..INDEX_ATTEMPTS {
+        match index.read_exact_at(copies.as_flattened_mut(), 0) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
+            read => read?,
+        }
+        let [first, second] = &copies;
+        if first == second {
+            return Ok(first.as_chunks().0.get(4).map_or(0, |word| u32::from_ne_bytes(*word)));
+        }
+        std::thread::sleep(INDEX_PAUSE);
+    }
+    Err(ErrorKind::TimedOut.into())
+}

@@ -1,0 +1,129 @@
+//! The databases on the leader: those of the embedded backend, on views, with each reply held back until it is safe.
+//!
+//! A connection, and with it SQLite's write lock, is returned before the wait, so that commits share a round of the log.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, Shared};
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_node_storage::state::GatePass;
+
+use super::lead::{Lead, not_leading};
+use crate::error::BackendError;
+use crate::replication::{Deposed, Pending};
+use crate::sql::sqlite::SqliteDatabases;
+use crate::sql::{Databases, Transaction};
+
+pub(super) struct LeaderDatabases {
+    local: SqliteDatabases,
+    lead: Arc<Lead>,
+}
+
+struct LeaderTransaction {
+    local: Box<dyn Transaction>,
+    lead: Arc<Lead>,
+    /// Covers all that the transaction reads, since it holds the write lock from its beginning.
+    snapshot: Shared<Pending>,
+    _pass: GatePass,
+}
+
+impl LeaderDatabases {
+    pub(super) fn new(folder: &Path, lead: Arc<Lead>) -> Self {
+        let (files, gate) = (folder.to_owned(), Arc::clone(lead.tenure.gate()));
+        let local = SqliteDatabases {
+            files,
+            gate,
+            open: Default::default(),
+            lead: Some(Arc::clone(&lead)),
+        };
+        Self { local, lead }
+    }
+
+    fn hold(&self) -> Result<GatePass, SqlError> {
+        let tenure = &self.lead.tenure;
+        tenure.hold().ok().filter(|_| !tenure.is_over()).ok_or_else(not_leading)
+    }
+}
+
+impl Databases for LeaderDatabases {
+    fn run<'a>(
+        &'a self,
+        database: &'a str,
+        statement: SqlStatement,
+    ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
+        Box::pin(async move {
+            let (_pass, mark) = (self.hold()?, self.lead.mark());
+            let outcome = tokio::select! {
+                outcome = self.local.run(database, statement) => outcome,
+                () = self.lead.tenure.ended() => return Err(in_doubt(Deposed)),
+            };
+            self.lead.barrier(mark).await.map_err(in_doubt)?;
+            outcome
+        })
+    }
+
+    fn begin<'a>(
+        &'a self,
+        database: &'a str,
+    ) -> BoxFuture<'a, Result<Box<dyn Transaction>, SqlError>> {
+        Box::pin(async move {
+            let (_pass, mark) = (self.hold()?, self.lead.mark());
+            let local = tokio::select! {
+                local = self.local.begin(database) => local?,
+                () = self.lead.tenure.ended() => return Err(not_leading()),
+            };
+            let (lead, snapshot) = (Arc::clone(&self.lead), self.lead.barrier(mark));
+            Ok(Box::new(LeaderTransaction { local, lead, snapshot, _pass }) as Box<dyn Transaction>)
+        })
+    }
+
+    /// Asks no other replica, so that an idle store stays asleep.
+    fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        Box::pin(async move {
+            let _pass = self.hold()?;
+            self.local.check().await
+        })
+    }
+
+    fn names(&self) -> Option<Vec<String>> {
+        self.local.names()
+    }
+}
+
+impl Transaction for LeaderTransaction {
+    fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        Box::pin(async move {
+            let outcome = tokio::select! {
+                outcome = self.local.run(statement) => outcome,
+                () = self.lead.tenure.ended() => return Err(rolled_back()),
+            };
+            let is_current = self.snapshot.clone().await.is_ok() && !self.lead.tenure.is_over();
+            if is_current { outcome } else { Err(rolled_back()) }
+        })
+    }
+
+    fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
+        Box::pin(async move {
+            let Self { local, lead, snapshot, _pass } = *self;
+            if lead.tenure.is_over() {
+                return if commit { Err(rolled_back()) } else { Ok(()) };
+            }
+            let mark = lead.mark();
+            let outcome = local.end(commit).await;
+            if commit {
+                lead.proposal_since(mark).unwrap_or(snapshot).await.map_err(in_doubt)?;
+            }
+            outcome
+        })
+    }
+}
+
+fn in_doubt(deposed: Deposed) -> SqlError {
+    SqlError::new(SqlErrorKind::Unavailable, deposed.to_string())
+}
+
+fn rolled_back() -> SqlError {
+    let why = "the store's leader changed, so the transaction was rolled back: begin another one";
+    SqlError::new(SqlErrorKind::RolledBack, why)
+}

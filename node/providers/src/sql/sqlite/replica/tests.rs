@@ -1,0 +1,301 @@
+//! The leader's replies, and the tools that read a replica's files.
+
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tempfile::TempDir;
+use tokio::sync::mpsc::UnboundedReceiver;
+use wattle_contracts::provider::{SqlErrorKind, SqlValue};
+use wattle_node_storage::state::IsCancelled;
+
+use super::*;
+use crate::replication::Request;
+use crate::sql::Databases;
+use crate::sql::sqlite::fixture::{databases, execute, query, value};
+use crate::sql::sqlite::{SqlSnapshot, check_sql_copy, count_rows, repair};
+
+const DEFAULT: &str = "default";
+const COUNT: &str = "SELECT count(*) FROM t";
+const INSERT: &str = "INSERT INTO t (b) VALUES (randomblob(20))";
+
+pub(super) async fn serve(
+    machine: &SqliteReplica,
+) -> (Arc<dyn Databases>, UnboundedReceiver<Request>) {
+    let (tenure, requests) = Tenure::new(0);
+    let Service::Sql(service) = machine.lead(tenure).await.unwrap() else { panic!("not SQL") };
+    (service, requests)
+}
+
+fn never() -> IsCancelled {
+    Arc::new(|| false)
+}
+
+/// The number of damaged databases in a provider's folder.
+pub(super) fn damage(root: &Path) -> anyhow::Result<usize> {
+    let folders = fs::read_dir(root).into_iter().flatten().map(|entry| entry.unwrap().path());
+    folders.map(|folder| Ok(check::check("shop/orders", &folder, &never())?.len())).sum()
+}
+
+/// A leader and a follower. The leader was founded on a table `t` with one row, which was still in the embedded backend's log.
+struct Pair {
+    leader: SqliteReplica,
+    follower: SqliteReplica,
+    service: Arc<dyn Databases>,
+    requests: UnboundedReceiver<Request>,
+    log: Vec<(u64, Bytes)>,
+    root: TempDir,
+}
+
+impl Pair {
+    async fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let [mut leader, follower] =
+            ["a/orders", "b/orders"].map(|name| SqliteReplica::new(&root.path().join(name)));
+        leader.max_pages = 2000;
+        let plain = databases(&leader.store.folder);
+        for statement in ["CREATE TABLE t (id INTEGER PRIMARY KEY, b)", INSERT] {
+            plain.run(DEFAULT, execute(statement, &[])).await.unwrap();
+        }
+        leader.open(true).await.unwrap();
+        drop(plain);
+        follower.clear().await.unwrap();
+        let piece = leader.read(Vec::new(), 1 << 20).await.unwrap();
+        assert_eq!(piece.next, None);
+        follower.apply(vec![(0, piece.effect)]).await.unwrap();
+        follower.caught_up().await.unwrap();
+        let (service, requests) = serve(&leader).await;
+        Self { leader, follower, service, requests, log: Vec::new(), root }
+    }
+
+    /// Drives `work`, while all its requests are committed and applied.
+    async fn commit<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                outcome = &mut work => return outcome,
+                request = self.requests.recv() => self.grant(request.unwrap()).await,
+            }
+        }
+    }
+
+    async fn grant(&mut self, request: Request) {
+        if let Some(effect) = request.effect {
+            let entry = (self.log.len() as u64 + 1, effect);
+            self.leader.apply(vec![entry.clone()]).await.unwrap();
+            self.follower.apply(vec![entry.clone()]).await.unwrap();
+            self.log.push(entry);
+        }
+        _ = request.done.send(());
+    }
+
+    async fn value(&mut self, text: &str) -> Result<SqlValue, SqlErrorKind> {
+        let service = Arc::clone(&self.service);
+        self.commit(value(&*service, text, &[])).await
+    }
+
+    async fn execute(&mut self, text: &str) -> Result<(), SqlErrorKind> {
+        let service = Arc::clone(&self.service);
+        self.commit(service.run(DEFAULT, execute(text, &[])))
+            .await
+            .map(drop)
+            .map_err(|error| error.kind)
+    }
+}
+
+fn folder(replica: &SqliteReplica) -> PathBuf {
+    replica.store.folder.join(DEFAULT)
+}
+
+fn insert_blobs(rows: usize, bytes: usize) -> String {
+    format!(
+        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < {rows}) \
+         INSERT INTO t (b) SELECT randomblob({bytes}) FROM n"
+    )
+}
+
+fn flip_last_byte(replica: &SqliteReplica) {
+    let mut bytes = fs::read(folder(replica).join(FILE)).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(folder(replica).join(FILE), bytes).unwrap();
+}
+
+#[tokio::test]
+async fn writes_pipeline_and_no_reply_or_page_leaves_a_leader_that_is_deposed() {
+    let mut pair = Pair::new().await;
+    let before = fs::read(folder(&pair.leader).join(FILE)).unwrap();
+    let (mut replies, mut requests) = (Vec::new(), Vec::new());
+    // The long transaction causes a checkpoint. The last two statements see rows that are not committed.
+    let long = insert_blobs(50, 100_000);
+    for text in [INSERT, &long, INSERT, COUNT, "INSERT INTO t (id) VALUES (2)"] {
+        let (service, statement) = (Arc::clone(&pair.service), query(text, &[]));
+        replies.push(tokio::spawn(async move { service.run(DEFAULT, statement).await }));
+        requests.push(pair.requests.recv().await.unwrap());
+    }
+    let sizes: Vec<_> =
+        requests.iter().map(|request| request.effect.as_ref().map(Bytes::len)).collect();
+    assert!(
+        matches!(sizes[..], [Some(..200), Some(5_000_000..), Some(_), None, None]),
+        "{sizes:?}"
+    );
+    assert_eq!(count_rows(&folder(&pair.leader)).unwrap(), 1);
+    crate::sql::sqlite::checkpoint(&folder(&pair.leader).join(FILE), true).unwrap();
+
+    drop((requests, pair.requests));
+    for reply in replies {
+        assert_eq!(reply.await.unwrap().unwrap_err().kind, SqlErrorKind::Unavailable);
+    }
+    pair.leader.follow().await.unwrap();
+    assert!(fs::read(folder(&pair.leader).join(FILE)).unwrap() == before);
+    (pair.service, pair.requests) = serve(&pair.leader).await;
+    assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(1)));
+}
+
+#[tokio::test]
+async fn a_commit_is_proposed_even_if_its_caller_has_given_up() {
+    let mut pair = Pair::new().await;
+    let service = Arc::clone(&pair.service);
+    for _ in 0..20 {
+        let mut transaction = service.begin(DEFAULT).await.unwrap();
+        pair.commit(transaction.run(execute(INSERT, &[]))).await.unwrap();
+        let mut commit = transaction.end(true);
+        assert!((&mut commit).now_or_never().is_none());
+        std::thread::yield_now();
+    }
+    pair.execute(INSERT).await.unwrap();
+    let rows = count_rows(&folder(&pair.follower)).unwrap();
+    assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(rows as i64)));
+}
+
+#[tokio::test]
+async fn a_transaction_delays_a_handover_and_is_rolled_back_with_the_tenure() {
+    let pair = Pair::new().await;
+    let (tenure, mut requests) = Tenure::new(0);
+    let Service::Sql(service) = pair.leader.lead(tenure.clone()).await.unwrap() else {
+        panic!("not SQL")
+    };
+    let (mut writing, committing) =
+        (service.begin(DEFAULT).await.unwrap(), service.begin("other").await.unwrap());
+    let confirm = requests.recv().await.unwrap();
+    assert!(confirm.effect.is_none() && confirm.done.send(()).is_ok());
+    writing.run(execute(INSERT, &[])).await.unwrap();
+    assert!(tenure.gate().seal(Duration::from_millis(1)).await.is_none());
+
+    drop(requests);
+    pair.leader.follow().await.unwrap();
+    assert_eq!(writing.run(execute(INSERT, &[])).await.unwrap_err().kind, SqlErrorKind::RolledBack);
+    assert_eq!(committing.end(true).await.unwrap_err().kind, SqlErrorKind::RolledBack);
+    assert!(service.check().await.is_err());
+    // The database whose creation was not committed is not part of the data.
+    assert_eq!(
+        pair.leader.read(Vec::new(), 1 << 20).await.unwrap(),
+        pair.follower.read(Vec::new(), 1 << 20).await.unwrap()
+    );
+}
+
+#[tokio::test]
+async fn a_transaction_that_is_too_large_has_no_effect() {
+    let mut pair = Pair::new().await;
+    // One is refused while it runs, and one at its commit.
+    for rows in [150, 85] {
+        assert_eq!(pair.execute(&insert_blobs(rows, 100_000)).await, Err(SqlErrorKind::TooLarge));
+    }
+    assert!(pair.log.is_empty());
+    pair.execute(&insert_blobs(75, 100_000)).await.unwrap();
+    assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(76)));
+}
+
+#[tokio::test]
+async fn a_backup_keeps_its_snapshot_while_space_is_returned_and_takes_a_replay() {
+    let mut pair = Pair::new().await;
+    pair.execute(&insert_blobs(40, 100_000)).await.unwrap();
+    let file = folder(&pair.follower).join(FILE);
+    let snapshot = SqlSnapshot::begin(&file).unwrap();
+    pair.execute("DELETE FROM t WHERE id > 2").await.unwrap();
+    while fs::metadata(&file).unwrap().len() > 1 << 20 {
+        let request = pair.requests.recv().await.unwrap();
+        pair.grant(request).await;
+    }
+
+    let restored = SqliteReplica::new(&pair.root.path().join("c/orders"));
+    fs::create_dir_all(folder(&restored)).unwrap();
+    snapshot.copy_to(&folder(&restored).join(FILE), &mut || Ok(())).unwrap();
+    check_sql_copy(&folder(&restored).join(FILE)).unwrap();
+    restored.open(false).await.unwrap();
+    assert_eq!(count_rows(&folder(&restored)).unwrap(), 41);
+    restored.apply(pair.log.clone()).await.unwrap();
+    assert!(fs::read(folder(&restored).join(FILE)).unwrap() == fs::read(&file).unwrap());
+}
+
+#[tokio::test]
+async fn damage_is_reported_and_never_hidden_by_a_change_beside_it() {
+    let mut pair = Pair::new().await;
+    flip_last_byte(&pair.follower);
+    assert_eq!(damage(&pair.follower.store.folder).unwrap(), 1);
+    assert!(repair("shop/orders", &folder(&pair.follower), &never()).is_err());
+    assert!(matches!(pair.follower.read(Vec::new(), 1 << 20).await, Err(BackendError::Damaged(_))));
+
+    let service = Arc::clone(&pair.service);
+    let _write = tokio::spawn(async move { service.run(DEFAULT, execute(INSERT, &[])).await });
+    let effects = vec![(1, pair.requests.recv().await.unwrap().effect.unwrap())];
+    assert!(matches!(pair.follower.apply(effects.clone()).await, Err(BackendError::Damaged(_))));
+
+    // After a crash, a torn page looks the same, until the replay is complete.
+    let root = pair.follower.store.folder.clone();
+    drop(pair.follower);
+    assert!(damage(&root).unwrap_err().to_string().contains("not caught up"));
+    let restarted = SqliteReplica::new(&root);
+    restarted.open(false).await.unwrap();
+    restarted.apply(effects).await.unwrap();
+    assert!(damage(&root).is_err());
+    restarted.caught_up().await.unwrap();
+    assert_eq!(damage(&root).unwrap(), 1);
+}
+
+#[tokio::test]
+async fn a_replica_starts_only_when_no_tool_reads_its_files_directly() {
+    let Pair { follower, root: _root, .. } = Pair::new().await;
+    let restarted = SqliteReplica::new(&follower.store.folder);
+    drop(follower);
+    let snapshot = SqlSnapshot::begin(&folder(&restarted).join(FILE)).unwrap();
+    let mut opening = restarted.open(false);
+    assert!(tokio::time::timeout(Duration::from_millis(50), &mut opening).await.is_err());
+    drop(snapshot);
+    // The first attempt may have timed out on a slow machine.
+    if opening.await.is_err() {
+        restarted.open(false).await.unwrap();
+    }
+    assert_eq!(count_rows(&folder(&restarted)).unwrap(), 1);
+}
+
+#[tokio::test]
+async fn a_malformed_effect_is_refused_and_the_repeated_call_resumes_there() {
+    let mut pair = Pair::new().await;
+    let late = SqliteReplica::new(&pair.root.path().join("c/orders"));
+    late.clear().await.unwrap();
+    late.apply(vec![(0, pair.leader.read(Vec::new(), 1 << 20).await.unwrap().effect)])
+        .await
+        .unwrap();
+    late.caught_up().await.unwrap();
+    for _ in 0..3 {
+        pair.execute(INSERT).await.unwrap();
+    }
+    let (mut effects, last) = (pair.log.clone(), &pair.log[2].1);
+    for malformed in
+        [Bytes::new(), last.slice(..last.len() - 1), Encoder::new("../other", 1).finish()]
+    {
+        effects[2].1 = malformed;
+        assert!(matches!(late.apply(effects.clone()).await, Err(BackendError::Protocol(_))));
+    }
+    late.apply(pair.log.clone()).await.unwrap();
+    assert_eq!(count_rows(&folder(&late)).unwrap(), 4);
+}
+
+#[test]
+fn the_encoding_of_an_effect_is_stable() {
+    let mut page = [0; PAGE_BYTES];
+    page[17] = 9;
+    let mut encoder = Encoder::new("db", 3);
+    encoder.add(2, Some(&[0; PAGE_BYTES]), &page, 7);
+    let head = b"\x01\x02db\0\0\0\x03\0\0\0\x02\0\0\0\0\0\0\0\x07\0\x14\0\x10\0\x10";
+    assert_eq!(encoder.finish(), [head, &page[16..32]].concat());
+}
