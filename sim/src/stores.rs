@@ -1,5 +1,8 @@
 //! Seeded simulations of the replicas of one store, without a mesh around them. A seed takes milliseconds.
 
+#[cfg(test)]
+mod each_side;
+
 use std::ops::RangeInclusive;
 
 /// The seeds for a test: those of `cargo xtask stores`, or else the first `sample` ones.

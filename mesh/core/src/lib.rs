@@ -28,6 +28,7 @@ pub mod invoke;
 pub mod links;
 pub mod live_nodes;
 pub mod membership;
+pub mod merge;
 pub mod migrations;
 pub mod mux;
 pub mod names;

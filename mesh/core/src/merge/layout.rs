@@ -1,0 +1,181 @@
+//! The nodes that have a replica, and the links between them.
+//!
+//! Each replica links to at most [`UPSTREAMS`] others that rank above it: in its own cell if there are any, and otherwise in
+//! hubs. So the links connect all replicas that reach each other, and few of them leave a cell.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wattle_contracts::id::{CellName, ComponentId, LabelSelector, Labels, NodeId};
+use wattle_contracts::record::Replication;
+
+use crate::placement::{Candidate, place_replicas};
+
+/// Maximum number of replicas that one chooses for its links. With two, one that fails cuts off no other.
+const UPSTREAMS: usize = 2;
+
+/// A node that may have a replica: it has the labels, belongs to the site, and is not revoked.
+#[derive(Debug, Clone, Copy)]
+pub struct Eligible<'a> {
+    /// The node.
+    pub node: NodeId,
+    /// Its labels.
+    pub labels: &'a Labels,
+    /// Its cell.
+    pub cell: &'a CellName,
+    /// Whether that cell is a leaf.
+    pub is_leaf: bool,
+    /// Whether it is alive.
+    pub is_alive: bool,
+    /// Whether it serves the store, or did when it was last heard of.
+    pub serves: bool,
+}
+
+/// The place of one node among the replicas of a store.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Layout {
+    /// Whether it is to have a replica.
+    pub is_chosen: bool,
+    /// Whether it is not chosen, and all chosen nodes are alive and serve.
+    pub is_surplus: bool,
+    /// Whether it is the chosen node that creates a new store.
+    pub is_first: bool,
+    /// Whether any other node is known to have the data, alive or not.
+    pub has_holder: bool,
+    /// The replicas above it. It is the root if there are none.
+    pub upstream: Vec<NodeId>,
+    /// Those, and the replicas that have it as theirs.
+    pub links: BTreeSet<NodeId>,
+}
+
+impl Layout {
+    /// The place of `me`, which is one of the `eligible` nodes.
+    pub fn new(
+        store: &ComponentId,
+        replication: &Replication,
+        me: NodeId,
+        eligible: &[Eligible<'_>],
+    ) -> Self {
+        let by_id: BTreeMap<_, _> = eligible.iter().map(|one| (one.node, one)).collect();
+        // A replica that is unreachable keeps its place, so a partition starts no copies.
+        let placeable = eligible.iter().filter(|one| one.is_alive || one.serves);
+        let placeable: Vec<_> =
+            placeable.map(|one| Candidate { node: one.node, labels: one.labels }).collect();
+        let (any, spread) = (LabelSelector::new(), replication.spread.as_deref());
+        let chosen = place_replicas(store, replication.replicas, &any, spread, &placeable).nodes;
+        let chosen: Vec<_> = chosen.iter().filter_map(|node| by_id.get(node).copied()).collect();
+        let is_chosen = chosen.iter().any(|one| one.node == me);
+
+        let ranked = place_replicas(store, Replication::ALL, &any, None, &placeable).nodes;
+        let ranked = ranked.iter().filter_map(|node| by_id.get(node).copied());
+        let mut members: Vec<_> =
+            ranked.filter(|one| one.node == me || (one.is_alive && one.serves)).collect();
+        members.sort_by_key(|one| (!one.serves, one.is_leaf));
+
+        let mut layout = Self {
+            is_chosen,
+            is_surplus: !is_chosen && chosen.iter().all(|one| one.is_alive && one.serves),
+            is_first: chosen.iter().min_by_key(|one| one.is_leaf).is_some_and(|one| one.node == me),
+            has_holder: eligible.iter().any(|one| one.serves && one.node != me),
+            ..Self::default()
+        };
+        let (mut cells, mut hubs) = (BTreeMap::<_, Vec<NodeId>>::new(), Vec::new());
+        for member in &members {
+            let cell = cells.entry(member.cell).or_default();
+            let mut upstream: Vec<NodeId> = cell.iter().take(UPSTREAMS).copied().collect();
+            if upstream.is_empty() {
+                // Leaves spread over all replicas in hubs.
+                let [.., turn] = *member.node.as_bytes();
+                let skipped = if member.is_leaf { usize::from(turn) } else { 0 };
+                let turned = hubs.iter().cycle().skip(skipped.checked_rem(hubs.len()).unwrap_or(0));
+                upstream.extend(turned.take(UPSTREAMS.min(hubs.len())));
+            }
+            if member.node == me {
+                if upstream.is_empty() && !member.serves {
+                    let others = members.iter().map(|one| one.node).filter(|node| *node != me);
+                    upstream.extend(others.take(UPSTREAMS));
+                }
+                layout.links.extend(&upstream);
+                layout.upstream = upstream;
+            } else if upstream.contains(&me) {
+                layout.links.insert(member.node);
+            }
+            cell.push(member.node);
+            if !member.is_leaf {
+                hubs.push(member.node);
+            }
+        }
+        layout
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::id::Digest;
+    use wattle_contracts::record::ReplicationMode;
+
+    use super::*;
+
+    fn layout(replicas: u32, me: NodeId, nodes: &[Eligible<'_>]) -> Layout {
+        let mode = ReplicationMode::EachSide;
+        let replication = Replication { replicas, mode, spread: None, tiebreaker: None };
+        Layout::new(&"shop/prices".parse().unwrap(), &replication, me, nodes)
+    }
+
+    /// Three nodes that serve in each of `cells`, of which the first two are hubs.
+    fn mesh<'a>(cells: &'a [CellName], labels: &'a Labels) -> Vec<Eligible<'a>> {
+        let node = |number: usize| Eligible {
+            node: NodeId::from_bytes(*Digest::of(&number.to_be_bytes()).as_bytes()),
+            labels,
+            cell: &cells[number / 3],
+            is_leaf: number >= 6,
+            is_alive: true,
+            serves: true,
+        };
+        (0..cells.len() * 3).map(node).collect()
+    }
+
+    fn cells(count: usize) -> Vec<CellName> {
+        (0..count).map(|number| format!("c{number}").parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn five_hundred_sites_are_connected_by_two_links_each_that_both_ends_agree_on() {
+        let (cells, labels) = (cells(502), Labels::new());
+        let all = mesh(&cells, &labels);
+        let seen_by = |me: &Eligible<'_>| {
+            let is_known = |one: &&Eligible<'_>| !me.is_leaf || !one.is_leaf || one.cell == me.cell;
+            let known: Vec<_> = all.iter().filter(is_known).copied().collect();
+            (me.node, layout(Replication::ALL, me.node, &known))
+        };
+        let layouts: BTreeMap<_, _> = all.iter().map(seen_by).collect();
+        let (mut reached, mut next) = (BTreeSet::new(), vec![all[0].node]);
+        while let Some(node) = next.pop() {
+            if reached.insert(node) {
+                let links = &layouts[&node].links;
+                assert!(links.iter().all(|other| layouts[other].links.contains(&node)));
+                next.extend(links);
+            }
+        }
+        assert_eq!(reached.len(), all.len());
+        assert_eq!(layouts.values().filter(|layout| layout.upstream.is_empty()).count(), 1);
+        assert!(layouts.values().all(|layout| layout.links.len() < 250));
+        for site in all.chunks(3).skip(2) {
+            let links = site.iter().flat_map(|one| &layouts[&one.node].links);
+            let leaving = links.filter(|other| site.iter().all(|one| one.node != **other));
+            assert_eq!(leaving.count(), UPSTREAMS);
+        }
+    }
+
+    #[test]
+    fn an_unreachable_replica_keeps_its_place_and_a_surplus_one_waits_for_it() {
+        let (cells, labels) = (cells(1), Labels::new());
+        let mut nodes = mesh(&cells, &labels);
+        let chosen = |nodes: &[Eligible<'_>], at: usize| layout(2, nodes[at].node, nodes).is_chosen;
+        let spare = (0..3).find(|at| !chosen(&nodes, *at)).unwrap();
+        assert!(layout(2, nodes[spare].node, &nodes).is_surplus);
+        nodes[(spare + 1) % 3].is_alive = false;
+        assert!(!chosen(&nodes, spare) && !layout(2, nodes[spare].node, &nodes).is_surplus);
+        nodes[(spare + 1) % 3].serves = false;
+        assert!(chosen(&nodes, spare));
+    }
+}
