@@ -9,7 +9,7 @@ use futures::TryStreamExt as _;
 use serde::Serialize;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::manifest::read_limited;
-use wattle_contracts::record::{ProviderSpec, StoreInstance, StoreSite};
+use wattle_contracts::record::{ProviderSpec, StoreInstance};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{DataLine, MemberStatus, NodeInfo, NodesReply};
@@ -18,8 +18,9 @@ use wattle_node_local::input::read_file;
 use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
-use crate::site::{SiteArgs, SiteName, declared_app};
-use crate::store::elected_homes;
+use crate::site::{SiteArgs, declared_app};
+use crate::store::find_store;
+use crate::store::replicas::serving_replica;
 
 /// The flags that select the instance of a store, and the node through which it is reached.
 #[derive(Args)]
@@ -49,10 +50,10 @@ impl StoreArgs {
         // A site whose home has left it may have no node.
         let found = instance.as_ref().ok().and_then(Option::as_ref);
         let site = found.map(|found| found.site.clone()).or_else(|| self.site.named());
-        let site = site.map(|SiteName { label, value }| StoreSite { label, value });
-        let wanted = StoreInstance { store: store.clone(), site };
-        let elected = if spec.is_elected() { elected_homes(&client).await? } else { Vec::new() };
-        let elected = elected.into_iter().find(|one| one.instance == wanted);
+        let wanted = StoreInstance { store: store.clone(), site: site.map(Into::into) };
+        let is_listed = spec.is_elected() || spec.replication.is_some();
+        let mut elected = if is_listed { find_store(&client, &wanted).await? } else { None };
+        let replicas = elected.as_mut().and_then(|one| one.replication.take());
         let is_divided = elected.as_ref().is_some_and(|one| one.homes.len() > 1);
         let problem = elected.and_then(|one| one.problem);
         if let Some(why) = problem.as_deref().filter(|_| is_divided || instance.is_err()) {
@@ -62,7 +63,11 @@ impl StoreArgs {
             Some(instance) => (instance.nodes, format!(" at {}", instance.site)),
             None => (nodes.nodes.iter().collect(), String::new()),
         };
-        let Some(node) = serving_node(store, spec, &candidates) else {
+        let node = match &replicas {
+            Some(set) => serving_replica(set, &nodes),
+            None => serving_node(store, spec, &candidates),
+        };
+        let Some(node) = node else {
             if let Some(why) = problem {
                 bail!("{}", shown(&why));
             }

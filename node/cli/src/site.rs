@@ -5,7 +5,7 @@ use std::fmt;
 use anyhow::{Result, bail};
 use clap::Args;
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
-use wattle_contracts::record::{App, Record};
+use wattle_contracts::record::{App, Record, StoreSite};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::placement::{Candidate, place_replicas};
 use wattle_mesh_core::sites::nodes_by_site;
@@ -33,6 +33,12 @@ pub(crate) struct SiteArgs {
 pub(crate) struct SiteName {
     pub(crate) label: String,
     pub(crate) value: String,
+}
+
+impl From<SiteName> for StoreSite {
+    fn from(SiteName { label, value }: SiteName) -> Self {
+        Self { label, value }
+    }
 }
 
 /// One site's instance of a component or provider.

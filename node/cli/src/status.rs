@@ -13,8 +13,8 @@ use serde::Serialize;
 use wattle_contracts::id::{AppName, CellName, NodeId};
 use wattle_mesh_core::health::list;
 use wattle_node_api::{
-    AppInfo, AppsReply, ComponentInfo, HealthState, HistoryReply, MemberStatus, Names, NodeInfo,
-    NodesReply, SiteHealthInfo,
+    AppInfo, AppsReply, Client, ComponentInfo, DeclaredStore, HealthState, HistoryReply,
+    MemberStatus, Names, NodeInfo, NodesReply, SiteHealthInfo,
 };
 use wattle_node_local::timestamp;
 
@@ -31,6 +31,9 @@ use super::{NodeArgs, apps, logs, versions};
 
 /// The number of log lines that are shown for a failing app.
 const LOG_LINES: usize = 10;
+
+/// Maximum number of replicas that are queried for all sites.
+const MAX_QUERIED_REPLICAS: usize = 48;
 
 /// Show the status of an app at each site, or of the nodes.
 ///
@@ -62,6 +65,9 @@ struct AppStatus {
     #[serde(flatten)]
     app: AppInfo,
     urls: Vec<Url>,
+    /// Its replicated stores, unless they are too many to be queried.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    stores: Vec<DeclaredStore>,
     /// The last lines of its log, if something fails.
     log: Vec<String>,
 }
@@ -97,8 +103,9 @@ impl Status {
         urls.retain(|url| site.as_ref().is_none_or(|site| site.nodes.contains(&url.node)));
         let (declared_at, declared_by) =
             current.map(|current| (current.at_millis, current.by)).unzip();
+        let stores = replicated(&client, &app, self.site.named()).await?;
         let mut status =
-            AppStatus { version, declared_at, declared_by, app, urls, log: Vec::new() };
+            AppStatus { version, declared_at, declared_by, app, urls, stores, log: Vec::new() };
         let rows = match &site {
             Some(site) => SiteRows::One(site),
             None if self.all => SiteRows::All,
@@ -116,6 +123,24 @@ impl Status {
         }
         if self.node.json { print_json(&status) } else { print(&text) }
     }
+}
+
+/// The replicated stores of `app` at one site or, unless they are many, at all.
+async fn replicated(
+    client: &Client,
+    app: &AppInfo,
+    site: Option<SiteName>,
+) -> Result<Vec<DeclaredStore>> {
+    let count: usize = app.providers.iter().map(|provider| provider.replicas.len()).sum();
+    if count == 0 || (site.is_none() && count > MAX_QUERIED_REPLICAS) {
+        return Ok(Vec::new());
+    }
+    let site = site.map(|site| site.to_string());
+    let mut query = vec![("app", app.name.as_str())];
+    query.extend(site.as_deref().map(|site| ("site", site)));
+    let mut all = crate::store::declared_stores(client, &query).await?;
+    all.retain(|one| one.replication.is_some());
+    Ok(all)
 }
 
 /// The site of `app` with this label and name.
@@ -180,7 +205,7 @@ fn text(
     rows: SiteRows<'_>,
     now: u64,
 ) -> String {
-    let AppStatus { version, declared_at, declared_by, app, urls, .. } = status;
+    let AppStatus { version, declared_at, declared_by, app, urls, stores, .. } = status;
     let version = version.map(|version| format!(" version {version},")).unwrap_or_default();
     let declared = declared_at.zip(declared_by.as_ref());
     let declared = declared.map(|(at, by)| format!(" declared {} by {}", rfc3339(at), shown(by)));
@@ -191,10 +216,10 @@ fn text(
     text.extend(app.health.iter().map(|health| sites::text(&app.name, health, rows, now)));
     let site = if let SiteRows::One(site) = rows { Some(site) } else { None };
     let is_shown = |node: &&NodeInfo| site.is_none_or(|site| site.nodes.contains(&node.id));
-    let parts = PartsView { nodes: nodes.iter().filter(is_shown).collect(), names, site };
+    let parts = PartsView { nodes: nodes.iter().filter(is_shown).collect(), names, site, stores };
     text.extend(app.components.iter().map(|component| parts.component(component)));
     text.push_str(&section("answers at", url_lines(urls, nodes, names)));
-    let providers = app.providers.iter().filter_map(|provider| parts.provider(provider));
+    let providers = app.providers.iter().flat_map(|provider| parts.provider(provider));
     text.push_str(&section("stores and other providers", providers.collect()));
     let timers = app.timers.iter();
     let timers = timers.map(|timer| format!("{}: {}", timer.name, apps::timer_note(timer)));
@@ -255,7 +280,15 @@ mod tests {
         let urls = urls::of_app(&nodes, &app);
         let log = vec!["out of\u{1b}memory".to_owned()];
         let (declared_at, declared_by) = (Some(0), Some("ann".to_owned()));
-        let status = AppStatus { version: Some(3), declared_at, declared_by, app, urls, log };
+        let status = AppStatus {
+            version: Some(3),
+            declared_at,
+            declared_by,
+            app,
+            urls,
+            stores: Vec::new(),
+            log,
+        };
         let text = text(&status, &nodes, &Names::default(), SiteRows::Folded, 0)
             + &section("log", status.log.clone());
         for part in [

@@ -7,8 +7,10 @@ mod copy;
 mod ls;
 mod mv;
 mod progress;
+pub(crate) mod replicas;
 mod rm;
 mod sites;
+mod take_over;
 
 use std::collections::BTreeMap;
 
@@ -18,11 +20,11 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{MemberStatus, Names, NodeInfo, NodesReply};
 
-pub(crate) use self::sites::{declared_stores, elected_homes, find_store};
+pub(crate) use self::sites::{declared_stores, find_store};
 
 #[derive(Subcommand)]
 pub(super) enum StoreVerb {
-    /// List the stores and their nodes, including the stores of removed apps.
+    /// List the stores and their nodes or replicas, including the stores of removed apps.
     Ls(ls::Ls),
     /// Move a store and its data to another node. Apps keep using it meanwhile.
     ///
@@ -33,6 +35,11 @@ pub(super) enum StoreVerb {
     /// The store continues with the data that this node has, or starts empty. Use it if the home is gone for good or has
     /// left the site, or if a site has two homes. Other homes keep their data as unused copies.
     Assign(assign::Assign),
+    /// Continue a replicated store that has no quorum, with the data of one replica.
+    ///
+    /// Writes that only the missing nodes have are lost. If those nodes return, they are fenced: they set their data
+    /// aside, and get a new copy. Exits with status 0 once the store serves.
+    TakeOver(take_over::TakeOver),
     /// Copy a store to another provider, embedded or external, and optionally switch apps to it.
     ///
     /// Apps keep using FROM meanwhile. Running the command again writes only the differences, so it updates a copy or
@@ -48,14 +55,15 @@ pub(super) enum StoreVerb {
     Restore(backup::Restore),
     /// Delete the data of a store that no app declares any more.
     Rm(rm::Rm),
-    /// Read all stored data on all nodes, and compare it with its checksums.
+    /// Read all stored data on all nodes, and compare it with its checksums and with the other replicas.
     ///
     /// Exits with status 1 if something is damaged or could not be checked. Apps keep running. If no node runs on the data
     /// folder, only that folder is checked.
     Check(check::Check),
     /// Remove the damaged data of a store, and keep the rest.
     ///
-    /// Damaged keys and objects are deleted. A damaged SQL database is set aside, and starts empty.
+    /// Damaged keys and objects are deleted. A damaged SQL database is set aside, and starts empty. A damaged replica
+    /// is copied again from the other ones instead.
     Repair(check::Repair),
 }
 
@@ -65,6 +73,7 @@ impl StoreVerb {
             Self::Ls(verb) => verb.run().await,
             Self::Mv(verb) => verb.run().await,
             Self::Assign(verb) => verb.run().await,
+            Self::TakeOver(verb) => verb.run().await,
             Self::Copy(verb) => verb.run().await,
             Self::Backup(verb) => verb.run().await,
             Self::Restore(verb) => verb.run().await,

@@ -1,13 +1,13 @@
 //! The migrations of an app's providers: reading their folders, checking them, and waiting until they are applied.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationStatus, SqlDialect};
 use wattle_contracts::record::{App, Migrations, ProviderKind, VersionHealth};
@@ -22,6 +22,7 @@ use crate::data_access::serving_node;
 use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::declared_app;
+use crate::store::declared_stores;
 use crate::{NodeArgs, sign, versions};
 
 /// Time for a declaration to reach a database's node, and for that node to reach the database.
@@ -133,17 +134,26 @@ impl MigrationWatch<'_> {
             }
             None => vec![nodes.nodes.iter().collect()],
         };
+        let replicated = match spec.replication {
+            Some(_) => declared_stores(&client, &[("store", &provider.to_string())]).await?,
+            None => Vec::new(),
+        };
+        let leaders: BTreeSet<NodeId> =
+            replicated.iter().filter_map(|one| one.replication.as_ref()?.leader).collect();
+        let server = |site: &[&NodeInfo]| match spec.replication {
+            Some(_) => site.iter().map(|node| node.id).find(|node| leaders.contains(node)),
+            None => serving_node(provider, spec, site).map(|node| node.id),
+        };
         let (asker, names) = (Asker::new(self.node, &nodes)?, nodes.names());
-        let waits =
-            stream::iter(&sites).map(async |site| match serving_node(provider, spec, site) {
-                Some(node) => {
-                    let place = format!("`{provider}` on {}", shown(&names.short(node.id)));
-                    self.wait_on(&asker, node, (provider, digest), &place).await
-                }
-                // The update's own notes name the sites that are out of contact.
-                None if spec.per.is_some() => Ok(None),
-                None => Ok(Some(format!("`{provider}`: no node that serves it responds"))),
-            });
+        let waits = stream::iter(&sites).map(async |site| match server(site) {
+            Some(node) => {
+                let place = format!("`{provider}` on {}", shown(&names.short(node)));
+                self.wait_on(&asker, node, (provider, digest), &place).await
+            }
+            // The update's own notes name the sites that are out of contact.
+            None if spec.per.is_some() => Ok(None),
+            None => Ok(Some(format!("`{provider}`: no node that serves it responds"))),
+        });
         let unknown: Vec<Option<String>> =
             waits.buffer_unordered(MAX_CONCURRENT).try_collect().await?;
         let mut unknown = unknown.into_iter().flatten();
@@ -161,14 +171,14 @@ impl MigrationWatch<'_> {
     async fn wait_on(
         &self,
         asker: &Asker,
-        node: &NodeInfo,
+        node: NodeId,
         (provider, digest): (&ComponentId, Digest),
         place: &str,
     ) -> Result<Option<String>> {
         let (app, begun, mut told) = (&provider.app, Instant::now(), None::<Instant>);
         loop {
             let status = async {
-                let lines = asker.ask(node.id, provider, MIGRATIONS_QUESTION, &digest).await?;
+                let lines = asker.ask(node, provider, MIGRATIONS_QUESTION, &digest).await?;
                 Ok::<_, ClientError>(lines.try_collect::<Vec<MigrationStatus>>().await?.pop())
             };
             let status = status.await;

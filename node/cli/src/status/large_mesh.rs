@@ -150,7 +150,15 @@ fn status(snapshot: &MeshSnapshot<'_>, cell: Option<&str>) -> String {
     let site = site.map(|site| find_site(&app, &site).unwrap().clone());
     let urls = urls::of_app(&nodes.nodes, &app);
     let (version, log) = (Some(2), Vec::new());
-    let status = AppStatus { version, declared_at: None, declared_by: None, app, urls, log };
+    let status = AppStatus {
+        version,
+        declared_at: None,
+        declared_by: None,
+        app,
+        urls,
+        stores: Vec::new(),
+        log,
+    };
     let rows = site.as_ref().map_or(SiteRows::Folded, SiteRows::One);
     text(&status, &nodes.nodes, &names, rows, LAST_CONTACT + 600_000)
 }

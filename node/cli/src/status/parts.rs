@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{
-    ComponentInfo, HealthState, MemberStatus, Names, NodeInfo, ProviderInfo, SiteHealthInfo,
+    ComponentInfo, DeclaredStore, HealthState, MemberStatus, Names, NodeInfo, ProviderInfo,
+    SiteHealthInfo,
 };
 
 use crate::call_stats::Total;
 use crate::output::{rfc3339, shown};
+use crate::store::replicas;
 
 /// Maximum number of nodes that are listed for a component or provider, unless one site is shown.
 pub(super) const MAX_LISTED: usize = 12;
@@ -19,6 +21,8 @@ pub(super) struct PartsView<'a> {
     pub(super) nodes: Vec<&'a NodeInfo>,
     pub(super) names: &'a Names,
     pub(super) site: Option<&'a SiteHealthInfo>,
+    /// The replicated stores whose replicas were queried.
+    pub(super) stores: &'a [DeclaredStore],
 }
 
 impl PartsView<'_> {
@@ -77,12 +81,23 @@ impl PartsView<'_> {
         text
     }
 
-    /// The place of a provider, and its failures.
-    pub(super) fn provider(&self, provider: &ProviderInfo) -> Option<String> {
+    /// The place of a provider and its failures, and a line for the replicas at each site.
+    pub(super) fn provider(&self, provider: &ProviderInfo) -> Vec<String> {
         let at_site = self.site.and_then(|site| site.stores.get(&provider.id.name)).copied();
         let home = if self.site.is_some() { at_site } else { provider.home };
         let is_shown = |node: &NodeId| self.nodes.iter().any(|shown| shown.id == *node);
+        let stores = self.stores.iter().filter(|one| one.instance.store == provider.id);
+        let replicas = stores.filter_map(|one| {
+            let at = one.instance.site.as_ref().filter(|_| self.site.is_none());
+            let at = at.map(|site| format!("at {}, ", site.value)).unwrap_or_default();
+            Some(format!("  {at}{}", replicas::summary(one.replication.as_ref()?, self.names)))
+        });
+        let replicas: Vec<String> = replicas.collect();
         let place = match (home, &provider.per) {
+            _ if !replicas.is_empty() => "replicated".into(),
+            (None, None) if !provider.replicas.is_empty() => {
+                format!("{} replicas", provider.replicas.len())
+            }
             (Some(home), _) => {
                 let is_alive =
                     |node: &&NodeInfo| node.id == home && node.status == MemberStatus::Alive;
@@ -96,24 +111,23 @@ impl PartsView<'_> {
                 };
                 format!("its data is on {}{away}", self.names.short(home))
             }
-            (None, _) if self.site.is_some() && provider.is_store => return None,
+            (None, _) if self.site.is_some() && provider.is_store => return Vec::new(),
             (None, Some(label)) => format!("one per {label}"),
             (None, None) if provider.is_store => "it has no home yet".into(),
             (None, None) => "served by every eligible node".into(),
         };
         let failing =
             provider.failing.iter().filter(|(node, _)| self.site.is_none() || is_shown(node));
+        // The health of the app has the problems of replicas.
+        let failing = failing.filter(|_| provider.replicas.is_empty());
         let failing = failing.take(MAX_LISTED);
         let failing = failing.map(|(node, why)| {
             let state = if Reason::Migrating.matches(why) { "busy" } else { "fails" };
             format!("; {state} on {}: {why}", self.names.short(*node))
         });
-        Some(format!(
-            "{} ({}): {place}{}",
-            provider.id,
-            provider.contract,
-            failing.collect::<String>()
-        ))
+        let failing: String = failing.collect();
+        [vec![format!("{} ({}): {place}{failing}", provider.id, provider.contract)], replicas]
+            .concat()
     }
 }
 

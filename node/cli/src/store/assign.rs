@@ -9,7 +9,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_node_api::{AssignStatus, AssignStore, Names, NodesReply, StoreState};
 
 use super::ls::{Row, stored};
-use super::sites::{elected_homes, named};
+use super::sites::{declared_stores, named};
 use super::{bytes, find_node, is_there};
 use crate::NodeArgs;
 use crate::deploy::{confirm, is_interactive};
@@ -42,8 +42,7 @@ impl Assign {
         // A node that has just been relabelled may still be listed at its former site. It checks the site itself.
         let mut labels = to.labels.clone();
         labels.extend(named(&self.site).map(|site| (site.label, site.value)));
-        let mut all = elected_homes(&client).await?;
-        all.retain(|one| one.instance.store == *store);
+        let all = declared_stores(&client, &[("store", &store.to_string())]).await?;
         let per = all.first().map(|one| one.per.as_deref()).with_context(|| {
             format!(
                 "`{store}` is not a declared store with an elected home; to move it: wattle store mv; to start it empty: \

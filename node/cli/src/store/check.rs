@@ -141,10 +141,11 @@ async fn check_all(
     app: Option<&AppName>,
     site: &SiteArgs,
 ) -> Result<Vec<NodeReport>> {
-    let scope = StoreScope::new(site, asker.client(), nodes).await?;
+    let mut scope = StoreScope::new(site, asker.client(), nodes).await?;
+    let replicated = scope.add_replicated(asker.client(), app).await?;
     let target: ComponentId =
         app.map_or(STORES_OF_ALL.into(), |app| format!("{app}/all")).parse()?;
-    // A node that has left counts only while it is the home of a store.
+    // A node that has left counts only while it has the data of a store.
     let apps: AppsReply = asker.client().get("/v1/apps").await?;
     let apps = apps.apps.iter().filter(|info| app.is_none_or(|app| info.name == *app));
     let apps: Vec<&AppInfo> = apps.collect();
@@ -152,6 +153,8 @@ async fn check_all(
         scope.elected.iter().filter(|one| app.is_none_or(|app| one.instance.store.app == *app));
     let homes = apps.iter().flat_map(|app| &app.providers).filter_map(|store| store.home);
     let homes = homes.chain(elected.flat_map(|one| one.homes.iter().copied()));
+    let replicas = replicated.iter().flat_map(|one| &one.replication).flat_map(|set| &set.members);
+    let homes = homes.chain(replicas.map(|member| member.node));
     let homes: BTreeSet<NodeId> = homes.filter(|home| scope.has_node(*home)).collect();
     let members = nodes
         .nodes
@@ -165,7 +168,7 @@ async fn check_all(
     reports.extend(lost.map(|home| NodeReport {
         node: *home,
         findings: Findings::default(),
-        failed: Some("it is the home of a store, and no longer a member; see: wattle apps".into()),
+        failed: Some("it is the home of a store or has a replica, and is no longer a member; see: wattle apps".into()),
     }));
     // A removed app may still have stores.
     let found_nothing = |report: &NodeReport| report.failed.is_none() && is_empty(&report.findings);

@@ -9,12 +9,13 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use tokio::time::timeout;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
-use wattle_contracts::record::StoreSite;
+use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{
-    AppsReply, ClientError, Names, NodesReply, STORES_OF_ALL, StoreInfo, StoreState,
+    AppsReply, ClientError, DeclaredStore, Names, NodesReply, STORES_OF_ALL, StoreInfo, StoreState,
 };
 
+use super::replicas::ReplicaRow;
 use super::sites::StoreScope;
 use super::{bytes, is_there, name_unanswered};
 use crate::NodeArgs;
@@ -48,7 +49,7 @@ pub(super) struct Row {
     pub(super) node: NodeId,
     /// Whether the node can be reached now.
     pub(super) reachable: bool,
-    /// `home`, `undeclared`, `arriving`, `copy`, `switched` or `disputed`.
+    /// `home`, `undeclared`, `arriving`, `copy`, `switched`, `disputed`, `replica` or `fenced`.
     pub(super) state: StoreState,
     /// The provider that it was switched to, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,6 +63,11 @@ pub(super) struct Row {
     pub(super) entries: Option<u64>,
     /// The bytes of keys and values.
     pub(super) bytes: Option<u64>,
+    /// The name under which the node keeps the data, if that is not the store's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kept_as: Option<ComponentId>,
+    #[serde(flatten)]
+    replica: Option<ReplicaRow>,
 }
 
 impl Ls {
@@ -69,8 +75,10 @@ impl Ls {
         let client = self.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let apps: AppsReply = client.get("/v1/apps").await?;
-        let scope = StoreScope::new(&self.site, &client, &nodes).await?;
+        let mut scope = StoreScope::new(&self.site, &client, &nodes).await?;
+        let replicated = scope.add_replicated(&client, self.app.as_ref()).await?;
         let (mut rows, failed) = stored_in(&scope, &self.node, &nodes, self.app.as_ref()).await?;
+        add_replicas(&mut rows, &replicated, &scope);
         // A declared store is listed even if its home does not respond, or has no data yet.
         let mut known: BTreeSet<(ComponentId, NodeId)> =
             rows.iter().map(|row| (row.store.clone(), row.node)).collect();
@@ -82,10 +90,12 @@ impl Ls {
                 .map(|home| (&one.instance.store, one.instance.site.clone(), *home, None))
         });
         let providers = apps.apps.iter().flat_map(|app| &app.providers);
-        let named_homes = providers.filter(|one| is_wanted(&one.id)).filter_map(|one| {
-            let home = one.home.filter(|home| scope.has_node(*home))?;
-            Some((&one.id, None, home, one.failing.get(&home)))
-        });
+        let named_homes = providers
+            .filter(|one| is_wanted(&one.id) && one.replication.is_none())
+            .filter_map(|one| {
+                let home = one.home.filter(|home| scope.has_node(*home))?;
+                Some((&one.id, None, home, one.failing.get(&home)))
+            });
         for (store, site, home, failure) in elected_homes.chain(named_homes) {
             if !known.insert((store.clone(), home)) {
                 continue;
@@ -93,28 +103,19 @@ impl Ls {
             let is_known = is_there(&nodes, home) && !failed.iter().any(|(node, _)| *node == home);
             let nothing = is_known.then_some(0);
             rows.push(Row {
-                store: store.clone(),
-                site,
-                node: home,
                 reachable: is_known,
-                state: StoreState::Home,
-                switched_to: None,
                 damaged: failure.is_some_and(|why| Reason::Damaged.matches(why)),
-                only_copy: false,
                 entries: nothing,
                 bytes: nothing,
+                ..Row::unknown(StoreInstance { store: store.clone(), site }, home, StoreState::Home)
             });
         }
-        rows.sort_by(|one, other| {
-            (&one.store, &one.site, one.state, one.node).cmp(&(
-                &other.store,
-                &other.site,
-                other.state,
-                other.node,
-            ))
+        rows.sort_by_cached_key(|row| {
+            let role = row.replica.as_ref().map(ReplicaRow::role);
+            (row.store.clone(), row.site.clone(), role.is_none(), role, row.state, row.node)
         });
         let problems: BTreeSet<&String> =
-            elected().filter_map(|one| one.problem.as_ref()).collect();
+            elected().chain(&replicated).filter_map(|one| one.problem.as_ref()).collect();
         problems.iter().for_each(|problem| eprintln!("wattle: {}", shown(problem)));
         if self.node.json {
             return print_json(&rows);
@@ -189,7 +190,14 @@ pub(super) async fn stored(
         match answer.and_then(|answer| answer.map_err(|error: ClientError| error.to_string())) {
             Ok(stores) => rows.extend(stores.into_iter().map(
                 |StoreInfo {
-                     store, site, state, switched_to, damaged, only_copy, size, ..
+                     store,
+                     site,
+                     state,
+                     switched_to,
+                     damaged,
+                     only_copy,
+                     size,
+                     kept_as,
                  }| {
                     let (entries, bytes) =
                         ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
@@ -204,6 +212,8 @@ pub(super) async fn stored(
                         only_copy,
                         entries,
                         bytes,
+                        kept_as,
+                        replica: None,
                     }
                 },
             )),
@@ -214,12 +224,66 @@ pub(super) async fn stored(
     Ok((rows, failed))
 }
 
+/// Adds its role to the row of each replica, and a row for each replica whose node has not listed it.
+fn add_replicas(rows: &mut Vec<Row>, replicated: &[DeclaredStore], scope: &StoreScope) {
+    let listed = rows.extract_if(.., |row| row.state == StoreState::Replica);
+    let mut listed: BTreeMap<_, _> =
+        listed.map(|row| ((row.store.clone(), row.site.clone(), row.node), row)).collect();
+    for (instance, set) in
+        replicated.iter().filter_map(|one| Some((&one.instance, one.replication.as_ref()?)))
+    {
+        for member in set.members.iter().filter(|member| scope.has_node(member.node)) {
+            let row = listed.remove(&(instance.store.clone(), instance.site.clone(), member.node));
+            let row = row.unwrap_or_else(|| {
+                Row::unknown(instance.clone(), member.node, StoreState::Replica)
+            });
+            rows.push(Row {
+                reachable: member.reachable,
+                replica: Some(ReplicaRow::new(set, member)),
+                ..row
+            });
+        }
+    }
+    rows.extend(listed.into_values());
+}
+
 impl Row {
+    /// The row of data that its node has not reported.
+    fn unknown(
+        StoreInstance { store, site }: StoreInstance,
+        node: NodeId,
+        state: StoreState,
+    ) -> Self {
+        let (switched_to, entries, bytes, kept_as, replica) = Default::default();
+        let (reachable, damaged, only_copy) = Default::default();
+        Self {
+            store,
+            site,
+            node,
+            reachable,
+            state,
+            switched_to,
+            damaged,
+            only_copy,
+            entries,
+            bytes,
+            kept_as,
+            replica,
+        }
+    }
+
     fn cells(&self, names: &Names) -> [String; 5] {
         let dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
         let state = match (self.state, self.reachable) {
             _ if self.damaged => "damaged (see wattle store check)".into(),
-            (StoreState::Replica | StoreState::Fenced, _) | (StoreState::Home, true) => "".into(),
+            (StoreState::Replica, _) => self
+                .replica
+                .as_ref()
+                .map_or("a replica that is being removed".into(), |one| one.text.clone()),
+            (StoreState::Fenced, _) => {
+                "set aside by a take-over; may have writes that the store lacks".into()
+            }
+            (StoreState::Home, true) => "".into(),
             (StoreState::Home, false) => "its home can't be reached".into(),
             (StoreState::Undeclared, _) => "no app declares it".into(),
             (StoreState::Arriving, _) => "on its way here".into(),

@@ -42,7 +42,9 @@ impl Rm {
         let names = nodes.names();
         name_unanswered(&failed, &names);
         let rows: Vec<Row> = rows.into_iter().filter(|row| row.store == self.store).collect();
-        let is_declared = rows.iter().any(|row| row.state != StoreState::Undeclared);
+        let is_declared = rows
+            .iter()
+            .any(|row| !matches!(row.state, StoreState::Undeclared | StoreState::Fenced));
         ensure!(
             !is_declared || self.copies,
             "an app declares `{0}`: take it out of the app first, or remove the app (wattle rm \
@@ -52,7 +54,9 @@ impl Rm {
         );
         let rows: Vec<Row> = rows
             .into_iter()
-            .filter(|row| matches!(row.state, StoreState::Undeclared | StoreState::Copy))
+            .filter(|row| {
+                matches!(row.state, StoreState::Undeclared | StoreState::Fenced | StoreState::Copy)
+            })
             .collect();
         ensure!(
             !rows.is_empty(),
@@ -65,7 +69,12 @@ impl Rm {
         let mut deleted = Vec::new();
         for row in &rows {
             let lines = asker
-                .ask::<DeleteStatus, _>(row.node, &self.store, "delete-store", &request)
+                .ask::<DeleteStatus, _>(
+                    row.node,
+                    row.kept_as.as_ref().unwrap_or(&self.store),
+                    "delete-store",
+                    &request,
+                )
                 .await?;
             match lines.try_collect::<Vec<_>>().await?.pop() {
                 Some(DeleteStatus::Deleted { .. }) => deleted.push(row.node),

@@ -3,17 +3,12 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
-use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::id::{AppName, Labels, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_node_api::{Client, ClientError, DeclaredStore, Names, NodeInfo, NodesReply};
 
 use crate::output::shown;
-use crate::site::{SiteArgs, SiteName};
-
-/// The elected stores without replicas, at all sites.
-pub(crate) async fn elected_homes(client: &Client) -> Result<Vec<DeclaredStore>> {
-    declared_stores(client, &[("replicas", "false")]).await
-}
+use crate::site::SiteArgs;
 
 /// The elected and the replicated stores that `query` selects. A node older than 0.3 has none.
 pub(crate) async fn declared_stores(
@@ -44,7 +39,7 @@ pub(crate) async fn find_store(
 
 /// The site that the flags name, if any.
 pub(super) fn named(args: &SiteArgs) -> Option<StoreSite> {
-    args.named().map(|SiteName { label, value }| StoreSite { label, value })
+    args.named().map(Into::into)
 }
 
 /// Checks that `node` belongs to the site that the flags name.
@@ -64,14 +59,15 @@ pub(super) struct StoreScope {
     site: Option<StoreSite>,
     /// The site's nodes, and the nodes that have left it with its data.
     nodes: BTreeSet<NodeId>,
-    /// The elected stores within the scope.
+    /// The elected stores without replicas within the scope.
     pub(super) elected: Vec<DeclaredStore>,
 }
 
 impl StoreScope {
     /// The scope that the flags select.
     pub(super) async fn new(args: &SiteArgs, client: &Client, nodes: &NodesReply) -> Result<Self> {
-        let (site, mut elected) = (named(args), elected_homes(client).await?);
+        let (site, mut elected) =
+            (named(args), declared_stores(client, &[("replicas", "false")]).await?);
         let Some(named) = &site else { return Ok(Self { site, nodes: BTreeSet::new(), elected }) };
         let is_in = |labels: &Labels| named.contains(labels);
         let mut ids: BTreeSet<NodeId> =
@@ -87,6 +83,29 @@ impl StoreScope {
             shown(&named.to_string())
         );
         Ok(Self { site, nodes: ids, elected })
+    }
+
+    /// Queries the replicated stores of `app` within the scope, and adds the nodes of their replicas to it.
+    pub(super) async fn add_replicated(
+        &mut self,
+        client: &Client,
+        app: Option<&AppName>,
+    ) -> Result<Vec<DeclaredStore>> {
+        let site = self.site.as_ref().map(ToString::to_string);
+        let query = [("app", app.map(AppName::as_str)), ("site", site.as_deref())];
+        let query: Vec<_> =
+            query.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        let mut all = declared_stores(client, &query).await?;
+        all.retain(|one| {
+            let is_own = self.site.is_none() || one.instance.site == self.site;
+            one.replication.as_ref().is_some_and(|set| {
+                is_own || set.members.iter().any(|member| self.has_node(member.node))
+            })
+        });
+        let own =
+            all.iter().filter(|one| one.instance.site.is_some()).flat_map(|one| &one.replication);
+        self.nodes.extend(own.flat_map(|set| &set.members).map(|member| member.node));
+        Ok(all)
     }
 
     /// Whether the command covers `node`.

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
@@ -63,7 +64,12 @@ pub(super) async fn run(complete: &mut Complete) -> Result<()> {
             settings::remember(&data.join(FILE), settings.told(known))?;
             let (mut node, own) = (Background::Process(None), &up.labels);
             let replacement = Replacement { data: &data, old: &old, token: &token, signer, own };
-            let identity = replacement.run(&mut node, &up.join).await;
+            let mut terminate = signal(SignalKind::terminate())?;
+            let identity = tokio::select! {
+                identity = replacement.run(&mut node, &up.join) => identity,
+                _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted: repeat this command")),
+                _ = terminate.recv() => Err(anyhow!("terminated: repeat this command")),
+            };
             node.stop();
             let has_stopped = node.has_stopped().await?;
             before.put_back_settings();
@@ -145,7 +151,9 @@ impl Replacement<'_> {
                 self.check_is_meant(node)?;
                 Ok((node.id, (node.name.clone(), node.labels.clone())))
             });
-            if found.is_ok() || Instant::now() >= until {
+            // A node that has just died still counts as alive, but can't have accepted a connection.
+            let is_alive = find(&nodes, self.old).is_ok_and(|node| node.connected && !node.is_self);
+            if found.is_ok() || is_alive || Instant::now() >= until {
                 return found;
             }
             sleep(POLL_INTERVAL).await;
