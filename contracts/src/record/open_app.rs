@@ -20,7 +20,7 @@ use super::{
     App, BoundsError, BridgeSpec, ComponentSpec, HttpRoute, LinkSpec, Open, ProviderKind,
     ProviderSpec, Record, RecordBody, RecordKey, SubscriptionSpec, TimerSpec, Update,
 };
-use crate::id::{AppName, IdError, LocalName};
+use crate::id::{AppName, ContractId, IdError, LocalName};
 use crate::provider::KeyValueOperation;
 
 /// The kind of this payload.
@@ -195,12 +195,17 @@ impl App {
             || self.update.as_ref().is_some_and(|update| update.is_staged())
     }
 
-    /// Whether a component imports compare-and-swap or expiry, or a link to a store grants them.
+    /// Whether a component imports `wasi:keyvalue@0.2.0-draft2` without an adapter or serves as a store with it, or a link
+    /// grants a function that came with it.
     fn uses_key_value_of_0_3(&self) -> bool {
+        let links = || self.links.iter().filter(|link| link.contract.is_key_value());
         let mut imports = self.components.values().flat_map(|spec| &spec.imports);
-        let links = self.links.iter().filter(|link| link.contract.is_key_value());
-        let mut granted = links.flat_map(|link| &link.options.grant.functions);
+        let stores = links().filter_map(|link| self.components.get(&link.to));
+        let mut drafts =
+            stores.map(|spec| spec.exports.iter().filter(|one| one.is_key_value()).min());
+        let mut granted = links().flat_map(|link| &link.options.grant.functions);
         imports.any(|import| import.contract.is_key_value_draft2())
+            || drafts.any(|first| first.is_some_and(ContractId::is_key_value_draft2))
             || granted.any(|name| KeyValueOperation::FUNCTIONS_OF_0_3.contains(&name.as_str()))
     }
 

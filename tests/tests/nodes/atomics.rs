@@ -4,6 +4,8 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, paths};
 
+use crate::released::V0_2;
+
 const APP: &str = r#"
 app = "shop"
 
@@ -70,4 +72,28 @@ async fn a_component_swaps_and_expiry_survives_a_move_and_a_restart() {
     );
     assert_eq!(lifetime(&near, "brief").await, "err(\"missing\")");
     assert_eq!(new.verb(["kv", "ls", "shop/carts"]).await.ok(), "long\nn\n");
+}
+
+#[tokio::test]
+async fn a_node_of_0_2_gets_neither_such_an_app_nor_keys_that_expire() {
+    let folder = tempfile::tempdir().unwrap();
+    let test = "a_node_of_0_2_gets_neither_such_an_app_nor_keys_that_expire";
+    let Some(binary) = V0_2.binary(test, folder.path()) else { return };
+    let mesh = TestMesh::new().await;
+    let ups = [mesh.node("old").program(&binary), mesh.node("near")];
+    let [old, near] = Up::start_all(ups.map(|up| up.label("disk", "yes"))).await;
+    meet(&[&old, &near], PATIENCE).await;
+    mesh.publisher().sign(&paths::guest("adapted"), &mesh.folder().join("adapted.wasm")).await;
+    let why = near.apply(&mesh.write("app.toml", APP)).await.refused();
+    assert!(why.contains("need Wattle 0.3 on every node"), "{why}");
+
+    let store = "app = \"shop\"\n[provider.carts]\ncontract = \"wasi:keyvalue\"\n";
+    near.apply(&mesh.write("store.toml", store)).await.ok();
+    if near.apps().await.provider("shop/carts").unwrap().home.as_deref() != Some(near.id()) {
+        near.verb(["store", "mv", "shop/carts", "--to", near.id()]).await.ok();
+    }
+    near.verb(["kv", "put", "shop/carts", "ann", "tea", "--ttl", "1h"]).await.ok();
+    let why = near.verb(["store", "mv", "shop/carts", "--to", old.id()]).await.refused();
+    assert!(why.contains("keys that expire, which needs Wattle 0.3"), "{why}");
+    assert_eq!(near.verb(["kv", "get", "shop/carts", "ann"]).await.ok(), "tea");
 }

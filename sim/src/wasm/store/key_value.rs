@@ -96,6 +96,18 @@ mod tests {
     }
 
     #[test]
+    fn a_key_expires_in_virtual_time() {
+        let mut store = SimulatedKeyValue::default();
+        let mut ask = |now_millis, operation| {
+            store.handle(KeyValueRequest { bucket: "b".into(), operation }, now_millis)
+        };
+        ask(0, Op::SetExpiring { key: "k".into(), value: Vec::new(), ttl_millis: 10 });
+        assert_eq!(ask(9, Op::ListKeys(None)), KeyValueReply::Keys(vec!["k".into()], None));
+        assert_eq!(ask(10, Op::ListKeys(None)), KeyValueReply::Keys(Vec::new(), None));
+        assert_eq!(ask(10, Op::GetMany(vec!["k".into()])), KeyValueReply::Values(vec![None]));
+    }
+
+    #[test]
     fn a_long_list_comes_in_pages() {
         let mut store = SimulatedKeyValue::default();
         let mut ask =
