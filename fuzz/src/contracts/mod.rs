@@ -27,6 +27,7 @@ pub mod quantity;
 pub mod record;
 pub mod secret;
 pub mod section;
+pub mod sql_effect;
 #[path = "../target.rs"]
 pub mod target;
 pub mod token;
@@ -55,6 +56,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "record", holds: record::holds, seeds: record::seeds },
     Target { name: "secret", holds: secret::holds, seeds: secret::seeds },
     Target { name: "section", holds: section::holds, seeds: section::seeds },
+    Target { name: "sql_effect", holds: sql_effect::holds, seeds: sql_effect::seeds },
     Target { name: "token", holds: token::holds, seeds: token::seeds },
 ];
 

@@ -62,7 +62,7 @@ fn is_sound(folder: &Path, is_cancelled: &IsCancelled) -> Result<bool> {
     let source = Source::of(&folder.join(FILE))?;
     let outcome = scan(&source, is_cancelled);
     if !matches!(outcome, Ok(true)) {
-        source.check_conclusive()?;
+        source.check_settled()?;
     }
     outcome
 }
@@ -130,7 +130,7 @@ pub(crate) fn repair(store: &str, folder: &Path, is_cancelled: &IsCancelled) -> 
 /// The rows in all tables, without those of SQLite itself and of full-text indexes.
 pub(crate) fn count_rows(folder: &Path) -> Result<u64> {
     let source = Source::of(&folder.join(FILE))?;
-    count(&source).or_else(|error| source.check_conclusive().map_err(Into::into).and(Err(error)))
+    count(&source).or_else(|error| source.check_settled().map_err(Into::into).and(Err(error)))
 }
 
 fn count(source: &Source) -> Result<u64> {

@@ -123,16 +123,17 @@ impl PageChecksums {
 
     pub(super) fn written(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         if bytes.len() == PAGE_BYTES && offset.is_multiple_of(PAGE_BYTES as u64) {
-            return self.set(offset, xxh3_64(bytes));
+            return self.0.write_all_at(&xxh3_64(bytes).to_le_bytes(), entry_offset(offset));
         }
         let last = entry_offset(offset + bytes.len().saturating_sub(1) as u64);
         let mut entries = (entry_offset(offset)..=last).step_by(ENTRY_BYTES as usize);
         entries.try_for_each(|entry| self.0.write_all_at(&[0; ENTRY_BYTES as usize], entry))
     }
 
-    /// Stores the checksum of the page at `offset`.
-    pub(super) fn set(&self, offset: u64, checksum: u64) -> io::Result<()> {
-        self.0.write_all_at(&checksum.to_le_bytes(), entry_offset(offset))
+    /// Stores the checksums of the pages from `offset` on.
+    pub(super) fn set(&self, offset: u64, checksums: impl Iterator<Item = u64>) -> io::Result<()> {
+        let entries: Vec<_> = checksums.map(u64::to_le_bytes).collect();
+        self.0.write_all_at(entries.as_flattened(), entry_offset(offset))
     }
 
     /// Drops the checksums beyond a database of `size` bytes.

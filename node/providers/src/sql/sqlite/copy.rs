@@ -21,13 +21,17 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const PAGES_PER_STEP: i32 = 4096;
 
 /// An open read transaction. The database's log can't be truncated until it is dropped.
-pub(crate) struct SqlSnapshot(Connection, Source);
+pub(crate) struct SqlSnapshot {
+    connection: Connection,
+    _source: Source,
+}
 
 impl SqlSnapshot {
     /// Opens the database `file` and begins a read transaction on it.
     pub(crate) fn begin(file: &Path) -> Result<Self> {
         let source = Source::of(file)?;
-        let explain = |error| explain_for(&source, error);
+        // The copy could have half of a transaction.
+        source.check_settled()?;
         // Verifies each page against its checksum.
         let connection = super::vfs::connect(source.path())?;
         connection.busy_timeout(BUSY_TIMEOUT)?;
@@ -35,7 +39,7 @@ impl SqlSnapshot {
         connection.execute_batch("PRAGMA journal_mode = WAL; BEGIN").map_err(explain)?;
         // The first read fixes the snapshot.
         connection.query_row("PRAGMA schema_version", [], |_| Ok(())).map_err(explain)?;
-        Ok(Self(connection, source))
+        Ok(Self { connection, _source: source })
     }
 
     /// Copies the snapshot to the new file `to`. An error of `on_step` aborts the copy.
@@ -45,9 +49,9 @@ impl SqlSnapshot {
         // An exclusive lock needs no shared memory, which network file systems lack.
         copy.execute_batch("PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF")?;
         // `VACUUM INTO` can't run in a transaction.
-        let backup = Backup::new(&self.0, &mut copy)?;
+        let backup = Backup::new(&self.connection, &mut copy)?;
         loop {
-            match backup.step(PAGES_PER_STEP).map_err(|error| explain_for(&self.1, error))? {
+            match backup.step(PAGES_PER_STEP).map_err(explain)? {
                 StepResult::Done => break,
                 StepResult::More => on_step()?,
                 _ => bail!("the database is locked"),
@@ -57,11 +61,7 @@ impl SqlSnapshot {
         drop(copy);
         // The copy has the source's journal mode. It must be readable without a log beside it.
         let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = DELETE";
-        open(to)?.execute_batch(settings)?;
-        // The pages of a replica that has not caught up may be intact, and yet not fit together.
-        self.1
-            .check_conclusive()
-            .or_else(|unsettled| check_sql_copy(to).map_err(|_| unsettled.into()))
+        Ok(open(to)?.execute_batch(settings)?)
     }
 }
 
@@ -118,10 +118,6 @@ pub(crate) fn check_sql_copy(file: &Path) -> Result<()> {
 
 fn explain(error: rusqlite::Error) -> anyhow::Error {
     if is_damage(&error) { anyhow::Error::msg(damaged().why) } else { error.into() }
-}
-
-fn explain_for(source: &Source, error: rusqlite::Error) -> anyhow::Error {
-    source.check_conclusive().map_or_else(Into::into, |()| explain(error))
 }
 
 /// Opens a copy, which has no checksums beside it.

@@ -70,8 +70,8 @@ struct StoreState {
     databases: BTreeMap<String, Arc<DatabaseFile>>,
     /// Effects may be older than the data, until [`Machine::caught_up`].
     is_replaying: bool,
-    /// The index of the effect at which the last call of `apply` has failed.
-    failed_at: u64,
+    /// The index of the last effect that was applied since the data was opened or cleared.
+    applied: u64,
     lead: Option<Arc<Lead>>,
     /// The leader's views, by database.
     views: BTreeMap<String, Weak<View>>,
@@ -189,26 +189,26 @@ impl Store {
     }
 
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> io::Result<()> {
-        let failed_at = self.state.lock().failed_at;
         // A backup takes its snapshots of the databases and of the log at one moment.
         let _write = StoreWrite::begin();
-        for (index, bytes) in
-            effects.into_iter().filter(|(index, _)| *index == 0 || *index >= failed_at)
-        {
+        for (index, bytes) in effects {
+            // After a failure or a take-over, the log repeats effects that the data has already.
+            if (1..=self.state.lock().applied).contains(&index) {
+                continue;
+            }
             let effect = Effect::decode(bytes)
-                .filter(|effect| SqlRequest::check_name(&effect.database).is_ok());
+                .filter(|effect| SqlRequest::check_name(&effect.database).is_ok())
+                .ok_or_else(|| {
+                    io::Error::new(ErrorKind::InvalidInput, "an SQL effect is malformed")
+                })?;
             let mut state = self.state.lock();
-            state.failed_at = index;
             state.is_replaying |= index == 0;
-            let effect = effect.ok_or_else(|| {
-                io::Error::new(ErrorKind::InvalidInput, "an SQL effect is malformed")
-            })?;
             let (database, is_replay) =
                 (state.database(&self.folder, &effect.database)?, state.is_replaying);
             drop(state);
             database.apply(&effect, is_replay)?;
+            self.state.lock().applied = index;
         }
-        self.state.lock().failed_at = 0;
         Ok(())
     }
 

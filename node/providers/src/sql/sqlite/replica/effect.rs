@@ -77,6 +77,11 @@ impl Effect {
 }
 
 impl Change {
+    /// Whether it is one range that replaces the page.
+    pub(super) fn is_whole(&self) -> bool {
+        self.ranges.starts_with(&(size_of::<Page>() as u32).to_be_bytes())
+    }
+
     pub(super) fn patch(&self, page: &mut Page) {
         self.each_range(|range, bytes| page.get_mut(range).map(|part| part.copy_from_slice(bytes)));
     }

@@ -11,7 +11,7 @@ use parking_lot::RwLock;
 use wattle_node_local::data_dir::{make_private_folder, open_private};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::effect::{Effect, Encoder, Page};
+use super::effect::{Change, Effect, Encoder, Page};
 use super::overlay::Overlay;
 use crate::sql::files::FILE;
 use crate::sql::sqlite::checksums::{PAGE_BYTES, PageChecksums};
@@ -21,6 +21,9 @@ pub(super) const UNFLUSHED: &str = "data.sqlite-unflushed";
 
 /// The folders whose entries lead to a new database: its own, the provider's, the app's, and that of all apps.
 const FOLDER_DEPTH: usize = 4;
+
+/// Maximum number of pages in one write.
+const MAX_RUN_PAGES: usize = 64;
 
 pub(super) struct DatabaseFile {
     pub(super) name: String,
@@ -123,19 +126,9 @@ impl DatabaseFile {
         state.is_replaying |= is_replay;
         state.is_torn = true;
         self.resize(state, effect.size)?;
-        let mut page = [0; PAGE_BYTES];
-        for change in &effect.changes {
-            self.preserve(state, change.number, &mut page)?;
-            change.patch(&mut page);
-            if !state.is_replaying && xxh3_64(&page) != change.checksum {
-                return Err(ErrorKind::InvalidData.into());
-            }
-            self.file.write_all_at(&page, offset(change.number))?;
-            self.checksums.set(offset(change.number), change.checksum)?;
-            state
-                .overlays
-                .retain(|_, view| view.share_if_equal(change.number, change.checksum).is_ok());
-        }
+        let runs = effect.changes.chunk_by(|one, next| one.number + 1 == next.number);
+        runs.flat_map(|run| run.chunks(MAX_RUN_PAGES))
+            .try_for_each(|run| self.write(state, run))?;
         state.is_torn = false;
         state.proposed.pop_front();
         Ok(())
@@ -171,6 +164,28 @@ impl DatabaseFile {
             .try_for_each(|folder| File::open(folder)?.sync_all())?;
         let mut state = self.state.write();
         (state.is_unflushed, state.is_linked) = (true, true);
+        Ok(())
+    }
+
+    /// Writes the changes of consecutive pages.
+    fn write(&self, state: &mut State, run: &[Change]) -> io::Result<()> {
+        let mut pages = vec![[0; PAGE_BYTES]; run.len()];
+        for (change, page) in run.iter().zip(&mut pages) {
+            if !change.is_whole() || state.overlays.values().any(|view| view.shares(change.number))
+            {
+                self.preserve(state, change.number, page)?;
+            }
+            change.patch(page);
+            if !state.is_replaying && xxh3_64(page) != change.checksum {
+                return Err(ErrorKind::InvalidData.into());
+            }
+        }
+        let at = run.first().map_or(0, |first| offset(first.number));
+        self.file.write_all_at(pages.as_flattened(), at)?;
+        self.checksums.set(at, run.iter().map(|change| change.checksum))?;
+        state.overlays.retain(|_, view| {
+            run.iter().all(|change| view.share_if_equal(change.number, change.checksum).is_ok())
+        });
         Ok(())
     }
 

@@ -67,13 +67,13 @@ impl Source {
         }
     }
 
-    /// Call this after a read has failed. An error means that the failure does not prove damage.
-    pub(in crate::sql::sqlite) fn check_conclusive(&self) -> io::Result<()> {
-        let is_conclusive = match self {
+    /// Fails unless the source has been a whole database so far. Otherwise a failed read does not prove damage.
+    pub(in crate::sql::sqlite) fn check_settled(&self) -> io::Result<()> {
+        let is_settled = match self {
             Self::Direct { file, .. } => !file.with_file_name(UNFLUSHED).exists(),
-            Self::Replica(view) => view.is_conclusive(),
+            Self::Replica(view) => view.is_settled(),
         };
-        if is_conclusive { Ok(()) } else { Err(unsettled()) }
+        if is_settled { Ok(()) } else { Err(unsettled()) }
     }
 }
 

@@ -243,6 +243,7 @@ async fn damage_is_reported_and_never_hidden_by_a_change_beside_it() {
     let root = pair.follower.store.folder.clone();
     drop(pair.follower);
     assert!(damage(&root).unwrap_err().to_string().contains("not caught up"));
+    assert!(SqlSnapshot::begin(&root.join(DEFAULT).join(FILE)).is_err());
     let restarted = SqliteReplica::new(&root);
     restarted.open(false).await.unwrap();
     restarted.apply(effects).await.unwrap();
@@ -268,7 +269,7 @@ async fn a_replica_starts_only_when_no_tool_reads_its_files_directly() {
 }
 
 #[tokio::test]
-async fn a_malformed_effect_is_refused_and_the_repeated_call_resumes_there() {
+async fn a_malformed_effect_is_refused_and_repeated_ones_are_skipped() {
     let mut pair = Pair::new().await;
     let late = SqliteReplica::new(&pair.root.path().join("c/orders"));
     late.clear().await.unwrap();
@@ -287,6 +288,7 @@ async fn a_malformed_effect_is_refused_and_the_repeated_call_resumes_there() {
         assert!(matches!(late.apply(effects.clone()).await, Err(BackendError::Protocol(_))));
     }
     late.apply(pair.log.clone()).await.unwrap();
+    late.apply(pair.log[..1].to_vec()).await.unwrap();
     assert_eq!(count_rows(&folder(&late)).unwrap(), 4);
 }
 

@@ -136,7 +136,7 @@ impl View {
     }
 
     /// Whether the view shows a whole database, so that a failure to read it is damage.
-    pub(super) fn is_conclusive(&self) -> bool {
+    pub(super) fn is_settled(&self) -> bool {
         self.was_settled && self.size().is_ok()
     }
 
