@@ -153,6 +153,11 @@ impl Replica {
         &self.meta
     }
 
+    /// Whether all its writes are on disk.
+    pub fn is_saved(&self) -> bool {
+        self.disk.written == self.disk.issued
+    }
+
     /// The committed members.
     pub fn membership(&self) -> &Membership {
         &self.membership

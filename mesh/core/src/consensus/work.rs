@@ -314,7 +314,7 @@ impl Replica {
     }
 
     fn next_member_work(&mut self, now: Time) -> Option<(Job, Work)> {
-        if !(self.data.has_applied && !self.copy.requests.is_empty())
+        if (!self.data.has_applied || self.copy.requests.is_empty())
             && let Some(batch) = self.next_batch(now, self.committed)
         {
             return Some(batch);

@@ -151,6 +151,11 @@ impl Database {
         .await
     }
 
+    /// Fails unless the disk has room for `bytes` of component data.
+    pub(crate) fn check_room(&self, bytes: u64) -> Result<()> {
+        self.inner.reserve.check(bytes)
+    }
+
     /// Reports that `bytes` of component data were deleted, which frees space for as many.
     pub(crate) fn deleted(&self, bytes: u64) {
         self.inner.reserve.deleted(bytes);

@@ -9,6 +9,7 @@ mod handoff;
 mod list;
 mod outside;
 mod receive;
+mod replica;
 mod rows;
 mod spacer;
 mod transfer;
@@ -35,6 +36,7 @@ pub(super) use self::guard::HANDOFFS;
 pub use self::guard::KeyOf;
 pub use self::handoff::{Access, Handoff, Sender, StoreAway};
 pub use self::outside::Outside;
+pub use self::replica::{Change, ReplicaRows};
 pub(super) use self::spacer::{SPACER_MARK, is_spacer, store_of};
 pub use self::transfer::Row;
 

@@ -9,7 +9,7 @@ use wattle_node_local::store_report::Damage;
 
 use super::walk::{CATALOG, Fault, SYSTEM};
 use crate::state::damage::{DATABASE, MESSAGES, RECORDS};
-use crate::state::{keyvalue, records};
+use crate::state::{keyvalue, records, replica_logs};
 
 /// [`Losses`] as JSON, under the key "".
 pub(super) const LOSSES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("losses");
@@ -83,6 +83,8 @@ impl Losses {
                 let [first, last] = [first, last].map(|key| str::from_utf8(key?).ok());
                 self.stores.insert(Names::inclusive(first, last));
             }
+            // A replica notices the gap in its log, and is copied again.
+            table if table == replica_logs::REPLICAS.name() => {}
             table if records::is_table_of_records(table) => self.records = true,
             _ => self.messages = true,
         }

@@ -91,7 +91,7 @@ pub(super) fn remove_part(table: &mut WritableExpiries<'_>, store: &str) -> Resu
 }
 
 /// The keys of a store that expired first.
-fn expired(
+pub(super) fn expired(
     table: &impl ReadableTable<&'static str, &'static [u8]>,
     store: &str,
     now_millis: u64,

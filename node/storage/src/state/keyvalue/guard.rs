@@ -38,6 +38,8 @@ struct State {
     /// Read from the disk when it is first needed.
     handoffs: Option<BTreeMap<String, Handoff>>,
     leaving: BTreeMap<String, Changes>,
+    /// The stores that only the log of a replica may change.
+    replicated: BTreeSet<String>,
     /// A lock for each external store, shared by its writes in flight.
     outside: BTreeMap<String, Arc<RwLock<()>>>,
 }
@@ -135,6 +137,9 @@ impl Guard {
         if let Access::Refuse(away) = Handoff::access(handoffs.get(store)) {
             return Err(away.into());
         }
+        if state.replicated.contains(store) {
+            return Err(StoreAway::Moving.into());
+        }
         Ok(state.note(store, bucket, keys)?)
     }
 
@@ -157,6 +162,11 @@ impl Guard {
     pub(super) fn has_moves(&self) -> bool {
         let state = self.state.lock();
         !state.leaving.is_empty() || state.handoffs.as_ref().is_none_or(|all| !all.is_empty())
+    }
+
+    pub(super) fn set_replicated(&self, store: &str, is_replicated: bool) {
+        let replicated = &mut self.state.lock().replicated;
+        _ = if is_replicated { replicated.insert(store.into()) } else { replicated.remove(store) };
     }
 
     pub(super) fn is_leaving(&self, store: &str) -> bool {

@@ -1,0 +1,151 @@
+//! The rows of a store that is a `majority` replica, which only its log may change.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use redb::{ReadableTable as _, WriteTransaction};
+use wattle_contracts::provider::StoredValue;
+
+use super::expiry::{self, EXPIRIES};
+use super::guard::KeyOf;
+use super::rows::{RowReader, now_millis, open_if_exists};
+use super::transfer::following;
+use super::{KeyValueTables, StoreReadError, VALUES, spacer};
+use crate::state::{Database, catch_damage};
+
+/// A key with its value, or with none if it is deleted.
+pub type Change = (KeyOf, Option<StoredValue>);
+
+/// The size that a row counts for besides its names and its value, in bytes.
+const ROW_BYTES: usize = 32;
+
+/// The rows of one replica.
+#[derive(Clone)]
+pub struct ReplicaRows {
+    tables: KeyValueTables,
+    store: Arc<str>,
+}
+
+impl ReplicaRows {
+    /// The rows of `store` in `tables`.
+    pub fn new(tables: KeyValueTables, store: &str) -> Self {
+        Self { tables, store: store.into() }
+    }
+
+    /// Refuses all later writes of the embedded backend. The earlier ones are on disk when this returns.
+    pub async fn claim(&self, is_new: bool) -> Result<(), StoreReadError> {
+        let (guard, store) = (Arc::clone(&self.tables.guard), Arc::clone(&self.store));
+        if is_new {
+            let claim = move |_: &WriteTransaction| {
+                guard.set_replicated(&store, true);
+                Ok(())
+            };
+            self.tables.database.write(claim).await?;
+        } else {
+            guard.set_replicated(&store, true);
+        }
+        Ok(Database::read_again(|| RowReader::open(&self.tables, &self.store).map(drop))?)
+    }
+
+    /// Leaves the rows to the embedded backend.
+    pub fn release(&self) {
+        self.tables.guard.set_replicated(&self.store, false);
+    }
+
+    /// Fails unless the disk has `bytes` to spare.
+    pub fn check_room(&self, bytes: u64) -> Result<()> {
+        self.tables.database.check_room(bytes)
+    }
+
+    /// The value of a key, even if it has expired.
+    pub fn get(&self, (bucket, key): &KeyOf) -> Result<Option<StoredValue>, StoreReadError> {
+        let name = (&*self.store, &**bucket, &**key);
+        Ok(Database::read_again(|| {
+            let Some(rows) = RowReader::open(&self.tables, &self.store)? else { return Ok(None) };
+            let Some(value) = rows.values.get(name)? else { return Ok(None) };
+            let expires_at_millis = rows.deadline(name)?;
+            Ok(Some(StoredValue { value: value.value().to_vec(), expires_at_millis }))
+        })?)
+    }
+
+    /// Some of the keys that have expired.
+    pub async fn expired(&self) -> Result<Vec<KeyOf>> {
+        let store = Arc::clone(&self.store);
+        let read = move |tables: &KeyValueTables| {
+            let table = open_if_exists(&tables.database.read()?, EXPIRIES)?;
+            table.map_or(Ok(Vec::new()), |table| expiry::expired(&table, &store, now_millis()))
+        };
+        self.tables.bulk_read(read).await
+    }
+
+    /// About `size` bytes of the rows after a key, and whether more follow.
+    pub async fn after(
+        &self,
+        after: Option<KeyOf>,
+        size: usize,
+    ) -> Result<(Vec<Change>, bool), StoreReadError> {
+        let store = Arc::clone(&self.store);
+        let read = move |tables: &KeyValueTables| {
+            let (mut changes, mut bytes) = (Vec::new(), 0);
+            let Some(rows) = RowReader::open(tables, &store)? else { return Ok((changes, false)) };
+            let (bucket, key) = following(after.as_ref());
+            for row in rows.values.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
+                let (name, value) = row?;
+                let (name @ (of, bucket, key), value) = (name.value(), value.value());
+                if of != &*store {
+                    break;
+                }
+                if bytes >= size && !changes.is_empty() {
+                    return Ok((changes, true));
+                }
+                bytes += bucket.len() + key.len() + value.len() + ROW_BYTES;
+                let stored =
+                    StoredValue { value: value.to_vec(), expires_at_millis: rows.deadline(name)? };
+                changes.push(((bucket.into(), key.into()), Some(stored)));
+            }
+            Ok((changes, false))
+        };
+        Ok(self.tables.bulk_read(read).await?)
+    }
+
+    /// Writes `changes` in order, with the next write of the database if that comes soon.
+    pub async fn write(&self, changes: Vec<Change>) -> Result<(), StoreReadError> {
+        let (store, losses) = (Arc::clone(&self.store), self.tables.database.losses().clone());
+        let write = move |transaction: &WriteTransaction| {
+            losses.get().check(&store)?;
+            let mut values = transaction.open_table(VALUES)?;
+            let mut expiries = transaction.open_table(EXPIRIES)?;
+            // Damage found in the middle of a change would fail the other writes of the batch too.
+            catch_damage(|| {
+                changes.iter().try_for_each(|((bucket, key), _)| {
+                    values.get((&*store, &**bucket, &**key))?;
+                    expiry::get(&expiries, (&store, bucket, key)).map(drop)
+                })
+            })?;
+            spacer::insert(&mut values, &store, changes.len())?;
+            let mut freed = 0;
+            for ((bucket, key), stored) in &changes {
+                let name = (&*store, &**bucket, &**key);
+                expiry::set(&mut expiries, name, stored.as_ref().and_then(|it| it.expires_at_millis))?;
+                match stored {
+                    Some(stored) => drop(values.insert(name, stored.value.as_slice())?),
+                    None => freed += values.remove(name)?.map_or(0, |old| old.value().len() as u64),
+                }
+            }
+            Ok(freed)
+        };
+        let freed = self.tables.database.write_soon(write).await?;
+        self.tables.database.deleted(freed);
+        Ok(())
+    }
+
+    /// Deletes all rows, also damaged ones, and any note of an earlier move.
+    pub async fn clear(&self) -> Result<()> {
+        let (database, store) = (self.tables.database.clone(), Arc::clone(&self.store));
+        if database.losses().get().check(&store).is_ok() && self.tables.forget(&store).await.is_ok() {
+            return Ok(());
+        }
+        tokio::task::spawn_blocking(move || database.repair(&store, &|| false)).await??;
+        self.tables.forget(&self.store).await
+    }
+}
