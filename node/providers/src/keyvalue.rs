@@ -8,6 +8,7 @@ pub(crate) mod postgres;
 mod process;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;
+mod replica;
 mod serving;
 #[cfg(any(feature = "postgres", feature = "redis"))]
 pub(crate) mod stand_by;
@@ -23,10 +24,12 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::id::ContractId;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::Grant;
+use wattle_mesh_core::consensus::RequestTag;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_net::BodyStream;
 
 pub use self::embedded::EmbeddedStore;
+pub use self::replica::replica;
 pub use self::serving::{ServedStores, StoreBackend, StoreHost, StoreOutcome};
 use crate::backends::catalog::CatalogEntry;
 use crate::backends::{ContractEntry, KEY_VALUE, Preflight, Service};
@@ -88,12 +91,45 @@ pub trait Store: Send + Sync {
     /// Executes `request`.
     fn handle(&self, request: KeyValueRequest) -> BoxFuture<'_, KeyValueReply>;
 
+    /// Executes a request that its caller may send again. Only a store in `majority` mode remembers requests.
+    fn attempt(&self, request: KeyValueRequest, attempt: Attempt) -> BoxFuture<'_, AttemptOutcome> {
+        Box::pin(async move {
+            if attempt.is_retry {
+                return AttemptOutcome::Forgotten(0);
+            }
+            AttemptOutcome::Reply(self.handle(request).await, 0)
+        })
+    }
+
     /// Lists a page of the keys of all buckets, from the start or from the `next` of an earlier page. A key may appear
     /// twice. One that is written or deleted meanwhile may be omitted.
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage, BackendError>>;
 
     /// Runs the health check. The error is meant for an operator.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+}
+
+/// One attempt at a request to a store in `majority` mode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    /// The identity of the request.
+    pub tag: RequestTag,
+    /// Whether an earlier attempt may have been executed.
+    pub is_retry: bool,
+}
+
+/// The outcome of an [`Attempt`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AttemptOutcome {
+    /// The reply, and an index that is committed.
+    Reply(KeyValueReply, u64),
+    /// The store can't tell whether an earlier attempt was executed, and has not executed this one. With an index that is
+    /// committed.
+    Forgotten(u64),
+    /// The node does not lead, and returns the request.
+    NotServed(KeyValueRequest),
+    /// The node has ceased to lead meanwhile.
+    Deposed,
 }
 
 /// A page of the keys in all buckets of a store.

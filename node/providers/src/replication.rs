@@ -50,6 +50,19 @@ pub trait Machine: Send + Sync {
 
     /// Ends the tenure: the service fails from now on, and all effects that were not applied are forgotten.
     fn follow(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+
+    /// Leaves the data to the embedded backend. It is the last call.
+    fn release(&self) {}
+}
+
+/// A node's access to an embedded store.
+pub enum ReplicaAccess {
+    /// The store is not replicated, and its home serves it.
+    Unreplicated,
+    /// The node's replica serves it.
+    Here(Service),
+    /// Only another node's replica can.
+    Elsewhere,
 }
 
 /// A piece of a replica's data.

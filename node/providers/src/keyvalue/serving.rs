@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
-use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec};
+use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec, ReplicationMode};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::routing::ProviderCall;
 use wattle_node_storage::state::{Handoff, KeyValueTables, Outside, StoreAway};
@@ -16,20 +16,21 @@ use super::embedded::{EmbeddedStore, Handled};
 use super::{KeyPage, Store};
 use crate::backends::{BackendSource, Service};
 use crate::error::BackendError;
+use crate::replication::ReplicaAccess;
 
 /// Maximum length of a chain of switched stores that is followed.
 const MAX_SWITCHES: usize = 8;
 
 /// The backend that a store is declared with.
 #[derive(Clone, Copy)]
-pub struct StoreBackend<'d>(Option<&'d Backend>);
+pub struct StoreBackend<'d>(Option<&'d Backend>, Option<ReplicationMode>);
 
 impl<'d> StoreBackend<'d> {
     /// The backend of the store that `spec` declares.
     pub fn of(spec: &'d ProviderSpec) -> Self {
         match &spec.kind {
-            ProviderKind::Backend(backend) => Self(Some(backend)),
-            _ => Self(None),
+            ProviderKind::Backend(backend) => Self(Some(backend), None),
+            _ => Self(None, spec.replication_mode()),
         }
     }
 
@@ -63,6 +64,9 @@ pub trait StoreHost: BackendSource {
 
     /// Whether it serves `call` when that arrives from another node.
     fn accepts(&self, call: ProviderCall<'_>) -> bool;
+
+    /// Its access to the embedded store `store`, which is `declared` to be replicated like this.
+    fn replica(&self, store: &ComponentId, declared: Option<ReplicationMode>) -> ReplicaAccess;
 
     /// Whether it is the home of `store` by its latest records.
     fn is_home_of(&self, store: &ComponentId) -> bool;
@@ -103,10 +107,19 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         spec: &'d ProviderSpec,
     ) -> Result<StoreBackend<'d>, CallError> {
         let backend = StoreBackend::of(spec);
-        if self.0.accepts(backend.call(spec)) {
+        let is_served = match self.access(store, backend) {
+            ReplicaAccess::Unreplicated => self.0.accepts(backend.call(spec)),
+            ReplicaAccess::Here(_) => true,
+            ReplicaAccess::Elsewhere => false,
+        };
+        if is_served {
             return Ok(backend);
         }
         Err(unreachable(format!("`{store}` is not served by this node")))
+    }
+
+    fn access(self, store: &ComponentId, backend: StoreBackend<'_>) -> ReplicaAccess {
+        if backend.has_home() { self.0.replica(store, backend.1) } else { ReplicaAccess::Unreplicated }
     }
 
     /// Executes a component's `request` in `store`, or in the store that it was switched to.
@@ -164,7 +177,13 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
     ) -> Handled {
         let tables = self.0.tables();
         let Some(backend) = backend.0 else {
-            return EmbeddedStore::new(tables, store).try_handle(request).await;
+            return match self.access(store, backend) {
+                ReplicaAccess::Unreplicated => {
+                    EmbeddedStore::new(tables, store).try_handle(request).await
+                }
+                ReplicaAccess::Here(Service::KeyValue(replica)) => Ok(replica.handle(request).await),
+                ReplicaAccess::Here(_) | ReplicaAccess::Elsewhere => Err((StoreAway::Moving, request)),
+            };
         };
         let failed = |why: &dyn Display| KeyValueReply::Failed(why.to_string());
         // The embedded store does the same on its writer thread.
@@ -203,9 +222,13 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
             error => CallError::new(ErrorKind::Internal, format!("`{store}`: {error}")),
         };
         let desired = self.0.desired_state();
-        let opened: Arc<dyn Store + '_> = match self.served(&desired, store)?.0 {
-            Some(backend) => self.connect(store, backend).await.map_err(failed)?,
-            None => Arc::new(EmbeddedStore::new(self.0.tables(), store)),
+        let opened: Arc<dyn Store + '_> = match self.served(&desired, store)? {
+            StoreBackend(Some(backend), _) => self.connect(store, backend).await.map_err(failed)?,
+            backend => match self.access(store, backend) {
+                ReplicaAccess::Unreplicated => Arc::new(EmbeddedStore::new(self.0.tables(), store)),
+                ReplicaAccess::Here(Service::KeyValue(replica)) => replica,
+                _ => return Err(not_served(store, &StoreAway::Moving)),
+            },
         };
         opened.keys(from).await.map_err(failed)
     }

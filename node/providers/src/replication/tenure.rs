@@ -36,7 +36,7 @@ pub struct Pending(oneshot::Receiver<()>);
 pub struct Deposed;
 
 impl Tenure {
-    /// The maximum size of an effect, in bytes. A larger one ends the tenure.
+    /// The maximum size of an effect, in bytes. A service refuses a request that needs more.
     pub const MAX_EFFECT: usize = 256 << 20;
 
     /// A tenure that begins after the entry `start`, and its requests. It ends when the receiver is dropped.
