@@ -24,6 +24,7 @@ mod operator_calls;
 mod provider_calls;
 mod repeated_calls;
 mod replay_buffer;
+mod replica_calls;
 mod retry;
 mod selection;
 mod sleeping;
@@ -66,6 +67,7 @@ pub(crate) struct CallRouter {
     tracer: Tracer,
     logs: Arc<Logs>,
     outbox_writer: OutboxWriter,
+    chosen_replicas: replica_calls::ChosenReplicas,
 }
 
 impl CallRouter {
@@ -100,6 +102,7 @@ impl CallRouter {
             tracer,
             logs,
             outbox_writer: OutboxWriter::new(SmallRng::from_os_rng().random()),
+            chosen_replicas: Default::default(),
         }
     }
 

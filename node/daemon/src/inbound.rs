@@ -14,6 +14,7 @@ use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migrat
 use crate::each_side::{EACH_SIDE, EachSideHost};
 use crate::peers::{is_question, not_running};
 use crate::questions::QuestionService;
+use crate::replicas::{REPLICAS, ReplicaHost};
 use crate::secrets::SecretService;
 use crate::state::{NodeState, upgrade};
 use crate::stores::{STORE_TRANSFER, StoreAdmin};
@@ -28,6 +29,7 @@ pub(crate) struct InboundDispatcher {
     pub(crate) stores: Arc<StoreAdmin>,
     pub(crate) questions: Arc<QuestionService>,
     pub(crate) each_side: Arc<EachSideHost>,
+    pub(crate) replicas: Arc<ReplicaHost>,
     pub(crate) artifacts: ArtifactStore,
     pub(crate) executor: Arc<CallExecutor>,
     pub(crate) tracer: Tracer,
@@ -138,6 +140,9 @@ impl InboundDispatcher {
         }
         if header.route.source == Source::Secrets {
             return Box::pin(self.secrets.reseal(header.origin(from), &header, &payload)).await;
+        }
+        if header.route.contract == *REPLICAS {
+            return Box::pin(self.replicas.serve(header.origin(from), payload, body)).await;
         }
         if is_transfer(&header.route) {
             let (caller, store) = (header.origin(from), &header.route.target);

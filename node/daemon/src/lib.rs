@@ -25,6 +25,7 @@ pub mod process;
 mod providers;
 mod questions;
 mod refresh;
+mod replicas;
 mod scheduler;
 mod secrets;
 mod snapshot;

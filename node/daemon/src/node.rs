@@ -22,7 +22,8 @@ use wattle_node_providers::backends::processes::{Processes, as_own_users};
 use wattle_node_providers::http::http_client::HttpClient;
 use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::{
-    ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles, RecordTable,
+    ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles,
+    RecordTable, ReplicaLogs,
 };
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
@@ -41,6 +42,7 @@ use crate::prefetch::{self, Prefetcher};
 use crate::providers::{ProviderHost, brokers, check_backends, follow_migrations, follow_outboxes};
 use crate::questions::QuestionService;
 use crate::refresh::{StateRefresher, follow_records};
+use crate::replicas::{self, ReplicaHost};
 use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
 use crate::secrets::{SecretService, Secrets, fetch_site_secrets};
 use crate::snapshot::SnapshotSources;
@@ -180,6 +182,10 @@ impl Node {
         let (keys, values) = (Secrets::new(keys), Arc::new(NodeValues::new(values)));
         let secrets =
             Arc::new(SecretService::new(state.clone(), peers.clone(), keys, values, audit.clone()));
+        let files = ProviderFiles::new(data_dir.providers());
+        let replica_data = (ReplicaLogs::new(database.clone()), keyvalue.clone(), files);
+        let store_replicas =
+            ReplicaHost::new(state.clone(), refresher.clone(), backends.clone(), replica_data)?;
         let providers = Arc::new(ProviderHost::new(
             state.clone(),
             refresher.clone(),
@@ -192,6 +198,7 @@ impl Node {
             running.clone(),
             logs.clone(),
             tracer.clone(),
+            Arc::new(store_replicas),
         ));
         let stores = Arc::new(StoreAdmin::new(
             state.clone(),
@@ -253,6 +260,7 @@ impl Node {
             stores: stores.clone(),
             questions: questions.clone(),
             each_side: providers.each_side().clone(),
+            replicas: providers.replicas().clone(),
             artifacts,
             executor: executor.clone(),
             tracer: tracer.clone(),
@@ -387,6 +395,7 @@ impl Node {
         tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
         tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
+        tasks.spawn(replicas::run(self.providers.replicas().clone(), mesh.clone(), stop.clone()));
         tasks.spawn(each_side::run(self.providers.each_side().clone(), mesh.clone(), stop.clone()));
         tasks.spawn(sweep_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));

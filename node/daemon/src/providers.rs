@@ -7,18 +7,20 @@ mod migrations;
 mod moving_stores;
 mod outage;
 mod relays;
+mod replicated;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
-use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec};
+use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec, ReplicationMode};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::routing::{LocalNode, ProviderCall, ServingNode};
 use wattle_mesh_net::{NodeStatus, View};
 use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_providers::keyvalue::{ServedStores, StoreHost};
+use wattle_node_providers::replication::ReplicaAccess;
 use wattle_node_storage::state::{KeyValueTables, ProviderFiles};
 
 use self::backend_health::BackendHealth;
@@ -34,6 +36,7 @@ use crate::artifacts::ArtifactLoader;
 use crate::each_side::EachSideHost;
 use crate::peers::not_running;
 use crate::refresh::StateRefresher;
+use crate::replicas::ReplicaHost;
 use crate::secrets::SecretService;
 use crate::state::NodeState;
 use crate::telemetry::{Logs, Tracer};
@@ -57,6 +60,7 @@ pub(crate) struct ProviderHost {
     home_problems: Mutex<Vec<(ComponentId, String)>>,
     migrations: MigrationJobs,
     each_side: Arc<EachSideHost>,
+    replicas: Arc<ReplicaHost>,
     relays: Relays,
 }
 
@@ -74,6 +78,7 @@ impl ProviderHost {
         running: Arc<Running>,
         logs: Arc<Logs>,
         tracer: Tracer,
+        replicas: Arc<ReplicaHost>,
     ) -> Self {
         let each_side = Arc::new(EachSideHost::new(
             state.clone(),
@@ -83,6 +88,7 @@ impl ProviderHost {
         ));
         Self {
             each_side,
+            replicas,
             state,
             refresher,
             secrets,
@@ -121,7 +127,11 @@ impl ProviderHost {
     pub(crate) fn failing(&self) -> impl Iterator<Item = (ComponentId, String)> {
         let homes = self.home_problems.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let migrations = self.migrations.reports().into_iter();
-        migrations.chain(self.brokers.away()).chain(self.backend_health.away()).chain(homes)
+        migrations
+            .chain(self.brokers.away())
+            .chain(self.backend_health.away())
+            .chain(homes)
+            .chain(self.each_side.problems())
     }
 
     /// Replaces the problems of elected stores that this node announces.
@@ -141,11 +151,6 @@ impl ProviderHost {
         ServedStores(self)
     }
 
-    /// Whether this node serves a provider: as the home of its data, or as one that reaches it.
-    fn serves(&self, spec: &ProviderSpec) -> bool {
-        self.serves_call(ProviderCall::to(spec))
-    }
-
     /// Whether this node serves `call` when it arrives from another node.
     pub(crate) fn serves_call(&self, call: ProviderCall<'_>) -> bool {
         call.serving_node(&Callee(&self.state)) == ServingNode::Local
@@ -158,7 +163,7 @@ impl ProviderHost {
         spec: &'a ProviderSpec,
     ) -> Result<&'a Backend, CallError> {
         match &spec.kind {
-            ProviderKind::Backend(backend) if self.serves(spec) => Ok(backend),
+            ProviderKind::Backend(backend) if self.serves_store(provider, spec) => Ok(backend),
             ProviderKind::Backend(_) => {
                 Err(CallError::new(ErrorKind::Unreachable, not_running(provider, self.state.id())))
             }
@@ -186,6 +191,10 @@ impl StoreHost for ProviderHost {
 
     fn accepts(&self, call: ProviderCall<'_>) -> bool {
         self.serves_call(call)
+    }
+
+    fn replica(&self, store: &ComponentId, declared: Option<ReplicationMode>) -> ReplicaAccess {
+        self.access(store, declared)
     }
 
     fn is_home_of(&self, store: &ComponentId) -> bool {

@@ -63,7 +63,7 @@ impl CallRouter {
         // Nothing stays open between operations, so the home is checked for each.
         if !link.options.require.is_empty()
             && let Target::Provider(spec) = desired.target(provider)?
-            && let Some(home) = spec.node
+            && let Some(home) = spec.node.filter(|_| spec.replication.is_none())
         {
             self.check_home(link, self.state.mesh().map_or(home, |mesh| mesh.present(home)))?;
         }

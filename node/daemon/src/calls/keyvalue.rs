@@ -7,10 +7,12 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
+use wattle_contracts::record::ReplicationMode::Majority;
 use wattle_contracts::record::{AccessRequest, ProviderSpec};
 use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
@@ -19,13 +21,17 @@ use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_core::routing::{RemoteNode, ServingNode};
 use wattle_mesh_net::{BodyStream, Reply};
-use wattle_node_providers::keyvalue::{CONTRACT, StoreBackend, StoreOutcome, granted, whole};
+use wattle_node_providers::backends::Service;
+use wattle_node_providers::keyvalue::{
+    Attempt, AttemptOutcome, CONTRACT, StoreBackend, StoreOutcome, granted, whole,
+};
 use wattle_runtime::{CallContext, KeyValue, KeyValueError};
 
 use self::component::ComponentStore;
 use super::CallRouter;
 use super::grants::AuthorizedCall;
 use super::provider_calls::{body_permit, encode, reply_in_parts, wire_error};
+use super::replica_calls::ATTEMPT;
 use crate::peers::{call_header, not_running};
 use crate::state::upgrade;
 use crate::stores::find_switched;
@@ -61,7 +67,9 @@ pub(super) fn open(
         let (router, source) = (Weak::clone(weak), source.clone());
         return Ok(Arc::new(ComponentStore { router, source, target: provider }));
     };
-    if let Some(home) = StoreBackend::of(spec).call(spec).home {
+    if let Some(home) =
+        StoreBackend::of(spec).call(spec).home.filter(|_| spec.replication.is_none())
+    {
         router.check_home(link, home)?;
     }
     router.authorizer.authorize_egress(&egress_call, &provider, [(import.contract(), link)], 0)?;
@@ -117,6 +125,11 @@ impl LinkedStore {
             _ => (&self.spec, false),
         };
         let backend = StoreBackend::of(spec);
+        let is_led = || router.providers.mode(provider, spec.replication_mode()) == Some(Majority);
+        if backend.has_home() && is_led() {
+            let reply = Box::pin(router.ask_leader(link, context, &request)).await?;
+            return Ok(granted(reply, &link.options.grant));
+        }
         let call = backend.call(spec);
         let (to, request) = match router.serving_node(desired, link, call, is_declared) {
             ServingNode::Remote(to) => (to, request),
@@ -216,12 +229,33 @@ impl CallRouter {
         let backend = stores
             .backend(provider, spec)
             .map_err(|error| if StoreBackend::of(spec).has_home() { moved() } else { error })?;
-        let (request, permit) = receive(provider, payload, body).await?;
-        let link = self.authorizer.authorize_store_ingress(authorized, &header.route, &request)?;
-        let StoreOutcome::Reply(reply) = stores.handle(provider, backend, request).await? else {
-            return Err(moved());
+        let ((attempt, request), permit) = if header.route.function == ATTEMPT {
+            let ((attempt, request), permit) =
+                receive::<(Attempt, KeyValueRequest)>(provider, payload, body).await?;
+            ((Some(attempt), request), permit)
+        } else {
+            let (request, permit) = receive(provider, payload, body).await?;
+            ((None, request), permit)
         };
-        let reply = encode(provider, &granted(reply, &link.options.grant))?;
+        let link = self.authorizer.authorize_store_ingress(authorized, &header.route, &request)?;
+        let outcome = match (attempt, self.providers.replicas().service(provider)) {
+            (Some(attempt), Some(Service::KeyValue(leader))) => {
+                leader.attempt(request, attempt).await
+            }
+            (Some(Attempt { is_retry: true, .. }), _) => AttemptOutcome::Forgotten(0),
+            _ => match stores.handle(provider, backend, request).await? {
+                StoreOutcome::Reply(reply) => AttemptOutcome::Reply(reply, 0),
+                StoreOutcome::Moved(_) => return Err(moved()),
+            },
+        };
+        let reply = match outcome {
+            AttemptOutcome::NotServed(_) => return Err(moved()),
+            AttemptOutcome::Reply(reply, committed) => match granted(reply, &link.options.grant) {
+                reply if attempt.is_none() => encode(provider, &reply)?,
+                reply => encode(provider, &AttemptOutcome::Reply(reply, committed))?,
+            },
+            outcome => encode(provider, &outcome)?,
+        };
         drop(permit);
         if reply.len() > MAX_PAYLOAD && !self.streams_values(caller) {
             return Ok(Reply { payload: reply, body: None });
@@ -231,11 +265,11 @@ impl CallRouter {
 }
 
 /// Reads a request for `store`. One that comes as a body holds a permit.
-async fn receive(
+async fn receive<R: DeserializeOwned>(
     store: &ComponentId,
     payload: Bytes,
     body: Option<BodyStream>,
-) -> Result<(KeyValueRequest, Option<SemaphorePermit<'static>>), CallError> {
+) -> Result<(R, Option<SemaphorePermit<'static>>), CallError> {
     let permit = body_permit(&LARGE_REQUESTS, body.is_some()).await;
     let request = wire::decode_large(&whole(payload, body).await?);
     Ok((request.map_err(|error| wire_error(store, &error))?, permit))

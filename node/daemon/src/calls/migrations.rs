@@ -54,6 +54,10 @@ impl CallRouter {
         let header = call_header(&context, provider, &contract(), MIGRATE, Encoding::Message);
         let payload = encode(provider, &schema)?;
         let reply = match spec.node {
+            _ if let Some(mode) = self.providers.mode_of(provider) => {
+                let call = RetryableCall::new(header, payload, None);
+                self.send_to_replica(mode, &UNCONSTRAINED, call).await?
+            }
             Some(home) => self.send_home(home, header, payload, None).await?,
             None if spec.kind.is_stateful() => {
                 return Err(CallError::new(

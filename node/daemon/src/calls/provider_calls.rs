@@ -17,10 +17,11 @@ use wattle_contracts::record::{Denial, ProviderKind, ProviderSpec, Rule};
 use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::ImportTarget;
-use wattle_mesh_core::routing::{LocalNode, ProviderCall, RemoteNode, ServingNode};
+use wattle_mesh_core::routing::{LocalNode, ProviderCall, RemoteNode, ServingNode, carries};
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::{self, in_parts, whole};
+use wattle_node_providers::replication::ReplicaAccess;
 use wattle_node_providers::sql;
 use wattle_node_storage::state::GatePass;
 use wattle_runtime::{Actor, CallContext};
@@ -29,6 +30,7 @@ use super::CallRouter;
 use super::grants::AuthorizedCall;
 use super::inbound_calls::context_of;
 use super::messaging::PRODUCER;
+use super::replica_calls::GRACE;
 use super::retry::RetryableCall;
 use crate::peers::not_running;
 use crate::providers::{StoreEntry, too_old};
@@ -105,6 +107,19 @@ impl CallRouter {
         call: ProviderCall<'_>,
         is_available: bool,
     ) -> ServingNode {
+        if call.needs_home
+            && call.pinned.is_none()
+            && let Ok(Target::Provider(spec)) = desired.target(&link.to)
+        {
+            let required = &link.options.require;
+            match self.providers.access(&link.to, spec.replication_mode()) {
+                ReplicaAccess::Unreplicated => {}
+                ReplicaAccess::Here(_) if carries(desired.labels(), required) => {
+                    return ServingNode::Local;
+                }
+                _ => return ServingNode::Remote(RemoteNode::Any),
+            }
+        }
         call.serving_node(&Caller { router: self, desired, link, is_available })
     }
 
@@ -177,6 +192,18 @@ impl CallRouter {
         header: CallHeader,
         (payload, body): (Bytes, Option<BodyStream>),
     ) -> Result<Reply, CallError> {
+        if let Some(mode) = self.providers.mode_of(&link.to) {
+            // Boxed, to keep the future of other calls small.
+            return Box::pin(async move {
+                let RemoteNode::Pinned(node) = to else {
+                    let call = RetryableCall::new(header, payload, body);
+                    return self.send_to_replica(mode, &link.options, call).await;
+                };
+                let sent = self.peers.send_to(node, header, payload, body);
+                self.while_leading(&link.to, node, GRACE, sent).await
+            })
+            .await;
+        }
         match to {
             RemoteNode::Pinned(node) => self.peers.send_to(node, header, payload, body).await,
             RemoteNode::Home(home) => self.send_home(home, header, payload, body).await,

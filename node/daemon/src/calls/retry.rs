@@ -60,7 +60,12 @@ impl RetryableCall {
         Self { http: Some(HttpCall { deadline, older }), ..self }
     }
 
-    fn deadline(&self) -> Instant {
+    /// Whether there is time for another attempt, and the body can be sent again.
+    pub(super) fn can_repeat(&self) -> bool {
+        Instant::now() < self.deadline() && self.body.as_ref().is_none_or(ReplayBuffer::is_whole)
+    }
+
+    pub(super) fn deadline(&self) -> Instant {
         self.http.as_ref().map_or(self.deadline, |http| http.deadline.at())
     }
 
@@ -77,7 +82,11 @@ impl RetryableCall {
 
 impl CallRouter {
     /// Makes a call once, on `to`.
-    async fn attempt(&self, to: NodeId, call: &RetryableCall) -> Result<Reply, CallError> {
+    pub(super) async fn attempt(
+        &self,
+        to: NodeId,
+        call: &RetryableCall,
+    ) -> Result<Reply, CallError> {
         let (mut header, body) = (call.header(), call.body());
         let Some(http) = &call.http else {
             return self.peers.send_to(to, header, call.payload.clone(), body).await;

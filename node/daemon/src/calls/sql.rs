@@ -45,7 +45,7 @@ pub(super) fn open(
         return Err(CallError::new(ErrorKind::Internal, "an import without any link"));
     };
     if let Ok(Target::Provider(spec)) = desired.target(&link.to)
-        && let Some(home) = spec.node
+        && let Some(home) = spec.node.filter(|_| spec.replication.is_none())
     {
         router.check_home(link, home)?;
     }

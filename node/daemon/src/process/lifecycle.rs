@@ -240,7 +240,9 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
             tracing::warn!(%error, "the HTTP server failed");
         }
     };
-    let finish = async { tokio::join!(requests, messenger.stopped(), timers) };
+    let finish = async {
+        tokio::join!(requests, messenger.stopped(), timers, node.providers.replicas().hand_over())
+    };
     // The drain time bounds the whole shutdown, since service managers kill a slower process.
     let (begun, drain) = (Instant::now(), local_work_timeout(options.drain));
     let rest = || options.drain.saturating_sub(begun.elapsed());

@@ -11,6 +11,7 @@ use wattle_contracts::id::{ComponentId, LocalName};
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec};
 use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::routing::ProviderCall;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_providers::error::BackendError;
@@ -111,7 +112,10 @@ fn backends_to_check(providers: &ProviderHost, mesh: &Mesh) -> BTreeMap<Componen
     for app in providers.refresher.fresh_desired_state().apps() {
         for (name, spec) in &app.providers {
             let ProviderKind::Backend(backend) = &spec.kind else { continue };
-            if spec.kind.is_messaging() || !providers.serves(spec) {
+            if spec.kind.is_messaging()
+                || spec.replication.is_some()
+                || !providers.serves_call(ProviderCall::to(spec))
+            {
                 continue;
             }
             let provider = ComponentId::new(app.name.clone(), name.clone());

@@ -11,10 +11,12 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec, Version};
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::routing::ProviderCall;
 use wattle_mesh_net::RecordSnapshot;
 use wattle_node_providers::backends::processes::{Log, Program};
 use wattle_node_providers::backends::{BackendSource, Kind, MadeOf, Service, Settings, in_time};
 use wattle_node_providers::error::{BackendError, SettingsError};
+use wattle_node_providers::replication::ReplicaAccess;
 
 use super::ProviderHost;
 use crate::apps::values_digest;
@@ -27,6 +29,16 @@ impl BackendSource for ProviderHost {
         provider: &ComponentId,
         backend: &Backend,
     ) -> Result<Service, BackendError> {
+        if backend.is_embedded() {
+            match self.access(provider, self.mode_of(provider)) {
+                ReplicaAccess::Unreplicated => {}
+                ReplicaAccess::Here(service) => return Ok(service),
+                ReplicaAccess::Elsewhere => {
+                    let why = format!("another replica serves `{provider}` now: try again");
+                    return Err(BackendError::Moved(why.into()));
+                }
+            }
+        }
         // The fast path of each operation: usually nothing has changed since the last one.
         let records = self
             .state
@@ -188,7 +200,9 @@ impl ProviderHost {
     pub(crate) async fn unresponsive_backends(&self, app: &App) -> Vec<String> {
         let backends = app.providers.iter().filter_map(|(name, spec)| match &spec.kind {
             // Checking an embedded store would create it, although the app may yet be refused or rolled back.
-            ProviderKind::Backend(backend) if self.serves(spec) && !backend.is_embedded() => {
+            ProviderKind::Backend(backend)
+                if !backend.is_embedded() && self.serves_call(ProviderCall::to(spec)) =>
+            {
                 Some((name, backend))
             }
             _ => None,

@@ -115,7 +115,7 @@ impl ProviderHost {
         let Some((schema, spec)) = Schema::find(&desired, provider, id) else {
             return Some(MigrationStatus::NotDeclared);
         };
-        if !self.serves(spec) {
+        if !self.serves_store(provider, spec) {
             return None;
         }
         Some(status(self.start_migrations(&desired, provider, schema)).await)
@@ -128,8 +128,7 @@ impl ProviderHost {
         digest: Digest,
     ) -> MigrationStatus {
         let desired = self.refresher.fresh_desired_state();
-        let is_served =
-            matches!(desired.target(provider), Ok(Target::Provider(spec)) if self.serves(spec));
+        let is_served = matches!(desired.target(provider), Ok(Target::Provider(spec)) if self.serves_store(provider, spec));
         let is_asked = |schema: &Schema<'_>| schema.migrations.digest == digest;
         if let Some(schema) =
             Schema::due(&desired, provider).filter(|schema| is_served && is_asked(schema))
@@ -181,7 +180,7 @@ impl ProviderHost {
             for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.migrations.is_some()) {
                 has_any = true;
                 let provider = ComponentId::new(app.name.clone(), name.clone());
-                if self.serves(spec)
+                if self.serves_store(&provider, spec)
                     && self.lacks_schema(&desired, &provider)
                     && (spec.kind.is_stateful() || watches(self, mesh, app, name, spec))
                     && let Some(schema) = Schema::due(&desired, &provider)
@@ -193,7 +192,7 @@ impl ProviderHost {
         let mut all = self.migrations.lock();
         all.retain(|provider, jobs| {
             let is_served =
-                matches!(desired.target(provider), Ok(Target::Provider(spec)) if self.serves(spec));
+                matches!(desired.target(provider), Ok(Target::Provider(spec)) if self.serves_store(provider, spec));
             let due = Schema::due(&desired, provider).filter(|_| is_served);
             let outcome = desired.update(&provider.app).map(|update| &update.outcome);
             let is_wanted = matches!(outcome, Some(Outcome::UnderWay | Outcome::Done));

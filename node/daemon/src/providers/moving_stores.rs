@@ -2,6 +2,7 @@
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::ReplicationMode;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::keyvalue::StoreHost as _;
@@ -25,10 +26,15 @@ impl ProviderHost {
         provider: &ComponentId,
         server: &LocalProvider<'_>,
     ) -> Result<StoreEntry, CallError> {
-        if !matches!(server, LocalProvider::Backend(backend) if backend.is_embedded())
-            || !self.keyvalue.has_moves()
-        {
+        if !matches!(server, LocalProvider::Backend(backend) if backend.is_embedded()) {
             return Ok(StoreEntry::Served(None));
+        }
+        match self.mode_of(provider) {
+            Some(ReplicationMode::Majority) => {
+                return Ok(Box::pin(self.enter_replica(provider)).await);
+            }
+            None if self.keyvalue.has_moves() => {}
+            Some(ReplicationMode::EachSide) | None => return Ok(StoreEntry::Served(None)),
         }
         // Boxed, to keep each request's future small.
         Box::pin(self.enter_moving_store(provider)).await
@@ -71,6 +77,15 @@ impl ProviderHost {
         admitted
             .map_err(|why| BackendError::other(format!("`{provider}` is not served: {why:#}")))?;
         Ok(pass)
+    }
+
+    /// Admits a request to the leader. It waits during a handover, after which it has to look for the next leader.
+    async fn enter_replica(&self, provider: &ComponentId) -> StoreEntry {
+        let Some((_, tenure)) = self.replicas.tenure(provider) else { return StoreEntry::Left };
+        match tenure.gate().enter().await {
+            Ok(pass) if !tenure.is_over() => StoreEntry::Served(Some(pass)),
+            _ => StoreEntry::Left,
+        }
     }
 
     async fn enter_moving_store(&self, provider: &ComponentId) -> Result<StoreEntry, CallError> {

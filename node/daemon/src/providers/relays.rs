@@ -70,7 +70,7 @@ impl ProviderHost {
         let mut stores: BTreeSet<ComponentId> = Relay::stores(&desired).collect();
         let has_any = !stores.is_empty();
         stores.retain(
-            |store| matches!(desired.target(store), Ok(Target::Provider(spec)) if self.serves(spec)),
+            |store| matches!(desired.target(store), Ok(Target::Provider(spec)) if self.serves_store(store, spec)),
         );
         let mut relays = self.relays.lock();
         relays.retain(|store, _| stores.contains(store));

@@ -18,7 +18,10 @@ impl Scheduler {
         let outages = self.providers.failing();
         let holdings = NodeHoldings {
             brokers: brokers.filter(|id| self.providers.brokers().is_connected(id)).collect(),
-            stores: Default::default(),
+            stores: [self.providers.replicas().stores(), self.providers.each_side().stores()]
+                .concat()
+                .into_iter()
+                .collect(),
             draining: self.running.ending(),
             artifacts: self.loader.artifacts().list(),
             unavailable: outages.chain(self.known_damage.stores()).collect(),

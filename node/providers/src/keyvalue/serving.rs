@@ -119,7 +119,11 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
     }
 
     fn access(self, store: &ComponentId, backend: StoreBackend<'_>) -> ReplicaAccess {
-        if backend.has_home() { self.0.replica(store, backend.1) } else { ReplicaAccess::Unreplicated }
+        if backend.has_home() {
+            self.0.replica(store, backend.1)
+        } else {
+            ReplicaAccess::Unreplicated
+        }
     }
 
     /// Executes a component's `request` in `store`, or in the store that it was switched to.
@@ -181,8 +185,12 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
                 ReplicaAccess::Unreplicated => {
                     EmbeddedStore::new(tables, store).try_handle(request).await
                 }
-                ReplicaAccess::Here(Service::KeyValue(replica)) => Ok(replica.handle(request).await),
-                ReplicaAccess::Here(_) | ReplicaAccess::Elsewhere => Err((StoreAway::Moving, request)),
+                ReplicaAccess::Here(Service::KeyValue(replica)) => {
+                    Ok(replica.handle(request).await)
+                }
+                ReplicaAccess::Here(_) | ReplicaAccess::Elsewhere => {
+                    Err((StoreAway::Moving, request))
+                }
             };
         };
         let failed = |why: &dyn Display| KeyValueReply::Failed(why.to_string());

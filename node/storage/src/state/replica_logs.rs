@@ -95,11 +95,14 @@ impl ReplicaLogs {
             let read = super::catch_damage(|| {
                 let (first, end) = (entry_key(&storage, base + 1), entry_key(&storage, last + 1));
                 let rows = table.range::<&str>(&*first..&*end)?;
-                rows.map(|row| Ok(wire::decode::<Entry>(row?.1.value())?)).collect::<Result<Vec<_>>>()
+                rows.map(|row| Ok(wire::decode::<Entry>(row?.1.value())?))
+                    .collect::<Result<Vec<_>>>()
             });
             match read {
                 Ok(entries) if base + entries.len() as u64 == last => Ok(Saved { meta, entries }),
-                Err(error) if !error.is::<DamagedPage>() && !error.is::<wire::WireError>() => Err(error),
+                Err(error) if !error.is::<DamagedPage>() && !error.is::<wire::WireError>() => {
+                    Err(error)
+                }
                 _ => Ok(meta.without_log()),
             }
         })
@@ -123,7 +126,9 @@ impl ReplicaLogs {
     pub async fn delete(&self, storage: &ComponentId) -> Result<()> {
         let (first, end) = (format!("{storage}\0"), format!("{storage}\x01"));
         let delete = move |transaction: &WriteTransaction| {
-            Ok(transaction.open_table(REPLICAS)?.retain_in::<&str, _>(&*first..&*end, |_, _| false)?)
+            Ok(transaction
+                .open_table(REPLICAS)?
+                .retain_in::<&str, _>(&*first..&*end, |_, _| false)?)
         };
         self.database.write(delete).await
     }

@@ -76,7 +76,7 @@ impl CallRouter {
         (actor, context): (Arc<Actor>, CallContext),
         (route, payload, body): (&CallRoute, Bytes, Option<BodyStream>),
     ) -> Result<Reply, CallError> {
-        let (request, _permit) = receive(&route.target, payload, body).await?;
+        let (request, _permit) = receive::<KeyValueRequest>(&route.target, payload, body).await?;
         let link = self.authorizer.authorize_store_ingress(authorized, route, &request)?;
         let answer = granted(actor.key_value(context, request).await?, &link.options.grant);
         Ok(reply_in_parts(encode(&route.target, &answer)?))

@@ -65,7 +65,12 @@ impl Leader {
         reply.map_or(AttemptOutcome::Deposed, |reply| AttemptOutcome::Reply(reply, committed))
     }
 
-    fn begin(&self, state: &mut State, request: KeyValueRequest, attempt: Option<Attempt>) -> Begun {
+    fn begin(
+        &self,
+        state: &mut State,
+        request: KeyValueRequest,
+        attempt: Option<Attempt>,
+    ) -> Begun {
         let attempt = attempt.filter(|_| request.operation.is_write());
         if let Some(Attempt { tag, .. }) = attempt {
             let known = match (state.replies.get(&tag.id), state.receipts.recall(tag)) {
@@ -81,7 +86,8 @@ impl Leader {
             return Begun::Scan(request);
         }
         let evaluated = self.evaluate(state, request);
-        let (reply, changes) = evaluated.unwrap_or_else(|why| (KeyValueReply::Failed(why), Vec::new()));
+        let (reply, changes) =
+            evaluated.unwrap_or_else(|why| (KeyValueReply::Failed(why), Vec::new()));
         // After a retry that changed nothing, a late first attempt must not change anything either.
         if changes.is_empty() && !attempt.is_some_and(|attempt| attempt.is_retry) {
             return Begun::Reply(reply, self.tenure.confirm());
@@ -104,13 +110,17 @@ impl Leader {
         }
         let changes = match operation {
             Op::SetMany(pairs) => {
-                let put = |(key, value)| ((bucket.clone(), key), Some(StoredValue::permanent(value)));
+                let put =
+                    |(key, value)| ((bucket.clone(), key), Some(StoredValue::permanent(value)));
                 pairs.into_iter().map(put).collect()
             }
-            Op::DeleteMany(keys) => keys.into_iter().map(|key| ((bucket.clone(), key), None)).collect(),
+            Op::DeleteMany(keys) => {
+                keys.into_iter().map(|key| ((bucket.clone(), key), None)).collect()
+            }
             operation => {
                 let key = (bucket, operation.key().cloned().unwrap_or_default());
-                let is_blind = matches!(operation, Op::Set(..) | Op::SetExpiring { .. } | Op::Delete(_));
+                let is_blind =
+                    matches!(operation, Op::Set(..) | Op::SetExpiring { .. } | Op::Delete(_));
                 let current = if is_blind { None } else { self.current(state, &key)? };
                 let (reply, change) = operation.apply(current, WallClock::default().now().0);
                 return Ok(match change {
@@ -153,7 +163,8 @@ impl Leader {
 
     /// Runs `read` on the rows once they have all proposals so far.
     async fn scan<T>(&self, read: impl Future<Output = T>) -> Result<T, Deposed> {
-        let (proposed, mut applied) = (self.data.state.lock().proposed, self.data.applied.subscribe());
+        let (proposed, mut applied) =
+            (self.data.state.lock().proposed, self.data.applied.subscribe());
         tokio::select! {
             _ = applied.wait_for(|applied| *applied >= proposed) => {}
             () = self.tenure.ended() => return Err(Deposed),
@@ -168,9 +179,11 @@ impl Leader {
         let pending = {
             let (mut state, now) = (self.data.state.lock(), WallClock::default().now().0);
             let has_expired = |key: &KeyOf| {
-                self.current(&state, key).is_ok_and(|stored| stored.is_some_and(|it| !it.is_live(now)))
+                self.current(&state, key)
+                    .is_ok_and(|stored| stored.is_some_and(|it| !it.is_live(now)))
             };
-            let changes: Vec<_> = keys.into_iter().filter(has_expired).map(|key| (key, None)).collect();
+            let changes: Vec<_> =
+                keys.into_iter().filter(has_expired).map(|key| (key, None)).collect();
             if changes.is_empty() || self.tenure.is_over() {
                 return None;
             }

@@ -126,7 +126,11 @@ impl ReplicaRows {
             let mut freed = 0;
             for ((bucket, key), stored) in &changes {
                 let name = (&*store, &**bucket, &**key);
-                expiry::set(&mut expiries, name, stored.as_ref().and_then(|it| it.expires_at_millis))?;
+                expiry::set(
+                    &mut expiries,
+                    name,
+                    stored.as_ref().and_then(|it| it.expires_at_millis),
+                )?;
                 match stored {
                     Some(stored) => drop(values.insert(name, stored.value.as_slice())?),
                     None => freed += values.remove(name)?.map_or(0, |old| old.value().len() as u64),
@@ -142,7 +146,8 @@ impl ReplicaRows {
     /// Deletes all rows, also damaged ones, and any note of an earlier move.
     pub async fn clear(&self) -> Result<()> {
         let (database, store) = (self.tables.database.clone(), Arc::clone(&self.store));
-        if database.losses().get().check(&store).is_ok() && self.tables.forget(&store).await.is_ok() {
+        if database.losses().get().check(&store).is_ok() && self.tables.forget(&store).await.is_ok()
+        {
             return Ok(());
         }
         tokio::task::spawn_blocking(move || database.repair(&store, &|| false)).await??;

@@ -1,0 +1,116 @@
+//! The handle on the task of one replica.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use wattle_contracts::consensus::{Message, ReplicaStatus};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::consensus::{Placement, Standing, TakeOverError};
+use wattle_node_providers::backends::Service;
+use wattle_node_providers::replication::Tenure;
+use wattle_node_storage::state::ReplicaName;
+
+/// The maximum number of commands that wait for a replica.
+const MAX_COMMANDS: usize = 1024;
+
+/// The number of characters of a store's name that a derived name keeps, so that it stays a valid name.
+const KEPT_CHARACTERS: usize = 40;
+
+/// An input of a replica. Nodes are named by their first keys.
+pub(super) enum Command {
+    Message(NodeId, Message),
+    Probe(NodeId),
+    Found,
+    Wake,
+    Verify,
+    Detach,
+    Stop,
+    TakeOver(oneshot::Sender<Result<(), TakeOverError>>),
+}
+
+pub(super) struct Group {
+    pub(super) name: ReplicaName,
+    pub(super) instance: StoreInstance,
+    pub(super) placement: watch::Sender<Option<Placement>>,
+    /// Ends the task.
+    pub(super) stop: CancellationToken,
+    commands: mpsc::Sender<Command>,
+    /// The other end, until the task takes it. The task drops it when it ends.
+    inbox: Mutex<Option<mpsc::Receiver<Command>>>,
+    shared: Mutex<Shared>,
+}
+
+/// The facts that the task publishes.
+#[derive(Default)]
+pub(super) struct Shared {
+    pub(super) owns_data: bool,
+    pub(super) is_retired: bool,
+    pub(super) status: Option<ReplicaStatus>,
+    pub(super) serving: Option<(Service, Tenure)>,
+}
+
+impl Group {
+    pub(super) fn new(name: ReplicaName, standing: Standing) -> Arc<Self> {
+        let (commands, inbox) = mpsc::channel(MAX_COMMANDS);
+        let (owns_data, is_retired) = (standing.owns_data(), standing == Standing::Retired);
+        Arc::new(Self {
+            instance: name.instance(),
+            name,
+            placement: watch::Sender::default(),
+            stop: CancellationToken::new(),
+            commands,
+            inbox: Mutex::new(Some(inbox)),
+            shared: Mutex::new(Shared { owns_data, is_retired, ..Shared::default() }),
+        })
+    }
+
+    pub(super) fn with<T>(&self, use_it: impl FnOnce(&mut Shared) -> T) -> T {
+        use_it(&mut self.shared.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(super) fn take_inbox(&self) -> Option<mpsc::Receiver<Command>> {
+        self.inbox.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Queues a command. It is dropped if the task has ended.
+    pub(super) async fn send(&self, command: Command) {
+        _ = self.commands.send(command).await;
+    }
+
+    /// Queues a command that is repeated anyway, unless the queue is full.
+    pub(super) fn offer(&self, command: Command) {
+        _ = self.commands.try_send(command);
+    }
+
+    /// Ends the task, and waits for that.
+    pub(super) async fn end(&self) {
+        self.stop.cancel();
+        drop(self.take_inbox());
+        self.commands.closed().await;
+    }
+}
+
+/// The name of a new replica of `instance`. A tiebreaker may have the stores of many sites, so its name has the site in it.
+pub(super) fn name_of(
+    instance: &StoreInstance,
+    contract: &str,
+    is_tiebreaker: bool,
+) -> Option<ReplicaName> {
+    let StoreInstance { store, site } = instance.clone();
+    let storage = if is_tiebreaker {
+        let digest = Digest::of(instance.to_string().as_bytes());
+        let hash = u64::from_be_bytes(*digest.as_bytes().first_chunk()?) >> 16;
+        derived_name(&store, &format!("copy-{hash:012x}"))?
+    } else {
+        store.clone()
+    };
+    Some(ReplicaName { storage, store, site, contract: contract.into() })
+}
+
+/// The name of a store in the app of `store`, with a suffix.
+pub(super) fn derived_name(store: &ComponentId, suffix: &str) -> Option<ComponentId> {
+    let name: String = store.name.as_str().chars().take(KEPT_CHARACTERS).collect();
+    format!("{}/{name}-{suffix}", store.app).parse().ok()
+}

@@ -1,0 +1,323 @@
+//! The task of one replica: it feeds the state machine, and executes its outputs.
+
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, OptionFuture};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, sleep, sleep_until};
+use wattle_contracts::consensus::ReplicaStatus;
+use wattle_mesh_core::consensus::{DiskWrite, Output, Replica, Standing, Work};
+use wattle_mesh_core::time::Time;
+use wattle_mesh_net::WallClock;
+use wattle_node_providers::replication::{Machine, Request, Tenure};
+use wattle_node_storage::state::GateSeal;
+
+use super::ReplicaHost;
+use super::group::{Command, Group};
+use super::work::{self, Done};
+
+/// The pause before a replica is loaded again after a failure.
+const RELOAD_DELAY: Duration = Duration::from_secs(1);
+
+/// The time that a handover waits for open transactions and uploads.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
+
+/// The maximum number of commands and of requests that are taken before the outputs are executed.
+const MAX_BATCH: usize = 512;
+
+/// The size from which a follower's write needs room on the disk, in bytes. Smaller ones may be deletions, which make room.
+const LARGE_WRITE: usize = 16 << 10;
+
+/// Runs the replica until it is ended. A failure, also a panic, ends only its present run.
+pub(super) fn spawn(host: &Arc<ReplicaHost>, group: &Arc<Group>) {
+    let Some(mut inbox) = group.take_inbox() else { return };
+    let (host, group) = (Arc::clone(host), Arc::clone(group));
+    tokio::spawn(async move {
+        let mut last_problem = None;
+        while !group.stop.is_cancelled() {
+            let mut task = Task::new(&host, &group);
+            let outcome = AssertUnwindSafe(task.run(&mut inbox)).catch_unwind().await;
+            let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("its task has panicked")));
+            task.finish().await;
+            let Err(error) = outcome else { break };
+            let problem = format!("the replica can't keep its log: {error:#}");
+            if last_problem.replace(problem.clone()).as_ref() != Some(&problem) {
+                tracing::error!(store = %group.instance, "{problem}");
+            }
+            group.with(|shared| shared.status.iter_mut().for_each(|it| work::fail(it, &problem)));
+            group.stop.run_until_cancelled(sleep(RELOAD_DELAY)).await;
+        }
+    });
+}
+
+struct Task<'a> {
+    host: &'a Arc<ReplicaHost>,
+    group: &'a Arc<Group>,
+    machine: Option<Arc<dyn Machine>>,
+    working: Option<JoinHandle<Done>>,
+    /// The write in progress with the number of its last part, and the parts of the next one.
+    writing: Option<BoxFuture<'a, Result<u64>>>,
+    unwritten: Vec<DiskWrite>,
+    leading: Option<Leading>,
+    next_ticket: u64,
+}
+
+/// The state of a tenure. Dropping it fails its requests, and then lets waiting ones see that.
+struct Leading {
+    requests: mpsc::UnboundedReceiver<Request>,
+    waiting: HashMap<u64, oneshot::Sender<()>>,
+    tenure: Tenure,
+    sealing: Option<BoxFuture<'static, Option<GateSeal>>>,
+    seal: Option<GateSeal>,
+    drained_at: Option<Instant>,
+}
+
+/// The next event of a tenure.
+enum Event {
+    Request(Request),
+    Drained,
+}
+
+impl Leading {
+    async fn next(&mut self) -> Event {
+        tokio::select! {
+            biased;
+            Some(seal) = OptionFuture::from(self.sealing.as_mut()) => {
+                (self.sealing, self.seal, self.drained_at) = (None, seal, None);
+                Event::Drained
+            }
+            Some(()) = OptionFuture::from(self.drained_at.map(sleep_until)) => {
+                self.drained_at = None;
+                Event::Drained
+            }
+            Some(request) = self.requests.recv() => Event::Request(request),
+            else => std::future::pending().await,
+        }
+    }
+}
+
+impl<'a> Task<'a> {
+    fn new(host: &'a Arc<ReplicaHost>, group: &'a Arc<Group>) -> Self {
+        let (machine, working, writing, leading) = (None, None, None, None);
+        Self {
+            host,
+            group,
+            machine,
+            working,
+            writing,
+            unwritten: Vec::new(),
+            leading,
+            next_ticket: 0,
+        }
+    }
+
+    async fn run(&mut self, inbox: &mut mpsc::Receiver<Command>) -> Result<()> {
+        let (host, group) = (self.host, self.group);
+        let (mut replica, mut placement) = (self.load().await?, group.placement.subscribe());
+        placement.mark_changed();
+        let (mut timer, mut deadline) = (Box::pin(sleep(Duration::ZERO)), Time::ZERO);
+        let mut stopped = Box::pin(group.stop.cancelled());
+        loop {
+            let now = || host.state.now();
+            tokio::select! {
+                biased;
+                () = &mut stopped => return Ok(()),
+                Some(written) = OptionFuture::from(self.writing.as_mut()) => {
+                    self.writing = None;
+                    replica.handle_written(written?);
+                }
+                Some(done) = OptionFuture::from(self.working.as_mut()) => {
+                    self.working = None;
+                    self.handle_done(&mut replica, done?);
+                }
+                Ok(()) = placement.changed() => {
+                    replica.set_placement(now(), placement.borrow_and_update().clone());
+                }
+                Some(event) = OptionFuture::from(self.leading.as_mut().map(Leading::next)) => match event {
+                    Event::Request(request) => self.handle_request(&mut replica, request),
+                    Event::Drained => replica.handle_drained(),
+                },
+                Some(command) = inbox.recv() => self.handle_command(&mut replica, command),
+                () = &mut timer, if deadline != Time::NEVER => deadline = Time::NEVER,
+            }
+            for command in std::iter::from_fn(|| inbox.try_recv().ok()).take(MAX_BATCH) {
+                self.handle_command(&mut replica, command);
+            }
+            for _ in 0..MAX_BATCH {
+                let request = self.leading.as_mut().and_then(|it| it.requests.try_recv().ok());
+                let Some(request) = request else { break };
+                self.handle_request(&mut replica, request);
+            }
+            let outputs = replica.poll(now());
+            self.publish(&replica);
+            outputs.into_iter().for_each(|output| self.execute(output));
+            self.begin_write(replica.is_leader());
+            let next = replica.next_deadline();
+            if std::mem::replace(&mut deadline, next) != next && next != Time::NEVER {
+                timer.as_mut().reset(host.state.started() + next.elapsed());
+            }
+        }
+    }
+
+    async fn load(&mut self) -> Result<Replica> {
+        let (logs, storage) = (self.host.logs.clone(), self.group.name.storage.clone());
+        let saved = spawn_blocking(move || logs.load(&storage)).await??;
+        let state = &self.host.state;
+        let (me, meta) = (state.mesh_started()?.first(state.id()), saved.meta.clone());
+        let mut replica = match Replica::new(state.now(), me, saved, rand::random()) {
+            Ok(replica) => replica,
+            Err(error) => {
+                tracing::error!(store = %self.group.instance, "{error}; it will be copied again");
+                Replica::new(state.now(), me, meta.without_log(), rand::random())?
+            }
+        };
+        if state.stopping().is_cancelled() {
+            replica.stop(state.now());
+        }
+        Ok(replica)
+    }
+
+    fn handle_command(&self, replica: &mut Replica, command: Command) {
+        let (now, wall) = (self.host.state.now(), || WallClock::default().now());
+        match command {
+            Command::Message(from, message) => replica.handle_message(now, from, message),
+            Command::Probe(node) => replica.probe(node),
+            Command::Found => replica.found(now, wall()),
+            Command::Wake => replica.wake(now),
+            Command::Verify => replica.verify(now),
+            Command::Detach => replica.detach(),
+            Command::Stop => replica.stop(now),
+            Command::TakeOver(done) => _ = done.send(replica.take_over(now, wall())),
+        }
+    }
+
+    fn handle_request(&mut self, replica: &mut Replica, Request { effect, done }: Request) {
+        let (now, Some(leading)) = (self.host.state.now(), &mut self.leading) else { return };
+        self.next_ticket += 1;
+        leading.waiting.insert(self.next_ticket, done);
+        match effect {
+            Some(effect) => replica.propose(now, self.next_ticket, effect),
+            None => replica.confirm(now, self.next_ticket),
+        }
+    }
+
+    fn handle_done(&mut self, replica: &mut Replica, Done { result, machine, service }: Done) {
+        self.machine = machine;
+        if let Some((service, leading)) = service.zip(self.leading.as_ref()) {
+            self.group.with(|shared| shared.serving = Some((service, leading.tenure.clone())));
+            tracing::debug!(store = %self.group.instance, "this node leads");
+            self.host.leads.send_replace(());
+        }
+        replica.handle_worked(self.host.state.now(), result);
+    }
+
+    fn execute(&mut self, output: Output) {
+        match output {
+            Output::Send(node, message) => {
+                self.host.transport.send(node, &self.group.name, message)
+            }
+            Output::Write(write) => self.unwritten.push(*write),
+            Output::Work(work) => {
+                if let Work::Lead(start) = work {
+                    let (tenure, requests) = Tenure::new(start);
+                    let (waiting, sealing, seal, drained_at) = (HashMap::new(), None, None, None);
+                    self.leading =
+                        Some(Leading { requests, waiting, tenure, sealing, seal, drained_at });
+                }
+                let tenure = self.leading.as_ref().map(|leading| leading.tenure.clone());
+                let (host, group) = (Arc::clone(self.host), Arc::clone(self.group));
+                let work = work::run(host, group, self.machine.clone(), work, tenure);
+                self.working = Some(tokio::spawn(work));
+            }
+            Output::Done(ticket) => {
+                let done = self.leading.as_mut().and_then(|it| it.waiting.remove(&ticket));
+                done.map(|done| done.send(()));
+            }
+            Output::Drain => {
+                let Some(leading) = &mut self.leading else { return };
+                let gate = Arc::clone(leading.tenure.gate());
+                // New requests wait until the tenure ends, also if the old ones take too long.
+                leading.sealing = Some(Box::pin(async move { gate.seal(100 * DRAIN_TIME).await }));
+                leading.drained_at = Some(Instant::now() + DRAIN_TIME);
+            }
+            Output::Deposed => self.end_tenure(),
+        }
+    }
+
+    fn end_tenure(&mut self) {
+        if self.group.with(|shared| shared.serving.take()).is_some() {
+            self.host.leads.send_replace(());
+        }
+        self.leading = None;
+    }
+
+    /// Writes all that has gathered during the previous write.
+    fn begin_write(&mut self, is_leader: bool) {
+        let Some(number) = self.unwritten.last().map(|last| last.number) else { return };
+        if self.writing.is_some() {
+            return;
+        }
+        let (writes, name) = (std::mem::take(&mut self.unwritten), self.group.name.clone());
+        let entries = writes.iter().flat_map(|write| &write.entries);
+        let bytes: usize = entries.map(|entry| entry.data.len()).sum();
+        // A leader's service has checked the room.
+        let room = (bytes >= LARGE_WRITE && !is_leader).then_some(bytes as u64);
+        let logs = &self.host.logs;
+        self.writing =
+            Some(Box::pin(async move { logs.write(name, writes, room).await.map(|()| number) }));
+    }
+
+    fn publish(&mut self, replica: &Replica) {
+        let (standing, status) = (&replica.meta().standing, replica.status());
+        // The embedded backend gets the data back only once the end of the replica is on disk.
+        let is_saved =
+            self.writing.is_none() && self.unwritten.is_empty() && self.working.is_none();
+        let had_data = self.group.with(|shared| shared.owns_data);
+        let owns_data = standing.owns_data() || (had_data && !(is_saved && replica.is_saved()));
+        if !owns_data && let Some(machine) = self.machine.take() {
+            machine.release();
+        }
+        let is_same_member = |(one, other): (&ReplicaStatus, &ReplicaStatus)| {
+            let others = other.members.iter().map(|it| it.member);
+            one.state == other.state && one.members.iter().map(|it| it.member).eq(others)
+        };
+        let has_changed = self.group.with(|shared| {
+            let before = std::mem::replace(&mut shared.status, status);
+            (shared.owns_data, shared.is_retired) = (owns_data, *standing == Standing::Retired);
+            if let Some(status) = &shared.status {
+                work::log_change(&self.group.instance, before.as_ref(), status);
+            }
+            had_data != owns_data
+                || before.is_some() != shared.status.is_some()
+                || !before.as_ref().zip(shared.status.as_ref()).is_none_or(is_same_member)
+        });
+        if has_changed {
+            self.host.changed.notify_one();
+            self.host.state.wake_scheduler();
+        }
+    }
+
+    /// Ends the run, and leaves the data complete on disk.
+    async fn finish(&mut self) {
+        self.end_tenure();
+        if let Some(writing) = self.writing.take() {
+            _ = writing.await;
+        }
+        if let Some(working) = self.working.take()
+            && let Ok(done) = working.await
+        {
+            self.machine = done.machine;
+        }
+        if let Some(machine) = self.machine.take() {
+            // The log has all that a failure here leaves out.
+            _ = machine.follow().await;
+            _ = machine.flush().await;
+        }
+    }
+}

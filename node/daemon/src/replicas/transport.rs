@@ -1,0 +1,144 @@
+//! Carries messages between replicas. All stores share one queue for each node, whose messages travel together as a call, so
+//! that they take the path of any call, also around a broken link.
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::time::{Instant, sleep};
+use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
+use wattle_contracts::consensus::{Body, Message};
+use wattle_contracts::id::{ComponentId, ContractId, NodeId};
+use wattle_contracts::record::StoreSite;
+use wattle_contracts::wire;
+use wattle_mesh_net::Reply;
+use wattle_node_providers::keyvalue::in_parts;
+use wattle_node_storage::state::ReplicaName;
+use wattle_runtime::CallContext;
+
+use crate::peers::call_header;
+use crate::state::NodeState;
+
+/// The contract of calls between replicas.
+pub(crate) static REPLICAS: LazyLock<ContractId> =
+    LazyLock::new(|| ContractId::fixed("wattle", "node", "replicas"));
+
+/// The target of those calls.
+static TARGET: LazyLock<Option<ComponentId>> = LazyLock::new(|| "wattle/replicas".parse().ok());
+
+/// The maximum number of messages that wait for one node. More are dropped, which Raft makes up for.
+const MAX_QUEUED: usize = 8192;
+
+/// The size at which a batch is full, in bytes.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The maximum number of batches that a node has not acknowledged.
+const MAX_IN_FLIGHT: usize = 16;
+
+/// The timeout of a batch, and the rate in bytes per second at which a large one gets more time.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const SLOWEST_LINE: u64 = 4000;
+
+/// The time without messages after which a node's queue is dropped.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// A request to the replicas of a node.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    Messages(Vec<Envelope>),
+    /// Wakes a replica, which responds with its `Option<ReplicaStatus>`.
+    Status(ComponentId, Option<StoreSite>),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Envelope {
+    pub(super) store: ComponentId,
+    pub(super) site: Option<StoreSite>,
+    pub(super) message: Message,
+}
+
+impl Envelope {
+    /// Its approximate size, in bytes.
+    fn size(&self) -> usize {
+        128 + match &self.message.body {
+            Body::Raft(message) => message.entries.iter().map(|entry| 16 + entry.data.len()).sum(),
+            Body::Piece { effect, .. } => effect.len(),
+            _ => 0,
+        }
+    }
+}
+
+pub(super) struct Transport {
+    state: Arc<NodeState>,
+    queues: Mutex<HashMap<NodeId, mpsc::Sender<Envelope>>>,
+}
+
+impl Transport {
+    pub(super) fn new(state: Arc<NodeState>) -> Self {
+        Self { state, queues: Mutex::default() }
+    }
+
+    /// Queues a message for the node whose first key was `node`.
+    pub(super) fn send(&self, node: NodeId, name: &ReplicaName, message: Message) {
+        let mut envelope = Envelope { store: name.store.clone(), site: name.site.clone(), message };
+        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(queue) = queues.get(&node) {
+            let Err(TrySendError::Closed(back)) = queue.try_send(envelope) else { return };
+            envelope = back;
+        }
+        let (queue, waiting) = mpsc::channel(MAX_QUEUED);
+        _ = queue.try_send(envelope);
+        queues.retain(|_, queue| !queue.is_closed());
+        queues.insert(node, queue);
+        tokio::spawn(deliver(Arc::clone(&self.state), node, waiting));
+    }
+}
+
+async fn deliver(state: Arc<NodeState>, node: NodeId, mut queue: mpsc::Receiver<Envelope>) {
+    let (mut calls, mut idle) = (FuturesUnordered::new(), Box::pin(sleep(IDLE_TIME)));
+    let mut was_used = false;
+    loop {
+        tokio::select! {
+            biased;
+            Some(_) = calls.next() => {}
+            first = queue.recv(), if calls.len() < MAX_IN_FLIGHT => {
+                let Some(first) = first else { return };
+                let (mut bytes, mut batch) = (first.size(), vec![first]);
+                while bytes < BATCH_BYTES && let Ok(next) = queue.try_recv() {
+                    bytes += next.size();
+                    batch.push(next);
+                }
+                let time = TIMEOUT + Duration::from_secs(bytes as u64 / SLOWEST_LINE);
+                calls.push(call(&state, node, Request::Messages(batch), time));
+                was_used = true;
+            }
+            () = &mut idle => {
+                if !std::mem::take(&mut was_used) && calls.is_empty() {
+                    queue.close();
+                }
+                idle.as_mut().reset(Instant::now() + IDLE_TIME);
+            }
+        }
+    }
+}
+
+/// Sends a request to `node`, under its present key.
+pub(super) async fn call(
+    state: &NodeState,
+    node: NodeId,
+    request: Request,
+    time: Duration,
+) -> Result<Reply, CallError> {
+    let internal = |why: String| CallError::new(ErrorKind::Internal, why);
+    let target = TARGET.as_ref().ok_or_else(|| internal("the target is invalid".into()))?;
+    let context = CallContext::new(Source::Component(target.clone()), Instant::now() + time);
+    let header = call_header(&context, target, &REPLICAS, "send", Encoding::Message);
+    let (payload, body) = in_parts(wire::encode(&request).map_err(|it| internal(it.to_string()))?);
+    drop(request);
+    let mesh = state.mesh_started()?;
+    mesh.call(mesh.present(node), header, payload, body).await
+}

@@ -1,0 +1,191 @@
+//! Executes a replica's work on its data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
+use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::record::{ProviderKind, StoreInstance};
+use wattle_mesh_core::consensus::{Work, Worked};
+use wattle_node_providers::backends::Service;
+use wattle_node_providers::error::BackendError;
+use wattle_node_providers::replication::{Machine, Piece, Tenure};
+use wattle_node_providers::{blobstore, keyvalue, sql};
+use wattle_node_storage::state::StoreGate;
+
+use super::ReplicaHost;
+use super::group::{Group, derived_name};
+
+/// The time for requests that were admitted to the embedded backend to reach its files.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+
+/// The time for its open transactions and uploads to end.
+const DRAIN_TIME: Duration = Duration::from_secs(35);
+
+/// The size of the pieces in which data is set aside, in bytes.
+const PIECE_BYTES: usize = 4 << 20;
+
+/// The maximum number of times that the data of one store is set aside on a node.
+const MAX_SET_ASIDE: u32 = 100;
+
+/// The end of some work.
+pub(super) struct Done {
+    pub(super) result: Worked,
+    /// The data, which the first work opens.
+    pub(super) machine: Option<Arc<dyn Machine>>,
+    pub(super) service: Option<Service>,
+}
+
+pub(super) async fn run(
+    host: Arc<ReplicaHost>,
+    group: Arc<Group>,
+    machine: Option<Arc<dyn Machine>>,
+    work: Work,
+    tenure: Option<Tenure>,
+) -> Done {
+    let mut done = Done { result: Worked::Done, machine, service: None };
+    done.result = match host.work(&group, &mut done, work, tenure).await {
+        Ok(result) => result,
+        Err(BackendError::Damaged(why)) => Worked::Damaged(why.to_string()),
+        Err(error) => Worked::Failed(error.to_string()),
+    };
+    done
+}
+
+impl ReplicaHost {
+    /// The data under the name `storage`, of a store of `contract`.
+    pub(super) fn machine(
+        &self,
+        contract: &str,
+        storage: &ComponentId,
+    ) -> Result<Arc<dyn Machine>, BackendError> {
+        let machine = match ProviderKind::embedded(contract) {
+            Some(ProviderKind::KeyValue) => Some(keyvalue::replica(self.tables.clone(), storage)),
+            Some(kind) if kind.is_sql() => sql::replica(&self.files.of(storage)),
+            Some(kind) if kind.is_blob_store() => blobstore::replica(&self.files.of(storage)),
+            _ => None,
+        };
+        let missing = || format!("this build of Wattle has no embedded backend for `{contract}`");
+        machine.ok_or_else(|| BackendError::Unsupported(missing().into()))
+    }
+
+    async fn work(
+        &self,
+        group: &Group,
+        done: &mut Done,
+        work: Work,
+        tenure: Option<Tenure>,
+    ) -> Result<Worked, BackendError> {
+        let machine = match &done.machine {
+            Some(machine) => Arc::clone(machine),
+            None => {
+                self.close_backend(&group.name.storage).await?;
+                let machine = self.machine(&group.name.contract, &group.name.storage)?;
+                Arc::clone(done.machine.insert(machine))
+            }
+        };
+        match work {
+            Work::Open { is_new } => machine.open(is_new).await?,
+            Work::Apply(effects) => machine.apply(effects).await?,
+            Work::Flush => return machine.flush().await.map(Worked::Flushed),
+            Work::Read(cursor, size) => {
+                let Piece { effect, next } = machine.read(cursor, size).await?;
+                return Ok(Worked::Piece(effect, next));
+            }
+            Work::Checksum(cursor, size) => {
+                let Piece { effect, next } = machine.read(cursor, size).await?;
+                let sum = Digest::of(&effect).as_bytes().first_chunk().copied().unwrap_or_default();
+                return Ok(Worked::Checksum(u64::from_be_bytes(sum), next));
+            }
+            Work::SetAside => self.set_aside(group, &*machine).await?,
+            Work::Clear => machine.clear().await?,
+            Work::Lead(_) => {
+                let tenure = tenure.ok_or_else(|| BackendError::other("the tenure has ended"))?;
+                done.service = Some(machine.lead(tenure).await?);
+            }
+            Work::Follow => machine.follow().await?,
+        }
+        Ok(Worked::Done)
+    }
+
+    /// Ends the embedded backend's use of the files of `storage`.
+    async fn close_backend(&self, storage: &ComponentId) -> Result<(), BackendError> {
+        if self.backends.service(storage).is_some() {
+            tokio::time::sleep(SETTLE_TIME).await;
+            let busy = || BackendError::other("a transaction or an upload does not end");
+            StoreGate::of(&self.files.of(storage)).seal(DRAIN_TIME).await.ok_or_else(busy)?.leave();
+            self.backends.retain(|provider| provider != storage);
+        }
+        Ok(())
+    }
+
+    /// Copies any data of a replica to a store that no app declares.
+    async fn set_aside(&self, group: &Group, machine: &dyn Machine) -> Result<(), BackendError> {
+        let mut piece = machine.read(Vec::new(), PIECE_BYTES).await?;
+        if piece == Piece::default() {
+            return Ok(());
+        }
+        let name = self.unused_name(&group.name.store).await?;
+        let aside = self.machine(&group.name.contract, &name)?;
+        let copied = async {
+            aside.open(true).await?;
+            loop {
+                let effect = Some(piece.effect).filter(|effect| !effect.is_empty());
+                aside.apply(effect.map(|effect| (0, effect)).into_iter().collect()).await?;
+                let Some(cursor) = piece.next else { return aside.flush().await };
+                piece = machine.read(cursor, PIECE_BYTES).await?;
+            }
+        };
+        let copied = copied.await;
+        if copied.is_err() {
+            _ = aside.clear().await;
+        }
+        aside.release();
+        copied?;
+        tracing::warn!(
+            "this node had data of {} that its replicas may lack, and has kept it as `{name}`; see: wattle store ls",
+            group.instance
+        );
+        Ok(())
+    }
+
+    async fn unused_name(&self, store: &ComponentId) -> Result<ComponentId, BackendError> {
+        for name in (1..=MAX_SET_ASIDE).filter_map(|n| derived_name(store, &format!("fenced-{n}")))
+        {
+            let has_values = self.tables.has_values(&name.to_string()).await.unwrap_or(true);
+            let is_declared = self.state.published().target(&name).is_ok();
+            if !has_values && !is_declared && !self.files.of(&name).exists() {
+                return Ok(name);
+            }
+        }
+        let why = format!(
+            "data of `{store}` was set aside {MAX_SET_ASIDE} times: delete some with wattle store rm"
+        );
+        Err(BackendError::Full(why.into()))
+    }
+}
+
+/// Changes the last status of a replica whose task has failed.
+pub(super) fn fail(status: &mut ReplicaStatus, problem: &str) {
+    if status.state == ReplicaState::Leader {
+        status.state = ReplicaState::Follower;
+    }
+    (status.leader, status.problem) = (None, Some(problem.into()));
+}
+
+/// Logs the changes of a replica that concern an operator.
+pub(super) fn log_change(
+    store: &StoreInstance,
+    before: Option<&ReplicaStatus>,
+    now: &ReplicaStatus,
+) {
+    if let Some(problem) = &now.problem
+        && before.is_none_or(|before| before.problem != now.problem)
+    {
+        tracing::error!(%store, "the replica has a problem: {problem}");
+    }
+    if before.is_some_and(|before| before.state != now.state || before.lineage != now.lineage) {
+        let (state, generation) = (now.state, now.lineage.generation);
+        tracing::info!(%store, ?state, generation, "the replica's state has changed");
+    }
+}
