@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use wattle_contracts::artifact;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
-use wattle_node_api::{AppsReply, Client, ElectedHome};
+use wattle_node_api::{AppsReply, Client, DeclaredStore};
 
 /// The counter, as `cargo xtask guests` builds it from `examples/counter`.
 const COUNTER: &[u8] = include_bytes!("counter.wasm");
@@ -58,7 +58,7 @@ pub(super) async fn leader_when_whole(client: &Client, nodes: usize) -> Result<O
     let apps: AppsReply = client.get("/v1/apps").await?;
     let components = apps.apps.iter().flat_map(|app| &app.components);
     let running = components.filter(|component| component.running.len() == nodes).count();
-    let stores: Vec<ElectedHome> = client.get("/v1/stores").await?;
+    let stores: Vec<DeclaredStore> = client.get("/v1/stores").await?;
     let sets = || stores.iter().filter_map(|store| store.replication.as_ref());
     let whole = sets().filter(|set| {
         set.complete && set.members.iter().filter(|member| member.reachable).count() == nodes
