@@ -15,6 +15,7 @@ use wattle_runtime::{BlobAnswer, BlobData};
 
 use crate::backends::{FILES, NamedBackend};
 use crate::conformance_table;
+use crate::majority::Majority;
 
 /// A blob store under test: a backend, or a component.
 pub(crate) trait BlobStore {
@@ -257,4 +258,16 @@ async fn containers_in_memory_pass_the_conformance_suite() {
     let mut containers = MemoryContainers::default();
     containers.now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     conforms(&containers as &dyn Containers, "memory").await;
+}
+
+#[tokio::test]
+async fn files_in_majority_mode_pass_the_conformance_suite() {
+    let folder = tempfile::tempdir().unwrap();
+    let replica =
+        |name: &str| wattle_node_providers::blobstore::replica(&folder.path().join(name)).unwrap();
+    let (replicas, Service::Blobs(containers)) = Majority::start(replica).await else {
+        panic!("it serves another contract")
+    };
+    conforms(&*containers, "`files`, `majority`").await;
+    replicas.agrees().await;
 }

@@ -17,6 +17,7 @@ use wattle_node_storage::state::{Database, KeyValueTables};
 
 use crate::backends::{KEY_VALUE, NamedBackend};
 use crate::conformance_table;
+use crate::majority::Majority;
 
 /// The operations with their expected replies. `None` expects an error, whose text may differ between stores.
 fn operations() -> Vec<(Op, Option<KeyValueReply>)> {
@@ -279,4 +280,18 @@ async fn the_embedded_store_passes_the_conformance_suite() {
     let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
     let provider = "shop/carts".parse().unwrap();
     Tested(Arc::new(EmbeddedStore::new(&tables, &provider))).conforms("`embedded`").await;
+}
+
+#[tokio::test]
+async fn a_store_in_majority_mode_passes_the_conformance_suite() {
+    let (folder, provider) = (tempfile::tempdir().unwrap(), "shop/carts".parse().unwrap());
+    let replica = |name: &str| {
+        let tables = KeyValueTables::new(Database::open(&folder.path().join(name)).unwrap());
+        wattle_node_providers::keyvalue::replica(tables, &provider)
+    };
+    let (replicas, Service::KeyValue(store)) = Majority::start(replica).await else {
+        panic!("it serves another contract")
+    };
+    Tested(store).conforms("`embedded`, `majority`").await;
+    replicas.agrees().await;
 }

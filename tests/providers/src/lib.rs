@@ -18,6 +18,8 @@ mod inference;
 #[cfg(test)]
 mod keyvalue;
 #[cfg(test)]
+mod majority;
+#[cfg(test)]
 mod messaging;
 #[cfg(test)]
 mod postgres_server;

@@ -16,6 +16,7 @@ use wattle_node_providers::sql::{Databases, Managed};
 
 use crate::backends::{NamedBackend, SQLITE};
 use crate::conformance_table;
+use crate::majority::Majority;
 
 const DEFAULT: &str = "default";
 
@@ -233,4 +234,18 @@ async fn sqlite_passes_the_conformance_suite() {
     returning_gives_a_whole_real_as_a_real(&*databases).await;
     let refused = databases.run("../default", query("SELECT 1", &[])).await.unwrap_err();
     assert_eq!(refused.kind, Refused);
+}
+
+#[tokio::test]
+async fn sqlite_in_majority_mode_passes_the_conformance_suite() {
+    let folder = tempfile::tempdir().unwrap();
+    let replica = |name: &str| {
+        wattle_node_providers::sql::replica(&folder.path().join(name).join("shop/orders")).unwrap()
+    };
+    let (replicas, Service::Sql(databases)) = Majority::start(replica).await else {
+        panic!("it serves another contract")
+    };
+    conforms(&*databases, "`sqlite`, `majority`").await;
+    returning_gives_a_whole_real_as_a_real(&*databases).await;
+    replicas.agrees().await;
 }

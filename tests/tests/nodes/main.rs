@@ -82,6 +82,7 @@ mod shop;
 mod site_health;
 mod site_stores;
 mod site_updates;
+mod store_backups;
 mod stores;
 mod streaming;
 mod telemetry;

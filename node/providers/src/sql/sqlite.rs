@@ -13,6 +13,7 @@ mod quota;
 mod reclaim;
 mod replica;
 mod statement;
+mod transfer;
 mod vfs;
 
 use std::collections::HashMap;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_contracts::record::Backend;
 use wattle_node_storage::state::StoreGate;
@@ -123,6 +125,28 @@ impl Databases for SqliteDatabases {
             let open =
                 async { self.pool(SqlRequest::DEFAULT)?.take().await?.work(|_| Ok(())).await };
             open.await.map(drop).map_err(BackendError::from)
+        })
+    }
+
+    fn export<'a>(&'a self, database: &'a str, to: PathBuf) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            let connection = self.pool(database)?.take().await?;
+            connection.work(move |connection| transfer::export(connection, &to)).await.map(drop)
+        })
+    }
+
+    fn import<'a>(
+        &'a self,
+        database: &'a str,
+        from: PathBuf,
+        provider: &'a ComponentId,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(async move {
+            let (connection, provider) = (self.pool(database)?.take().await?, provider.to_string());
+            connection
+                .work_mut(move |connection| transfer::import(connection, &from, &provider))
+                .await
+                .map(drop)
         })
     }
 

@@ -127,6 +127,11 @@ impl Guarded {
         &self.connection
     }
 
+    /// The connection, as the destination of a copy.
+    pub(super) fn exclusive(&mut self) -> &mut Connection {
+        &mut self.connection
+    }
+
     /// The guard of its foreign keys.
     pub(super) fn foreign_keys(&self) -> &ForeignKeys {
         &self.state.foreign_keys

@@ -18,7 +18,7 @@ use super::replica::Source;
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of pages copied between two reports of progress.
-const PAGES_PER_STEP: i32 = 4096;
+pub(super) const PAGES_PER_STEP: i32 = 4096;
 
 /// An open read transaction. The database's log can't be truncated until it is dropped.
 pub(crate) struct SqlSnapshot {
@@ -44,25 +44,34 @@ impl SqlSnapshot {
 
     /// Copies the snapshot to the new file `to`. An error of `on_step` aborts the copy.
     pub(crate) fn copy_to(self, to: &Path, on_step: &mut dyn FnMut() -> Result<()>) -> Result<()> {
-        drop(open_private(to)?);
-        let mut copy = open(to)?;
-        // An exclusive lock needs no shared memory, which network file systems lack.
-        copy.execute_batch("PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF")?;
-        // `VACUUM INTO` can't run in a transaction.
-        let backup = Backup::new(&self.connection, &mut copy)?;
-        loop {
-            match backup.step(PAGES_PER_STEP).map_err(explain)? {
-                StepResult::Done => break,
-                StepResult::More => on_step()?,
-                _ => bail!("the database is locked"),
-            }
-        }
-        drop(backup);
-        drop(copy);
-        // The copy has the source's journal mode. It must be readable without a log beside it.
-        let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = DELETE";
-        Ok(open(to)?.execute_batch(settings)?)
+        copy(&self.connection, to, on_step)
     }
+}
+
+/// Copies the database that `from` has a read transaction on to the new file `to`.
+pub(super) fn copy(
+    from: &Connection,
+    to: &Path,
+    on_step: &mut dyn FnMut() -> Result<()>,
+) -> Result<()> {
+    drop(open_private(to)?);
+    let mut copy = open(to)?;
+    // An exclusive lock needs no shared memory, which network file systems lack.
+    copy.execute_batch("PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = OFF")?;
+    // `VACUUM INTO` can't run in a transaction.
+    let backup = Backup::new(from, &mut copy)?;
+    loop {
+        match backup.step(PAGES_PER_STEP).map_err(explain)? {
+            StepResult::Done => break,
+            StepResult::More => on_step()?,
+            _ => bail!("the database is locked"),
+        }
+    }
+    drop(backup);
+    drop(copy);
+    // The copy has the source's journal mode. It must be readable without a log beside it.
+    let settings = "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = DELETE";
+    Ok(open(to)?.execute_batch(settings)?)
 }
 
 /// Copies the commits in the log of the database `file` into that file. If it `must_complete`, no writer is active, and it
@@ -121,7 +130,7 @@ fn explain(error: rusqlite::Error) -> anyhow::Error {
 }
 
 /// Opens a copy, which has no checksums beside it.
-fn open(file: &Path) -> Result<Connection> {
+pub(super) fn open(file: &Path) -> Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(file, flags)?;
     super::math::register(&connection)?;

@@ -116,10 +116,19 @@ impl Pool {
 impl InUse {
     /// Runs `work` on a blocking thread. Dropping the future interrupts it. After an error, the connection returns to
     /// the pool.
-    pub(super) async fn work<T, F>(mut self, work: F) -> Result<(T, Self), SqlError>
+    pub(super) async fn work<T, F>(self, work: F) -> Result<(T, Self), SqlError>
     where
         T: Send + 'static,
         F: FnOnce(&Guarded) -> Result<T, SqlError> + Send + 'static,
+    {
+        self.work_mut(|connection| work(connection)).await
+    }
+
+    /// Like [`Self::work`], with a mutable connection.
+    pub(super) async fn work_mut<T, F>(mut self, work: F) -> Result<(T, Self), SqlError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&mut Guarded) -> Result<T, SqlError> + Send + 'static,
     {
         let running = Arc::new(Running::default());
         let _waiting = Waiting(Arc::clone(&running));

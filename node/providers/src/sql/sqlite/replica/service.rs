@@ -2,10 +2,11 @@
 //!
 //! A connection, and with it SQLite's write lock, is returned before the wait, so that commits share a round of the log.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, Shared};
+use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 use wattle_node_storage::state::GatePass;
 
@@ -40,6 +41,17 @@ impl LeaderDatabases {
         Self { local, lead }
     }
 
+    /// Runs `work`, which is a transaction of its own, and holds its outcome back until that is safe.
+    async fn alone<T>(&self, work: BoxFuture<'_, Result<T, SqlError>>) -> Result<T, SqlError> {
+        let (_pass, mark) = (self.hold()?, self.lead.mark());
+        let outcome = tokio::select! {
+            outcome = work => outcome,
+            () = self.lead.tenure.ended() => return Err(in_doubt(Deposed)),
+        };
+        self.lead.barrier(mark).await.map_err(in_doubt)?;
+        outcome
+    }
+
     fn hold(&self) -> Result<GatePass, SqlError> {
         let tenure = &self.lead.tenure;
         tenure.hold().ok().filter(|_| !tenure.is_over()).ok_or_else(not_leading)
@@ -52,15 +64,7 @@ impl Databases for LeaderDatabases {
         database: &'a str,
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
-        Box::pin(async move {
-            let (_pass, mark) = (self.hold()?, self.lead.mark());
-            let outcome = tokio::select! {
-                outcome = self.local.run(database, statement) => outcome,
-                () = self.lead.tenure.ended() => return Err(in_doubt(Deposed)),
-            };
-            self.lead.barrier(mark).await.map_err(in_doubt)?;
-            outcome
-        })
+        Box::pin(self.alone(self.local.run(database, statement)))
     }
 
     fn begin<'a>(
@@ -84,6 +88,19 @@ impl Databases for LeaderDatabases {
             let _pass = self.hold()?;
             self.local.check().await
         })
+    }
+
+    fn export<'a>(&'a self, database: &'a str, to: PathBuf) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(self.alone(self.local.export(database, to)))
+    }
+
+    fn import<'a>(
+        &'a self,
+        database: &'a str,
+        from: PathBuf,
+        provider: &'a ComponentId,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
+        Box::pin(self.alone(self.local.import(database, from, provider)))
     }
 
     fn names(&self) -> Option<Vec<String>> {
