@@ -115,7 +115,9 @@ impl Replica {
         cursor: Vec<u8>,
         size: u32,
     ) {
-        if self.meta.standing == Standing::Member && self.data.applied() >= index {
+        // A higher index was that of an entry which was never committed.
+        let needed = index.min(self.log().last().index);
+        if self.meta.standing == Standing::Member && self.data.applied() >= needed {
             let size = size.min(MAX_PIECE) as usize;
             self.copy.requests.retain(|request| request.from != from);
             self.copy.requests.push_back(PieceRequest { from, index, cursor, size });
@@ -131,7 +133,8 @@ impl Replica {
     ) {
         let Standing::Copying { base, .. } = &self.meta.standing else { return };
         let Some(fetch) = &mut self.copy.fetch else { return };
-        if index != base.position.index || fetch.cursor.as_deref() != Some(cursor) {
+        let asked = base.position.index.max(self.meta.whole_from);
+        if index != asked || fetch.cursor.as_deref() != Some(cursor) {
             return;
         }
         if let Some((sent, _)) = fetch.sent.take() {
@@ -147,7 +150,9 @@ impl Replica {
     /// Requests the next piece.
     pub(super) fn advance_copy(&mut self, now: Time) {
         let Standing::Copying { base, cursor: Some(cursor) } = &self.meta.standing else { return };
-        let (index, leader) = (base.position.index, self.raft.raft.leader_id);
+        // A piece is never older than the one before it, even from another leader.
+        let (index, leader) =
+            (base.position.index.max(self.meta.whole_from), self.raft.raft.leader_id);
         let Some(node) = self.leader().filter(|_| self.copy.pieces.len() < MAX_WAITING) else {
             return;
         };

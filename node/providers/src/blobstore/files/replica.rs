@@ -5,7 +5,8 @@
 //! which is correct because of two rules:
 //!
 //! - The leader proposes nothing else about an object between its first part and its last.
-//! - A copy reads the staged files before the objects, so it finds a file in one place or the other.
+//! - A copy reads the staged files before the objects, and no piece is older than the one before it. So it finds a
+//!   file in one place or the other.
 
 mod data;
 mod effect;
