@@ -92,7 +92,11 @@ pub trait Store: Send + Sync {
     fn handle(&self, request: KeyValueRequest) -> BoxFuture<'_, KeyValueReply>;
 
     /// Executes a request that its caller may send again. Only a store in `majority` mode remembers requests.
-    fn attempt(&self, request: KeyValueRequest, attempt: Attempt) -> BoxFuture<'_, AttemptOutcome> {
+    fn handle_once(
+        &self,
+        request: KeyValueRequest,
+        attempt: Attempt,
+    ) -> BoxFuture<'_, AttemptOutcome> {
         Box::pin(async move {
             if attempt.is_retry {
                 return AttemptOutcome::Forgotten(0);

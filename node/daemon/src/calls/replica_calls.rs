@@ -166,7 +166,7 @@ impl CallRouter {
         if node == self.state.id()
             && let Some(Service::KeyValue(leader)) = self.providers.replicas().service(store)
         {
-            return Ok(leader.attempt(request.clone(), attempt).await);
+            return Ok(leader.handle_once(request.clone(), attempt).await);
         }
         let header: CallHeader = call_header(context, store, &CONTRACT, ATTEMPT, Encoding::Message);
         let (payload, body): (Bytes, Option<BodyStream>) =

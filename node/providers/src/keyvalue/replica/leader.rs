@@ -215,7 +215,11 @@ impl Store for Leader {
         })
     }
 
-    fn attempt(&self, request: KeyValueRequest, attempt: Attempt) -> BoxFuture<'_, AttemptOutcome> {
+    fn handle_once(
+        &self,
+        request: KeyValueRequest,
+        attempt: Attempt,
+    ) -> BoxFuture<'_, AttemptOutcome> {
         Box::pin(self.execute(request, Some(attempt)))
     }
 
