@@ -36,6 +36,8 @@ pub enum Work {
     },
     /// Apply these effects, each with its index; 0 for a piece of a copy.
     Apply(Vec<(u64, Bytes)>),
+    /// Report that the replay after a restart or a copy is complete.
+    CaughtUp,
     /// Make the applied effects durable. The result is [`Worked::Flushed`].
     Flush,
     /// Read about this many bytes from the cursor. The result is [`Worked::Piece`].
@@ -77,6 +79,7 @@ enum Job {
         bytes: usize,
     },
     WritePiece,
+    CaughtUp,
     Flush,
     Read(PieceRequest),
     Checksum(u64),
@@ -95,6 +98,8 @@ pub(super) struct Data {
     is_open: bool,
     is_new: bool,
     needs_follow: bool,
+    /// Whether it has been told that its replay is complete.
+    has_caught_up: bool,
     /// Whether the last work was on the log, so that a copy has its turn.
     has_applied: bool,
     applied: u64,
@@ -214,10 +219,10 @@ impl Replica {
                     self.copy.written = Some(next);
                 }
             }
+            (Job::CaughtUp, _) => self.data.has_caught_up = true,
             (Job::Flush, Worked::Flushed(first_left)) => self.handle_flushed(now, first_left),
             (Job::Read(PieceRequest { from, index, cursor, .. }), Worked::Piece(effect, next)) => {
-                let newest = self.data.applied.max(self.meta.whole_from);
-                let newest = newest.max(self.data.replayed_until.min(self.log().last().index));
+                let newest = self.newest_in_data();
                 self.send(from, Body::Piece { index, cursor, effect, next, newest });
             }
             (Job::Checksum(index), Worked::Checksum(sum, next)) => {
@@ -278,6 +283,7 @@ impl Replica {
             self.data.flush_at = self.data.flush_at.map(|at| at.max(now.plus(FLUSH_DELAY)));
         } else if let Some((job, work)) = self.next_work(now) {
             self.data.has_applied = matches!(job, Job::Apply { .. });
+            self.data.has_caught_up &= !matches!(job, Job::Open | Job::Clear);
             self.data.job = Some(job);
             self.out.push(Output::Work(work));
         }
@@ -314,6 +320,9 @@ impl Replica {
     }
 
     fn next_member_work(&mut self, now: Time) -> Option<(Job, Work)> {
+        if !self.data.has_caught_up && self.data.applied >= self.newest_in_data() {
+            return Some((Job::CaughtUp, Work::CaughtUp));
+        }
         if (!self.data.has_applied || self.copy.requests.is_empty())
             && let Some(batch) = self.next_batch(now, self.committed)
         {
@@ -326,6 +335,12 @@ impl Replica {
         let request = self.copy.requests.pop_front()?;
         let work = Work::Read(request.cursor.clone(), request.size);
         Some((Job::Read(request), work))
+    }
+
+    /// The last index of which the data may have effects.
+    fn newest_in_data(&self) -> u64 {
+        let replayed_until = self.data.replayed_until.min(self.log().last().index);
+        self.data.applied.max(self.meta.whole_from).max(replayed_until)
     }
 
     /// The work for the entries up to `end` that are not applied. Entries that need none count as applied at once.

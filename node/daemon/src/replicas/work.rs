@@ -87,6 +87,7 @@ impl ReplicaHost {
         match work {
             Work::Open { is_new } => machine.open(is_new).await?,
             Work::Apply(effects) => machine.apply(effects).await?,
+            Work::CaughtUp => machine.caught_up().await?,
             Work::Flush => return machine.flush().await.map(Worked::Flushed),
             Work::Read(cursor, size) => {
                 let Piece { effect, next } = machine.read(cursor, size).await?;
@@ -132,9 +133,11 @@ impl ReplicaHost {
             loop {
                 let effect = Some(piece.effect).filter(|effect| !effect.is_empty());
                 aside.apply(effect.map(|effect| (0, effect)).into_iter().collect()).await?;
-                let Some(cursor) = piece.next else { return aside.flush().await };
+                let Some(cursor) = piece.next else { break };
                 piece = machine.read(cursor, PIECE_BYTES).await?;
             }
+            aside.caught_up().await?;
+            aside.flush().await
         };
         let copied = copied.await;
         if copied.is_err() {
