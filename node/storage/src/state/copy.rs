@@ -159,6 +159,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_copy_keeps_the_deadlines_of_keys() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, to) = (folder.path().join("db"), folder.path().join("copy"));
+        let database = Database::open(&path).unwrap();
+        let tables = KeyValueTables::new(database.clone());
+        let operation = Op::SetExpiring { key: "a".into(), value: vec![1], ttl_millis: 3_600_000 };
+        let request = KeyValueRequest { bucket: "b".into(), operation };
+        tables.handle(&"app/store".parse().unwrap(), request).await.unwrap();
+        DatabaseSnapshot::begin(&database).unwrap().copy_to(&to, &mut |_, _| Ok(())).unwrap();
+        let copy = KeyValueTables::new(Database::open(&to).unwrap());
+        let rows = copy.rows_after("app/store", None).await.unwrap();
+        assert!(rows[0].expires_at_millis.is_some());
+        assert_eq!(rows, tables.rows_after("app/store", None).await.unwrap());
+    }
+
+    #[tokio::test]
     async fn a_copy_has_the_rows_of_one_moment_and_damage_to_it_is_found() {
         let folder = tempfile::tempdir().unwrap();
         let (path, to) = (folder.path().join("db"), folder.path().join("copy"));
