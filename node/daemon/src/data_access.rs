@@ -38,7 +38,12 @@ impl DataAccess {
     }
 
     /// Admits an access to the database or bucket `part`, and records it before it begins.
-    fn admit(&self, question: &Question, part: &str, operation: String) -> Result<(), CallError> {
+    pub(crate) fn admit(
+        &self,
+        question: &Question,
+        part: &str,
+        operation: String,
+    ) -> Result<(), CallError> {
         let Question { target, operator, from, .. } = question;
         if operator.is_some() && !self.remote_operators {
             let why =

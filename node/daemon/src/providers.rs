@@ -7,6 +7,7 @@ mod migrations;
 mod moving_stores;
 mod outage;
 mod relays;
+mod replica_problems;
 mod replicated;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -126,8 +127,10 @@ impl ProviderHost {
     /// The providers whose broker or backend fails, or whose migrations run or fail, each with the reason.
     pub(crate) fn failing(&self) -> impl Iterator<Item = (ComponentId, String)> {
         let homes = self.home_problems.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let migrations = self.migrations.reports().into_iter();
-        migrations
+        // Of two reasons for one provider, the later one is announced.
+        self.replica_problems()
+            .into_iter()
+            .chain(self.migrations.reports())
             .chain(self.brokers.away())
             .chain(self.backend_health.away())
             .chain(homes)

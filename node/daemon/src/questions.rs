@@ -16,12 +16,13 @@ use wattle_contracts::call::{
     CallError, CallRoute, Encoding, ErrorKind, OperatorCallProof, Source,
 };
 use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, ComponentCalls, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS,
     MIGRATIONS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS,
-    RESTORE_STORE_QUESTION, SQL_QUESTION,
+    RESTORE_STORE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION,
 };
 use wattle_node_providers::keyvalue::in_parts;
 use wattle_runtime::CallContext;
@@ -90,6 +91,7 @@ impl QuestionService {
             "repair-store" => Ok(self.stores.answer_repair(question)),
             "move-store" => self.stores.answer_move(question).await,
             "assign-store" => self.stores.answer_assign(question),
+            TAKE_OVER_QUESTION => self.answer_take_over(question),
             "delete-store" => self.stores.answer_delete(question),
             "open-store" => self.stores.answer_open(question),
             "copy-store" => self.stores.answer_copy(question),
@@ -108,6 +110,13 @@ impl QuestionService {
                 Err(CallError::new(ErrorKind::NotLinked, message))
             }
         }
+    }
+
+    fn answer_take_over(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let instance = StoreInstance { store: question.target.clone(), site: question.read()? };
+        let site = instance.site.as_ref().map(ToString::to_string).unwrap_or_default();
+        self.data.admit(question, &site, "take-over".into())?;
+        Ok(self.stores.answer_take_over(instance))
     }
 
     fn answer_logs(&self, question: &Question) -> Result<BodyStream, CallError> {

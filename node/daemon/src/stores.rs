@@ -11,9 +11,11 @@ mod move_recovery;
 mod move_steps;
 mod move_task;
 mod questions;
+mod replica_sets;
 mod requests;
 mod sessions;
 mod sweep;
+mod take_over;
 mod transfer_protocol;
 
 use std::sync::Arc;

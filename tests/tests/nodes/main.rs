@@ -75,6 +75,7 @@ mod rehearsed;
 mod released;
 mod renewal;
 mod replica_faults;
+mod replica_operations;
 mod retail;
 mod scaling;
 mod secrets;

@@ -131,7 +131,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .route("/v1/logs", get(questions::logs))
         .route("/v1/questions", post(questions::ask))
         .route("/v1/questions/all", post(questions::ask_all))
-        .route("/v1/stores", get(stores::elected_homes))
+        .route("/v1/stores", get(stores::list))
         .route("/v1/stores/{app}/{name}/home", post(stores::plan_move))
         .route("/v1/stores/{app}/{name}/copy", post(stores::plan_copy))
         .route("/v1/survive", get(survive::survive))

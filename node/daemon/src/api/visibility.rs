@@ -4,7 +4,9 @@
 //! failed, but not why. Every reply that a viewer may request and that has error text passes through here.
 
 use wattle_contracts::record::{RecordKey, Right};
-use wattle_node_api::{AppInfo, HistoryReply, NodesReply, OutboxGroup, ParkedInfo, Status};
+use wattle_node_api::{
+    AppInfo, DeclaredStore, HistoryReply, NodesReply, OutboxGroup, ParkedInfo, Status,
+};
 
 use super::caller::Caller;
 
@@ -33,6 +35,15 @@ impl Caller {
         sites.flat_map(|site| &mut site.notes).flat_map(|note| &mut note.error).for_each(hide);
         let runs = app.timers.iter_mut().filter_map(|timer| timer.last.as_mut());
         runs.for_each(|run| run.failure = None);
+    }
+
+    pub(super) fn filter_store(&self, store: &mut DeclaredStore) {
+        let members = store.replication.iter_mut().flat_map(|set| &mut set.members);
+        let errors = members.filter(|_| !self.covers(&store.instance.store.app));
+        for error in errors.flat_map(|member| &mut member.problem) {
+            store.problem = store.problem.take().map(|text| text.replace(&*error, HIDDEN));
+            hide(error);
+        }
     }
 
     pub(super) fn filter_outbox(&self, mut group: OutboxGroup) -> OutboxGroup {

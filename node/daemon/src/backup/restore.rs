@@ -12,7 +12,7 @@ use wattle_mesh_net::{WallClock, oldest_known_version};
 use wattle_node_api::Progress;
 use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY};
 use wattle_node_providers::backends::StoreFile;
-use wattle_node_storage::state::{Database, MessageTables};
+use wattle_node_storage::state::{Database, MessageTables, ReplicaLogs};
 
 use super::OnProgress;
 use super::files::{self, CopyError, unless_missing};
@@ -169,7 +169,10 @@ fn fill(
     }
     let wall = WallClock::default().now();
     let has_older_peers = oldest_known_version(root).is_some_and(|oldest| oldest < RELEASE_0_3);
-    MessageTables::new(Database::open(&data_dir.database())?).begin_epoch(wall, has_older_peers)?;
+    let database = Database::open(&data_dir.database())?;
+    // A replica may have voted, and acknowledged writes, since the backup.
+    ReplicaLogs::new(database.clone()).detach_all()?;
+    MessageTables::new(database).begin_epoch(wall, has_older_peers)?;
     skip_statement_numbers(root, wall)
         .with_context(|| format!("can't write {}", root.display()))?;
     files::sync_folders(root, entries.iter().map(|entry| &entry.file))?;

@@ -1,5 +1,6 @@
 //! The metrics of a node: one list for `wattle metrics`, Prometheus and collectors.
 
+mod replicas;
 mod sites;
 
 use std::borrow::Cow;
@@ -13,6 +14,7 @@ use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot};
 use wattle_node_storage::state::KnownDamage;
 use wattle_runtime::{LatencyHistogram, Measures};
 
+use self::replicas::ReplicaSample;
 use self::sites::SiteSample;
 use crate::apps::Running;
 use crate::calls::{CallAuthorizer, Repeats};
@@ -92,6 +94,7 @@ pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
         exported: exported.map(|(signal, counts)| (*signal, counts.read())).collect(),
         components: components.collect(),
         sites: sources.snapshots.read(sites::samples),
+        replicas: replicas::samples(&sources.providers),
     }
     .families()
 }
@@ -140,6 +143,7 @@ struct Counted {
     exported: Vec<(&'static str, (u64, u64))>,
     components: Vec<Component>,
     sites: Vec<SiteSample>,
+    replicas: Vec<ReplicaSample>,
 }
 
 struct Component {
@@ -187,6 +191,7 @@ impl Counted {
         all.extend(exported(&self.exported));
         all.extend(measured(&self.components));
         all.extend(sites::families(&self.sites));
+        all.extend(replicas::families(&self.replicas));
         all
     }
 }
@@ -379,6 +384,7 @@ pub(super) mod tests {
             exported: vec![("traces", (5, 6))],
             components: vec![Component { id, since: SystemTime::now(), running: 1, measures }],
             sites: Vec::new(),
+            replicas: Vec::new(),
         }
         .families()
     }

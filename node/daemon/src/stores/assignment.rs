@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::time::{Instant, sleep};
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{HomeClaims, HomeRole, RecordKey, StoreInstance};
+use wattle_contracts::id::{ComponentId, LocalName, NodeId};
+use wattle_contracts::record::{HomeClaims, HomeRole, ProviderSpec, RecordKey, StoreInstance};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_net::NodeView;
 use wattle_node_api::{AssignStore, DeclaredStore};
 use wattle_node_storage::state::Handoff;
@@ -20,55 +21,51 @@ const RESIGN_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl StoreAdmin {
-    /// The declared elected stores at every site that this node knows.
-    pub(crate) fn elected_homes(&self) -> Vec<DeclaredStore> {
+    /// The providers of all apps, as they are declared for all sites.
+    pub(super) fn declared_providers(&self) -> Vec<(ComponentId, ProviderSpec)> {
         let desired = self.refresher.fresh_desired_state();
         let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
-        let mut holders: BTreeMap<&StoreInstance, Vec<NodeId>> = BTreeMap::new();
-        for (instance, node) in desired.homes().holders() {
-            holders.entry(instance).or_default().push(node);
-        }
+        let apps =
+            desired.apps().filter_map(|app| records.get(&RecordKey::App(app.name.clone()))?.app());
         let mut all = Vec::new();
-        for name in desired.apps().map(|app| &app.name) {
-            let Some(app) =
-                records.get(&RecordKey::App(name.clone())).and_then(|record| record.app())
-            else {
-                continue;
-            };
+        for app in apps {
+            let id = |name: &LocalName| ComponentId::new(app.name.clone(), name.clone());
             // Some sites may still run the previous version.
             let previous = app.update.iter().flat_map(|update| &update.previous.providers);
-            let previous = previous.filter(|(store, _)| {
-                !app.providers.contains_key(*store)
-                    && desired.target(&ComponentId::new(name.clone(), (*store).clone())).is_ok()
+            let previous = previous.filter(|(name, _)| {
+                !app.providers.contains_key(*name) && desired.target(&id(name)).is_ok()
             });
-            for (store, spec) in
-                app.providers.iter().chain(previous).filter(|(_, spec)| spec.is_elected())
-            {
-                let store = ComponentId::new(name.clone(), store.clone());
-                let states = desired.homes().states(&store, spec);
-                let per = spec.per.clone();
-                if states.is_empty() {
-                    let problem =
-                        Some(format!("`{store}` has no home: it waits for a node with its labels"));
-                    let instance = StoreInstance { store, site: None };
-                    all.push(DeclaredStore {
-                        instance,
-                        per: per.clone(),
-                        homes: Vec::new(),
-                        problem,
-                        replication: None,
-                    });
-                }
-                all.extend(states.into_iter().map(|(instance, state)| DeclaredStore {
-                    homes: holders.get(&instance).cloned().unwrap_or_default(),
-                    problem: state.problem(&instance),
-                    per: per.clone(),
-                    instance,
-                    replication: None,
-                }));
-            }
+            all.extend(
+                app.providers.iter().chain(previous).map(|(name, spec)| (id(name), spec.clone())),
+            );
         }
         all
+    }
+
+    /// The homes of the elected `store` at every site that this node knows.
+    pub(super) fn elected_homes(
+        &self,
+        store: &ComponentId,
+        spec: &ProviderSpec,
+    ) -> Vec<DeclaredStore> {
+        let desired = self.state.desired();
+        let mut holders: BTreeMap<&StoreInstance, Vec<NodeId>> = BTreeMap::new();
+        for (instance, node) in desired.homes().holders().filter(|(one, _)| one.store == *store) {
+            holders.entry(instance).or_default().push(node);
+        }
+        let mut states = desired.homes().states(store, spec);
+        if states.is_empty() {
+            let instance = StoreInstance { store: store.clone(), site: None };
+            states.insert(instance, HomeState::Waiting(HomeWait::NoNode));
+        }
+        let describe = |(instance, state): (StoreInstance, HomeState)| DeclaredStore {
+            homes: holders.get(&instance).cloned().unwrap_or_default(),
+            problem: state.problem(&instance),
+            per: spec.per.clone(),
+            instance,
+            replication: None,
+        };
+        states.into_iter().map(describe).collect()
     }
 
     /// Takes this node's part in making `request.to` the home of `store` at one site: as that node, or as a former home.

@@ -1,6 +1,7 @@
 //! Integrity checks and repairs on a running node: in the background, and at an operator's request.
 
 mod folder;
+mod replicas;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId};
 use wattle_node_api::Findings;
 use wattle_node_providers::backends::repair_files;
-use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen};
+use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen, note_damage};
 
 pub use self::folder::check_folder;
 use self::folder::{is_of, key_value_stores};
@@ -26,6 +27,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The time between two checks while something is damaged or could not be checked.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
+/// The time between two checks while a damaged replica waits for a new copy.
+const REPLICA_RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+
 /// Checks all stores after the start, daily, and soon after a read has found damage.
 pub(crate) async fn check_stores(stores: Arc<StoreAdmin>, stop: CancellationToken) {
     let checks = async {
@@ -34,19 +38,33 @@ pub(crate) async fn check_stores(stores: Arc<StoreAdmin>, stop: CancellationToke
         }
         loop {
             sleep(START_DELAY).await;
+            let mut interval = RECHECK_INTERVAL;
             match stores.check_stores(None).await {
                 Ok(found) if found.damaged.is_empty() && found.unchecked.is_empty() => {
                     tracing::debug!(stores = found.checked.len(), "all stores are intact");
                     _ = timeout(CHECK_INTERVAL, damage_seen()).await;
                     continue;
                 }
-                Ok(_) => {}
+                Ok(found) => {
+                    let damaged = stores.damaged_replicas(&found);
+                    for replica in &damaged {
+                        if let Err(error) = stores.discard_replica(replica).await {
+                            tracing::warn!(
+                                error = format!("{error:#}"),
+                                "can't repair a replica yet"
+                            );
+                        }
+                    }
+                    if !damaged.is_empty() {
+                        interval = REPLICA_RECHECK_INTERVAL;
+                    }
+                }
                 Err(_) if stores.state.stopping().is_cancelled() => return,
                 Err(error) => {
                     tracing::warn!(error = format!("{error:#}"), "can't check the stores")
                 }
             }
-            _ = timeout(RECHECK_INTERVAL, stores.known_damage.cleared()).await;
+            _ = timeout(interval, stores.known_damage.cleared()).await;
         }
     };
     stop.run_until_cancelled(checks).await;
@@ -54,13 +72,41 @@ pub(crate) async fn check_stores(stores: Arc<StoreAdmin>, stop: CancellationToke
 
 impl StoreAdmin {
     /// Checks the stores of one app, or all data, and publishes the result. Dropping the future cancels the check.
-    pub(super) async fn check_stores(self: &Arc<Self>, app: Option<AppName>) -> Result<Findings> {
+    async fn check_stores(self: &Arc<Self>, app: Option<AppName>) -> Result<Findings> {
         self.maintain(move |stores, is_cancelled| stores.check_now(app.as_ref(), is_cancelled))
             .await
     }
 
-    /// Removes the damaged data of `store`, and checks its app again.
+    /// Checks like [`Self::check_stores`], and also compares replicas.
+    pub(super) async fn check_for_operator(
+        self: &Arc<Self>,
+        app: Option<AppName>,
+    ) -> Result<Findings> {
+        let mut findings = self.check_stores(app.clone()).await?;
+        if !self.damaged_replicas(&findings).is_empty() {
+            // The background check repairs them.
+            note_damage();
+        }
+        self.compare_replicas(app.as_ref(), &mut findings).await;
+        Ok(findings)
+    }
+
+    /// Repairs `store`, and returns the damage that is left. A replica is copied again from the other ones.
     pub(super) async fn repair_store(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
+        if self.replaceable_replicas().iter().any(|one| one.storage == store) {
+            let findings = self.check_stores(Some(store.app.clone())).await?;
+            if let Some(replica) =
+                self.damaged_replicas(&findings).iter().find(|one| one.storage == store)
+            {
+                self.discard_replica(replica).await?;
+                return self.await_copy(replica).await;
+            }
+        }
+        self.discard_damaged(store).await
+    }
+
+    /// Removes the damaged data of `store`, and checks its app again.
+    async fn discard_damaged(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
         self.maintain(move |stores, is_cancelled| {
             let (name, database) = (store.to_string(), &stores.database);
             let damage =
@@ -104,7 +150,9 @@ impl StoreAdmin {
     }
 
     fn check_now(&self, app: Option<&AppName>, is_cancelled: &IsCancelled) -> Result<Findings> {
-        let findings = check_folder(&self.data_dir, &self.database, app, is_cancelled)?;
+        let replicas = self.replaceable_replicas();
+        let mut findings = check_folder(&self.data_dir, &self.database, app, is_cancelled)?;
+        self.account_for_replicas(replicas, &mut findings);
         ensure!(!is_cancelled(), "the check was cancelled");
         for (store, why) in &findings.unchecked {
             tracing::warn!(store, why, "can't check a store");

@@ -17,6 +17,7 @@ use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_storage::state::Handoff;
 
 use super::StoreAdmin;
+use super::requests::is_replicated;
 use super::transfer_protocol::{Answer, Transfer, ask_node};
 use crate::pace::Pace;
 
@@ -95,7 +96,10 @@ impl StoreAdmin {
             local: &local,
         };
         election.advance((self.state.now(), wall), &inputs, &mut out);
-        self.providers.set_home_problems(election.problems());
+        // A replicated store needs its home only to begin.
+        let mut problems = election.problems().to_vec();
+        problems.retain(|(store, _)| !is_replicated(&desired, store));
+        self.providers.set_home_problems(&problems);
         for output in out {
             match output {
                 ElectionOutput::Write(claims) => {

@@ -10,7 +10,10 @@ use wattle_node_providers::backends::count_entries;
 use wattle_node_storage::state::{Handoff, StoreReadError, note_damage};
 
 use super::StoreAdmin;
-use super::requests::is_embedded;
+use super::requests::{is_embedded, is_replicated};
+
+/// The part of a store's name that marks the data of a fenced replica.
+const FENCED: &str = "-fenced-";
 
 impl StoreAdmin {
     /// The `wanted` stores that have data on this node.
@@ -112,6 +115,7 @@ impl StoreAdmin {
                 });
             }
         }
+        self.mark_replicas(&desired, &mut stores, wanted);
         // Only a move or a switch hands over the data of an elected store, and both leave a record.
         for info in stores.iter_mut().filter(|info| info.state == StoreState::Copy) {
             let is_elected = desired.elected_store(&info.store).is_some()
@@ -119,6 +123,52 @@ impl StoreAdmin {
             info.only_copy = is_elected && tables.handoff(&info.store.to_string())?.is_none();
         }
         Ok(stores)
+    }
+
+    /// Lists the data of replicas under their stores. The home of a replicated store has no role of its own.
+    fn mark_replicas(
+        &self,
+        desired: &DesiredState,
+        stores: &mut Vec<StoreInfo>,
+        wanted: impl Fn(&ComponentId) -> bool,
+    ) {
+        let majority =
+            self.providers.replicas().statuses().into_iter().map(|one| (one.instance, one.storage));
+        let each_side = self.providers.each_side().statuses().into_iter();
+        let each_side = each_side.map(|(instance, _)| (instance.clone(), instance.store));
+        for (StoreInstance { store, site }, storage) in majority.chain(each_side) {
+            if !wanted(&store) {
+                continue;
+            }
+            let data =
+                stores.iter().position(|info| info.store == storage && info.kept_as.is_none());
+            let data = data.map(|at| stores.swap_remove(at));
+            stores.push(StoreInfo {
+                state: if is_embedded(desired, &store) {
+                    StoreState::Replica
+                } else {
+                    StoreState::Undeclared
+                },
+                kept_as: (storage != store).then_some(storage),
+                store,
+                site,
+                switched_to: None,
+                damaged: data.as_ref().is_some_and(|data| data.damaged),
+                only_copy: false,
+                size: data.map(|data| data.size).unwrap_or_default(),
+            });
+        }
+        stores.retain_mut(|info| match info.state {
+            StoreState::Home if is_replicated(desired, &info.store) => {
+                info.state = StoreState::Copy;
+                info.size != StoreSize::default()
+            }
+            StoreState::Undeclared if info.store.name.as_str().contains(FENCED) => {
+                info.state = StoreState::Fenced;
+                true
+            }
+            _ => true,
+        });
     }
 
     /// The role of this node's data of `store`, unless that takes part in a move or a switch.

@@ -9,6 +9,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::StoreInstance;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{
     AssignStatus, CheckStatus, CopyStatus, DeleteStatus, MoveStatus, OpenStatus, STORES_OF_ALL,
@@ -37,7 +38,9 @@ impl StoreAdmin {
     pub(crate) fn answer_check(self: &Arc<Self>, question: &Question) -> BodyStream {
         let (stores, target) = (Arc::clone(self), question.target.clone());
         let app = (target.to_string() != STORES_OF_ALL).then_some(target.app);
-        lines(stream::once(async move { Ok(CheckStatus::from(stores.check_stores(app).await)) }))
+        lines(stream::once(
+            async move { Ok(CheckStatus::from(stores.check_for_operator(app).await)) },
+        ))
     }
 
     /// Repairs a store, and reports the damage that is left.
@@ -107,6 +110,17 @@ impl StoreAdmin {
                 Err(error) => AssignStatus::Failed { why: format!("{error:#}") },
             })
         })))
+    }
+
+    /// Makes this node's replica the only one of a store.
+    pub(crate) fn answer_take_over(self: &Arc<Self>, instance: StoreInstance) -> BodyStream {
+        let stores = Arc::clone(self);
+        lines(stream::once(async move {
+            Ok(match stores.take_over(&instance).await {
+                Ok(()) => AssignStatus::Done,
+                Err(error) => AssignStatus::Failed { why: format!("{error:#}") },
+            })
+        }))
     }
 
     /// Deletes this node's data of a store.

@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::mpsc;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{Record, RecordKey};
+use wattle_contracts::record::{Record, RecordKey, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView, WallClock};
@@ -119,7 +119,38 @@ impl StoreAdmin {
     ) -> Result<StoreSize> {
         let (tables, name) = (&self.keyvalue, store.to_string());
         let desired = self.refresher.fresh_desired_state();
+        let replica =
+            self.providers.replicas().statuses().into_iter().find(|one| one.storage == *store);
+        let of = replica.as_ref().map_or(store, |replica| &replica.instance.store);
+        ensure!(
+            !is_embedded(&desired, of)
+                || (replica.is_none()
+                    && self
+                        .providers
+                        .each_side()
+                        .statuses()
+                        .iter()
+                        .all(|(one, _)| one.store != *store)),
+            "this node has a replica of `{of}`, which its app declares: change `replicas` or `on` instead"
+        );
         match self.home_of(&desired, store) {
+            _ if request.copies && is_replicated(&desired, store) => {
+                let Ok(Target::Provider(spec)) = desired.target(store) else {
+                    bail!("`{store}` is not a store")
+                };
+                let instance =
+                    StoreInstance::of(store.clone(), spec.per.as_deref(), desired.labels());
+                let serves = match &instance {
+                    Some(instance) => {
+                        self.replica_set(instance).await.is_some_and(|set| set.quorum)
+                    }
+                    None => false,
+                };
+                ensure!(
+                    serves,
+                    "`{store}` does not serve at this node's site, so this copy may be needed"
+                );
+            }
             None if !is_embedded(&desired, store) => {}
             home if home == Some(self.state.id()) || !request.copies => bail!(
                 "the app `{}` declares `{store}`: remove the store from the app first, or remove \
@@ -148,6 +179,10 @@ impl StoreAdmin {
         let size = tables.size(&name).await?;
         let files = &self.provider_files;
         let also = files.size(store)?;
+        if replica.is_some() {
+            self.providers.replicas().remove(store).await?;
+        }
+        self.providers.each_side().remove(store).await?;
         if files.of(store).exists() {
             self.providers.close_store(store);
         }

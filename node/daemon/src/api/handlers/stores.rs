@@ -1,27 +1,32 @@
-//! The homes of elected stores, and the planning of moves and copies: `/v1/stores`. An operation itself is requested from
+//! The homes and replicas of stores, and the planning of moves and copies: `/v1/stores`. An operation itself is requested from
 //! the nodes that serve the stores.
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::rejection::JsonRejection;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, IdError};
-use wattle_node_api::{DeclaredStore, PlanCopy, PlanMove};
+use wattle_node_api::{DeclaredStore, PlanCopy, PlanMove, StoresQuery};
 
 use super::failure;
 use super::links::change_failure;
+use crate::api::caller::Caller;
 use crate::apps::ChangeError;
 use crate::deploy::Deployer;
 use crate::stores::StoreAdmin;
 
-pub(super) async fn elected_homes(
+pub(super) async fn list(
     State(stores): State<Arc<StoreAdmin>>,
+    Extension(caller): Extension<Caller>,
+    Query(query): Query<StoresQuery>,
 ) -> Json<Vec<DeclaredStore>> {
-    Json(stores.elected_homes())
+    let mut all = stores.declared_stores(&query).await;
+    all.iter_mut().for_each(|store| caller.filter_store(store));
+    Json(all)
 }
 
 pub(super) async fn plan_move(
