@@ -22,7 +22,8 @@ pub(crate) use database::{DamagedPage, catch_damage};
 pub use gate::{GatePass, GateSeal, StoreGate, StoreSealed};
 pub use keyvalue::{Access, Change, ReplicaRows};
 pub use keyvalue::{
-    Departure, Handoff, KeyOf, KeyValueTables, Outside, Row, Sender, StoreAway, StoreReadError,
+    Departure, Handoff, KeyOf, KeyValueTables, MergeRows, MergeSnapshot, MergeStep, MergeTables,
+    Outside, Row, Sender, StoreAway, StoreReadError,
 };
 pub use messages::MessageTables;
 pub use provider_files::{CHECKSUM_ATTRIBUTE, FilePiece, PLAIN_FILES, ProviderFiles};

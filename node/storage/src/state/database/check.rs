@@ -125,6 +125,10 @@ impl Database {
         if !inspection.faults.is_empty() {
             file.rebuild(&file.lock_writes(), is_cancelled)?;
         }
+        let has_lost_keys = self.losses().get().check(store).is_err();
+        if has_lost_keys {
+            keyvalue::mark_incomplete(self, store)?;
+        }
         file.change_losses(|losses| losses.remove(store))
     }
 
@@ -148,6 +152,7 @@ pub(super) fn is_startup_data_damaged(path: &Path) -> Result<bool> {
         if ![
             keyvalue::VALUES.name(),
             keyvalue::EXPIRIES.name(),
+            keyvalue::MERGING.name(),
             crate::state::messages::BODIES.name(),
         ]
         .contains(&table.as_str())

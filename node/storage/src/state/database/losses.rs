@@ -75,7 +75,7 @@ impl Losses {
                 let [first, last] = [first, last].map(|key| key.map(keyvalue::store_of));
                 self.stores.insert(Names::inclusive(first, last));
             }
-            table if table == keyvalue::EXPIRIES.name() => {
+            table if [keyvalue::EXPIRIES.name(), keyvalue::MERGING.name()].contains(&table) => {
                 let [first, last] = [first, last].map(|key| keyvalue::store_of_expiry(key?));
                 self.stores.insert(Names::inclusive(first, last));
             }
