@@ -18,7 +18,7 @@ use futures::future::join_all;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::Standing;
 use wattle_node_providers::backends::{Backends, Service};
@@ -128,6 +128,19 @@ impl ReplicaHost {
     /// Changes when this node begins or ceases to serve a store.
     pub(crate) fn watch_leads(&self) -> watch::Receiver<()> {
         self.leads.subscribe()
+    }
+
+    /// Wakes this node's replica of `store` unless its leader `is_reachable`. An idle store elects none by itself.
+    pub(crate) fn wake_if_leaderless(
+        &self,
+        store: &ComponentId,
+        is_reachable: impl Fn(NodeId) -> bool,
+    ) {
+        let Some(group) = self.groups().by_storage.get(store).cloned() else { return };
+        let leader = group.with(|shared| shared.status.as_ref().and_then(|status| status.leader));
+        if !leader.is_some_and(is_reachable) {
+            group.offer(Command::Wake);
+        }
     }
 
     /// The stores of its own site of which this node has a replica.

@@ -170,11 +170,8 @@ impl CallRouter {
         let databases =
             ServedDatabases { node: self.state.id(), backends: &*self.providers, transactions };
         let is_commit = matches!(request.operation, Op::Commit(_));
-        let reply = databases.execute(caller, (provider, server), request, until).await;
-        if is_commit {
-            self.providers.notify_relay(provider);
-        }
-        reply
+        let _watch = is_commit.then(|| self.providers.watch_commit(provider));
+        databases.execute(caller, (provider, server), request, until).await
     }
 
     /// Answers an operation that has come from another node.

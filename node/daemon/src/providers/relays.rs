@@ -26,7 +26,7 @@ use crate::pace::Pace;
 /// Interval at which a node checks whether it has begun or ceased to serve an outbox, and the delay after a failure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Interval between reads without a known commit. They find a commit that outlasted its caller, and skipped rows.
+/// Time after the last commit, which may have outlasted its caller, at which the rows are read once more, also the skipped ones.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The running relays, by their SQL provider.
@@ -45,6 +45,15 @@ impl Drop for RelayTask {
     }
 }
 
+/// Wakes a relay when it is dropped.
+pub(crate) struct CommitWatch(Arc<Notify>);
+
+impl Drop for CommitWatch {
+    fn drop(&mut self) {
+        self.0.notify_one();
+    }
+}
+
 impl Relays {
     /// Stops the relay of a provider whose databases are replaced or deleted. The next one begins with the first row.
     pub(super) fn forget(&self, store: &ComponentId) {
@@ -57,18 +66,21 @@ impl Relays {
 }
 
 impl ProviderHost {
-    /// Wakes the relay of `store`, if it has one, after a commit.
-    pub(crate) fn notify_relay(&self, store: &ComponentId) {
-        if let Some(relay) = self.relays.lock().get(store) {
-            relay.committed.notify_one();
-        }
+    /// Wakes the relay of `store`, if it has one, when the result is dropped: after a commit, or when its caller has gone.
+    pub(crate) fn watch_commit(&self, store: &ComponentId) -> Option<CommitWatch> {
+        self.relays.lock().get(store).map(|relay| CommitWatch(Arc::clone(&relay.committed)))
     }
 
     /// Starts and stops relays. Returns whether any app has an outbox.
-    fn check_relays(self: &Arc<Self>, messenger: &Messenger) -> bool {
+    fn check_relays(self: &Arc<Self>, mesh: &Mesh, messenger: &Messenger) -> bool {
         let desired = self.refresher.fresh_desired_state();
         let mut stores: BTreeSet<ComponentId> = Relay::stores(&desired).collect();
         let has_any = !stores.is_empty();
+        // Rows may be waiting, so a dead leader needs a successor even if nobody uses the database.
+        let view = mesh.view();
+        let is_reachable =
+            |id| view.node(id).is_some_and(|node| node.is_self || node.is_reachable());
+        stores.iter().for_each(|store| self.replicas.wake_if_leaderless(store, is_reachable));
         stores.retain(
             |store| matches!(desired.target(store), Ok(Target::Provider(spec)) if self.serves_store(store, spec)),
         );
@@ -94,12 +106,17 @@ pub(crate) async fn follow_outboxes(
     stop: CancellationToken,
 ) {
     let (mut records, mut pace) = (mesh.watch_records(), Pace::new());
+    let mut leads = providers.replicas.watch_leads();
     loop {
         records.mark_unchanged();
-        let has_any = pace.run_throttled(|| providers.check_relays(&messenger)).await;
+        let has_any = pace.run_throttled(|| providers.check_relays(&mesh, &messenger)).await;
         tokio::select! {
             () = stop.cancelled() => break,
             changed = records.changed() => if changed.is_err() { break },
+            // Another node may have led in between, and added rows.
+            Ok(()) = leads.changed(), if has_any => {
+                providers.relays.lock().values().for_each(|relay| relay.committed.notify_one());
+            }
             () = sleep(CHECK_INTERVAL), if has_any => {}
         }
     }
@@ -123,12 +140,12 @@ struct DatabaseRelay {
 impl StoreRelay {
     async fn run(self, committed: Arc<Notify>) {
         let mut relays = BTreeMap::<String, DatabaseRelay>::new();
-        let (mut delete_at, mut poll_at) = (Instant::now(), Instant::now() + POLL_INTERVAL);
+        let (mut delete_at, mut poll_at) = (Instant::now(), None::<Instant>);
         let (mut has_news, mut problem) = (true, None);
         loop {
             let now = Instant::now();
-            if now >= poll_at {
-                (has_news, poll_at) = (true, now + POLL_INTERVAL);
+            if poll_at.take_if(|at| *at <= now).is_some() {
+                has_news = true;
                 for one in relays.values_mut() {
                     one.skipped.take().into_iter().for_each(|row| one.relay.retry_from(row));
                 }
@@ -147,11 +164,19 @@ impl StoreRelay {
                 continue;
             }
             problem = None;
+            let has_skipped = relays.values().any(|one| one.skipped.is_some());
+            if has_skipped {
+                poll_at.get_or_insert(now + POLL_INTERVAL);
+            }
             let is_idle = relays.values().all(|one| one.relay.is_idle());
+            let due = if is_idle { poll_at } else { Some(delete_at) };
             has_news = tokio::select! {
                 () = committed.notified() => true,
-                () = sleep_until(if is_idle { poll_at } else { delete_at }) => false,
+                () = sleep_until(due.unwrap_or(now)), if due.is_some() => false,
             };
+            if has_news && !has_skipped {
+                poll_at = Some(Instant::now() + POLL_INTERVAL);
+            }
         }
     }
 
