@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use rustix::process::Signal;
 use serde_json::Value;
 use wattle_tests::clock::Clock;
 use wattle_tests::command::{Answer, wattle};
@@ -29,13 +30,36 @@ impl Office {
 
     /// Invites a till into the shop `cell`, and starts it.
     async fn add_till(&self, name: &'static str, cell: &str, place: Place) -> Machine {
-        let labels = format!("cell={cell},role=till");
+        self.invite(
+            name,
+            &["--labels", &format!("cell={cell},role=till")],
+            &["--name", name],
+            place,
+        )
+        .await
+    }
+
+    /// Starts a machine in the place of the dead till `old`.
+    async fn replace_till(&self, name: &'static str, old: &str, place: Place) -> Machine {
+        let data = self.machine.data();
+        let invite = ["--replaces", old, "--data", data.to_str().unwrap()];
+        self.invite(name, &invite, &["--replaces", old, "--name", name], place).await
+    }
+
+    /// Runs `wattle invite` here, and `wattle up` on a new machine, each with its flags.
+    async fn invite(
+        &self,
+        name: &'static str,
+        invite: &[&str],
+        up: &[&str],
+        place: Place,
+    ) -> Machine {
         let office = self.machine.place.join_address();
         let invitation =
-            self.machine.run(&["invite", "--labels", &labels, "--join", &office]).await.ok();
+            self.machine.run(&[&["invite", "--join", &office], invite].concat()).await.ok();
         let token = invitation.split_whitespace().find(|word| word.starts_with("wattle-invite:"));
         let mut till = Machine::new(&self.folder, name, "office", place);
-        till.up(&["--name", name, "--invite", token.unwrap()]).await;
+        till.up(&[up, &["--invite", token.unwrap()]].concat()).await;
         till
     }
 
@@ -84,6 +108,92 @@ async fn sells_tea_for(till: &Machine, cents: u32) {
     .await;
 }
 
+/// Waits until `till` knows `voters` reachable voters of its shop's database and a leader. Returns whether it leads.
+async fn leads(till: &Machine, voters: usize) -> bool {
+    let nodes: Value = till.wattle(&["nodes", "--json"]).await.json();
+    let own = nodes["nodes"].as_array().unwrap().iter().find(|node| node["name"] == till.name);
+    let id = own.unwrap()["id"].clone();
+    eventually(&format!("{} knows {voters} voters", till.name), PATIENCE, async || {
+        let listed = till.wattle(&["store", "ls", "--cell", "south", "--json"]).await;
+        let rows: Vec<Value> = serde_json::from_str(&listed.stdout).unwrap_or_default();
+        let shop = rows.iter().find(|row| row["store"] == "chain/shop" && row["role"] == "leader");
+        let members = shop.and_then(|row| row["replication"]["members"].as_array());
+        let is_voting = |one: &&Value| one["voter"] == true && one["reachable"] == true;
+        let count = members.map(|all| all.iter().filter(is_voting).count());
+        holds(count == Some(voters), &listed).map(|()| shop.unwrap()["node"] == id)
+    })
+    .await
+}
+
+/// Sells a few teas, and adds the ids of their receipts to `sold`.
+async fn sell(till: &Machine, sold: &mut Vec<String>) {
+    for _ in 0..3 {
+        let receipt = succeeds(till, "POST", "/sell/tea").await;
+        sold.push(receipt.split(' ').next().unwrap().into());
+    }
+}
+
+#[tokio::test]
+async fn a_shop_outlives_its_leading_till_its_line_and_both_and_the_books_equal_its_receipts() {
+    let test =
+        "a_shop_outlives_its_leading_till_its_line_and_both_and_the_books_equal_its_receipts";
+    if !networks(test) || !Clock::is_available(test) {
+        return;
+    }
+    let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
+    let mut network = Network::new();
+    network.lay_link();
+    let office = Office::start(folder.path(), network.place()).await;
+    let one = office.add_till("south-1", "south", network.place_behind_link()).await;
+    let other = office.add_till("south-2", "south", network.place_behind_link()).await;
+    office.deploy("19").await.ok();
+    succeeds(&office.machine, "POST", "/office/price/tea/200").await;
+    let mut sold = Vec::new();
+    sell(&one, &mut sold).await;
+    sell(&other, &mut sold).await;
+
+    // The line is cut, so that sales are waiting when the leader dies. Then it returns.
+    let (mut leader, second) = if leads(&one, 3).await { (one, other) } else { (other, one) };
+    network.unplug_link();
+    sell(&leader, &mut sold).await;
+    sell(&second, &mut sold).await;
+    leader.stop(Signal::KILL).await;
+    network.plug_link();
+    eventually("the office gets the waiting sales without a new one", PATIENCE, async || {
+        let books = succeeds(&office.machine, "GET", "/office").await;
+        let count = books.split(' ').nth(1).and_then(|count| count.parse::<usize>().ok());
+        holds(count >= Some(sold.len()), books)
+    })
+    .await;
+    sell(&second, &mut sold).await;
+
+    let third = office.replace_till("south-3", leader.name, network.place_behind_link()).await;
+    sell(&third, &mut sold).await;
+
+    // Without the line and the leader, the last till has no majority until it takes over.
+    let (mut leader, last) = if leads(&third, 3).await { (third, second) } else { (second, third) };
+    network.unplug_link();
+    sell(&leader, &mut sold).await;
+    leader.stop(Signal::KILL).await;
+    assert_ne!(last.request("POST", "localhost", "/sell/tea").await.0, 200);
+    last.wattle(&["store", "take-over", "chain/shop", "--cell", "south", "--yes"]).await.ok();
+    sell(&last, &mut sold).await;
+    network.plug_link();
+
+    // A request that has timed out may have sold too, so the receipts are counted in the shop.
+    eventually("the books equal the receipts", PATIENCE, async || {
+        let receipts = succeeds(&last, "GET", "/").await;
+        let books = succeeds(&office.machine, "GET", "/office").await;
+        holds(books == receipts, format!("{books} against {receipts}"))
+    })
+    .await;
+    let query = ["sql", "chain/books", "--csv", "SELECT receipt FROM sales"];
+    let booked = office.machine.wattle(&query).await.ok();
+    for receipt in sold {
+        assert_eq!(booked.matches(&receipt).count(), 1, "{receipt} in {booked}");
+    }
+}
+
 #[tokio::test]
 async fn a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_once() {
     let test = "a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_once";
@@ -112,7 +222,7 @@ async fn a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_on
     network.unplug_link();
     office.shows("south", "no contact").await;
     let project = folder.path().join("retail");
-    let migration = "sql/002_unsent.sql";
+    let migration = "sql/002_by_day.sql";
     fs::copy(project.join("rehearsal").join(migration), project.join("till").join(migration))
         .unwrap();
     let updated = office.deploy("20").await;
@@ -129,7 +239,7 @@ async fn a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_on
     for till in [&south, &second] {
         sells_tea_for(till, 360).await;
     }
-    let has_index = "SELECT count(*) FROM sqlite_schema WHERE name = 'unsent'";
+    let has_index = "SELECT count(*) FROM sqlite_schema WHERE name = 'by_day'";
     let mut receipts = String::new();
     for (cell, till) in [("east", &east), ("north", &north), ("south", &south)] {
         assert_eq!(office.query(cell, has_index).await, "1", "{cell}");

@@ -1,25 +1,33 @@
 //! The component's database. Errors are texts for the HTTP client or the log.
 
-use crate::bindings::wattle::sql::database::{Connection, Error, Transaction, Value};
+use crate::bindings::wattle::sql::database::{self, Connection, Error, Value};
 
-/// A statement with its parameters. The database converts them to the types of their columns.
-pub type Statement<'a> = (&'a str, &'a [&'a str]);
-
-/// Runs one statement. Returns a line for each row, with spaces between the columns.
+/// Runs one statement. Returns a line for each row, with spaces between the columns. The database
+/// converts the parameters to the types of their columns.
 pub fn query(statement: &str, parameters: &[&str]) -> Result<String, String> {
     let answer = open()?.query(statement, &values(parameters)).map_err(describe)?;
     Ok(lines(&answer.rows))
 }
 
-/// Runs the statements in one transaction, and returns the rows of the last one like [`query`].
-pub fn transaction(statements: &[Statement<'_>]) -> Result<String, String> {
-    let transaction = open()?.begin().map_err(describe)?;
-    let mut rows = Vec::new();
-    for (statement, parameters) in statements {
-        rows = transaction.query(statement, &values(parameters)).map_err(describe)?.rows;
+/// An open transaction. Dropping it rolls it back.
+pub struct Transaction(database::Transaction);
+
+impl Transaction {
+    /// Begins a transaction.
+    pub fn begin() -> Result<Self, String> {
+        open()?.begin().map(Self).map_err(describe)
     }
-    Transaction::commit(transaction).map_err(describe)?;
-    Ok(lines(&rows))
+
+    /// Runs a statement like [`query`].
+    pub fn query(&self, statement: &str, parameters: &[&str]) -> Result<String, String> {
+        let answer = self.0.query(statement, &values(parameters)).map_err(describe)?;
+        Ok(lines(&answer.rows))
+    }
+
+    /// Commits the transaction.
+    pub fn commit(self) -> Result<(), String> {
+        database::Transaction::commit(self.0).map_err(describe)
+    }
 }
 
 fn open() -> Result<Connection, String> {

@@ -2,7 +2,7 @@
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `POST /office/price/ITEM/CENTS` | sets a price without tax, and returns the list that goes to the shops |
+//! | `POST /office/price/ITEM/CENTS` | sets a price without tax for all shops |
 //! | `GET /office` | a line for each shop: its name, its number of sales, and their total |
 
 mod bindings {
@@ -23,13 +23,10 @@ use bindings::exports::wasi::http::incoming_handler as web;
 use bindings::exports::wattle::messaging::incoming_handler as messages;
 use bindings::exports::wattle::timers::handler as timers;
 use retail_common::bindings::wasi::http::types::Method;
-use retail_common::{http, publish, sql};
+use retail_common::{http, prices, sql};
 
-const SET_PRICE: &str = "INSERT INTO prices (item, cents) VALUES ($1, $2) ON CONFLICT (item) \
-                         DO UPDATE SET cents = excluded.cents, revision = prices.revision + 1";
-const PRICES: &str = "SELECT item, cents, revision FROM prices ORDER BY item";
-const BOOK: &str = "INSERT INTO sales (shop, receipt, day, item, cents) \
-                    VALUES ($1, $2, $3, $4, $5) ON CONFLICT (receipt) DO NOTHING";
+const BOOK: &str =
+    "INSERT INTO sales (shop, receipt, day, item, cents) VALUES ($1, $2, $3, $4, $5)";
 const TOTALS: &str = "SELECT shop, count(*), sum(cents) FROM sales GROUP BY shop ORDER BY shop";
 /// Recomputes earlier days too, since a shop may have been cut off for weeks.
 const CLOSE_DAYS: &str =
@@ -40,10 +37,10 @@ struct Office;
 impl web::Guest for Office {
     fn handle(request: web::IncomingRequest, outparam: web::ResponseOutparam) {
         http::serve(&request, outparam, |method, path| match (method, path) {
-            (Method::Post, ["office", "price", item, cents]) if cents.parse::<u32>().is_ok() => {
-                let list = sql::transaction(&[(SET_PRICE, &[item, cents]), (PRICES, &[])])?;
-                publish("prices.changed", &list)?;
-                Ok(Some(list))
+            (Method::Post, ["office", "price", item, cents]) => {
+                let Ok(cents) = cents.parse() else { return Ok(None) };
+                prices::set(item, cents)?;
+                Ok(Some(format!("{item} {cents}\n")))
             }
             (Method::Get, ["office"]) => sql::query(TOTALS, &[]).map(Some),
             _ => Ok(None),
@@ -52,10 +49,8 @@ impl web::Guest for Office {
 }
 
 impl messages::Guest for Office {
+    /// The manifest's `inbox` keeps a sale from being booked twice.
     fn handle(message: messages::Message) -> Result<(), String> {
-        if message.subject == "prices.wanted" {
-            return publish("prices.changed", &sql::query(PRICES, &[])?);
-        }
         let shop = message.subject.trim_start_matches("sales.");
         let receipt = String::from_utf8_lossy(&message.body);
         let row: Vec<&str> = [shop].into_iter().chain(receipt.split(' ')).collect();

@@ -20,12 +20,9 @@ mod bindings {
         },
     });
 }
-mod prices;
 mod sales;
 
 use bindings::exports::wasi::http::incoming_handler as web;
-use bindings::exports::wattle::messaging::incoming_handler as messages;
-use bindings::exports::wattle::timers::handler as timers;
 use retail_common::bindings::wasi::http::types::Method;
 use retail_common::http;
 
@@ -41,19 +38,6 @@ impl web::Guest for Till {
             (Method::Get, [] | ["health"]) => sales::summary().map(Some),
             _ => Ok(None),
         });
-    }
-}
-
-impl messages::Guest for Till {
-    fn handle(message: messages::Message) -> Result<(), String> {
-        prices::store(&String::from_utf8_lossy(&message.body))
-    }
-}
-
-impl timers::Guest for Till {
-    fn handle(_: timers::Firing) -> Result<(), String> {
-        sales::send_unsent()?;
-        prices::request_if_missing().map(drop)
     }
 }
 

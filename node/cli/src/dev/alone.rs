@@ -25,7 +25,7 @@ pub(super) fn alone(written: &Manifest) -> Manifest {
         (component.range, component.spread) = (None, None);
     }
     for provider in manifest.providers.values_mut() {
-        (provider.on, provider.per) = (LabelSelector::new(), None);
+        (provider.on, provider.per, provider.replication) = (LabelSelector::new(), None, None);
         if let ProviderKind::Backend(backend) = &provider.kind
             && let Some(embedded) = ProviderKind::embedded(&backend.contract)
         {

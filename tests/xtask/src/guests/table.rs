@@ -207,11 +207,7 @@ pub(crate) const GUESTS: &[Guest] = &[
         file: "retail_till.wasm",
         source: Source::Rust("retail_till"),
         may_import: &["wasi:", "wattle:"],
-        exports: &[
-            "wasi:http/incoming-handler@0.2.12",
-            "wattle:messaging/incoming-handler@0.1.0",
-            "wattle:timers/handler@0.1.0",
-        ],
+        exports: HTTP,
     },
     Guest {
         file: "shelf.wasm",

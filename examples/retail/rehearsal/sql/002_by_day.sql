@@ -1,0 +1,1 @@
+CREATE INDEX by_day ON receipts (day);

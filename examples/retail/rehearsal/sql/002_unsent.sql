@@ -1,1 +1,0 @@
-CREATE INDEX unsent ON receipts (id) WHERE is_sent = 0;
