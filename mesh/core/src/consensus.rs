@@ -143,7 +143,9 @@ impl Replica {
 
     /// The next time at which [`Self::poll`] has work.
     pub fn next_deadline(&self) -> Time {
-        let leading = self.members.deadline().min(self.verifier.deadline());
+        let may_verify = !self.raft.raft.has_pending_conf();
+        let verifying = if may_verify { self.verifier.deadline() } else { Time::NEVER };
+        let leading = self.members.deadline().min(verifying);
         let leading = if self.is_leader() { leading } else { Time::NEVER };
         self.timing.deadline().min(self.data.deadline()).min(leading)
     }

@@ -8,6 +8,9 @@ use wattle_contracts::wire::{decode, encode};
 /// The maximum term and index. Raft adds to them without a check.
 pub(super) const MAX_NUMBER: u64 = 1 << 62;
 
+/// The maximum number of members, including those that are being replaced.
+const MAX_MEMBERS: usize = 64;
+
 /// The kinds of messages that travel.
 const KINDS: [(RaftKind, MessageType); 9] = [
     (RaftKind::Append, MessageType::MsgAppend),
@@ -70,7 +73,16 @@ pub(super) fn is_contiguous(mut before: Position, entries: &[wire::Entry], term:
         let previous = std::mem::replace(&mut before, entry.position);
         previous.index.checked_add(1) == Some(before.index)
             && (previous.term..=term).contains(&before.term)
+            && !matches!(&entry.kind, EntryKind::Members(members) if !are_valid(members))
     })
+}
+
+/// Whether Raft can work with `members`: they are few, have distinct ids, and include a voter.
+pub(super) fn are_valid(members: &[wire::Member]) -> bool {
+    let is_unique = |id| members.iter().filter(|other| other.id == id).count() == 1;
+    members.len() <= MAX_MEMBERS
+        && members.iter().any(|member| member.is_voter)
+        && members.iter().all(|member| member.id != 0 && is_unique(member.id))
 }
 
 /// A message without entries.

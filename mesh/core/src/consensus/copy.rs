@@ -85,6 +85,7 @@ impl Replica {
             && (1..=base.position.index).contains(&floor.index)
             && floor.term > 0
             && (floor.term..=term).contains(&base.position.term)
+            && convert::are_valid(&base.membership.members)
             && base.membership.get(self.meta.id).is_some();
         if !is_valid || self.raft.raft.term != term || self.raft.raft.leader_id != leader.1 {
             return;

@@ -34,11 +34,12 @@ impl Replica {
             _ => Lineage { generation: 0, began: wall.0, id: self.new_id(), parent: None },
         };
         // The log begins after an entry that no one has, so that every other replica needs a copy.
-        let (id, position) = (self.new_id(), Position { term: 1, index: 1 });
-        let base = Base { position, membership: self.alone(id, 1) };
+        // Its indexes continue those of a dissolved log, to which receipts may still refer.
+        let (id, index) = (self.new_id(), self.log().last().index + 1);
+        let base = Base { position: Position { term: 1, index }, membership: self.alone(id, index) };
         let standing = Standing::Member;
-        let meta = Meta { standing, lineage, id, term: 1, last_effect: 1, base, ..Meta::default() };
-        self.restart(Meta { applied: 1, ..meta }, Vec::new());
+        let meta = Meta { standing, lineage, id, term: 1, base, ..Meta::default() };
+        self.restart(Meta { applied: index, last_effect: index, ..meta }, Vec::new());
         self.data.open_new();
         self.wake(now);
     }
@@ -120,6 +121,9 @@ impl Replica {
         leader: (NodeId, u64),
         (lineage, is_tiebreaker): (Lineage, bool),
     ) {
+        if !self.is_active() || self.meta.standing == Standing::Joining {
+            self.timing.note_leader(now);
+        }
         match self.meta.standing {
             Standing::Dissolved if self.meta.fenced_by.is_none() => {}
             // Any data under the store's name belongs to another store.

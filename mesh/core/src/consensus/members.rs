@@ -108,6 +108,10 @@ impl Replica {
         let before = std::mem::replace(&mut self.membership, next);
         self.members.lost.retain(|id| self.membership.get(*id).is_some());
         self.members.reconsider();
+        // A new leader may commit its own removal, which its predecessor had proposed. Raft would let it go on.
+        if self.is_leader() && self.membership.get(self.meta.id).is_none_or(|me| !me.is_voter) {
+            self.step_down();
+        }
         if self.is_leader() {
             self.members.changed = Some(now);
             for member in before.members {
@@ -173,11 +177,18 @@ impl Replica {
         };
         let (me, others): (Vec<&Member>, Vec<_>) =
             self.membership.voters().partition(|one| one.id == self.meta.id);
-        let is_change = |entry| matches!(convert::kind(entry), EntryKind::Members(_));
+        // A change that may be committed must have left this replica indispensable.
+        let dispenses = |entry| match convert::kind(entry) {
+            EntryKind::Members(members) => {
+                let voters = || members.iter().filter(|one| one.is_voter);
+                voters().count() > 2 || voters().all(|one| one.id != self.meta.id)
+            }
+            _ => false,
+        };
         self.meta.standing == Standing::Member
             && me.len() == 1
             && matches!(*others, [other] if is_gone(other))
-            && !self.log().after(self.membership.index).any(is_change)
+            && !self.log().after(self.membership.index).any(dispenses)
     }
 
     fn seen(&self, now: Time, changed: Time, member: Member) -> Seen {
@@ -187,7 +198,8 @@ impl Replica {
             is_responsive: self.is_responsive(now, member.id),
             is_current: matched >= log.base().index && matched + MAX_LAG >= log.last().index,
             is_lost: self.members.lost.contains(&member.id),
-            is_stalled: self.silence(now, member.id).min(now.since(changed)) > STALL_TIME,
+            is_stalled: self.has_listened(now)
+                && self.silence(now, member.id).min(now.since(changed)) > STALL_TIME,
         }
     }
 
@@ -242,6 +254,7 @@ impl Replica {
     }
 
     fn propose_members(&mut self, now: Time, members: Vec<Member>) {
+        self.propose_batch();
         let change: ConfChangeV2 = ready::change(&self.membership, &members);
         let context = convert::new_entry(&EntryKind::Members(members), Default::default()).context;
         _ = self.raft.propose_conf_change(context.to_vec(), change);

@@ -77,7 +77,12 @@ impl Replica {
             if let EntryKind::Members(members) = convert::kind(entry) {
                 let next = Membership { index: entry.index, members };
                 let change = change(&self.membership, &next.members);
-                if !change.changes.is_empty() && self.raft.apply_conf_change(&change).is_err() {
+                let is_applied = match change.changes.len() {
+                    0 => true,
+                    1 => self.raft.apply_conf_change(&change).is_ok(),
+                    _ => false,
+                };
+                if !is_applied {
                     return self.give_up(false);
                 }
                 self.handle_membership(now, next);

@@ -110,7 +110,7 @@ impl Replica {
             RaftKind::AppendResponse => position.index <= last,
             // The leader knows that this replica had more entries, so its disk has gone back in time.
             RaftKind::Heartbeat if is_current && commit.index > last => return self.give_up(true),
-            RaftKind::TimeoutNow => is_member && !self.shuns_lead(),
+            RaftKind::TimeoutNow => is_member && !self.shuns_lead() && self.is_log_synced(),
             _ => true,
         };
         if !is_valid {

@@ -115,7 +115,13 @@ impl Replica {
     }
 
     /// Passes the waiting proposals to Raft. Any other entry must be proposed after this.
+    ///
+    /// They wait for a change of members. Otherwise the old majority could commit them, and the survivor of two voters
+    /// would take over without them.
     pub(super) fn propose_batch(&mut self) {
+        if self.raft.raft.has_pending_conf() {
+            return;
+        }
         let batch = std::mem::take(&mut self.tenure.batch);
         if !batch.is_empty() && !self.append(batch) {
             self.depose();
@@ -189,6 +195,12 @@ impl Replica {
             self.members.forget();
             self.verifier.abort();
         }
+    }
+
+    pub(super) fn step_down(&mut self) {
+        let term = self.raft.raft.term;
+        self.raft.raft.become_follower(term, raft::INVALID_ID);
+        self.check_tenure();
     }
 
     pub(super) fn depose(&mut self) {

@@ -31,6 +31,9 @@ const IDLE_TIME: Duration = Duration::from_secs(1);
 /// The interval at which a sleeping leader calls members that lack entries, and a detached replica looks for a leader.
 const SLOW_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The time without a leader after which a replica that can't serve stands for election, since no other seems able to.
+const VACANCY: Duration = Duration::from_secs(4);
+
 /// The time without a leader or a request after which a replica ticks ten times more slowly.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -40,6 +43,8 @@ pub(super) struct Timing {
     /// The time since which members have had heartbeats to respond to.
     leading_since: Option<Time>,
     last_use: Time,
+    /// The last time at which the store was known to have a leader.
+    last_led: Time,
     timeout: usize,
     doublings: u32,
     /// Whether a replica with a shorter log has asked for this one's vote since it last had a leader.
@@ -53,6 +58,7 @@ impl Timing {
             is_asleep: false,
             leading_since: None,
             last_use: now,
+            last_led: now,
             timeout: random.random_range(ELECTION_TICKS),
             doublings: 0,
             is_needed: false,
@@ -62,6 +68,10 @@ impl Timing {
     /// Makes the next poll tick.
     pub(super) fn interrupt(&mut self) {
         (self.next_tick, self.is_asleep) = (Time::ZERO, false);
+    }
+
+    pub(super) fn note_leader(&mut self, now: Time) {
+        (self.last_led, self.doublings, self.is_needed) = (now, 0, false);
     }
 
     pub(super) fn deadline(&self) -> Time {
@@ -75,8 +85,14 @@ impl Replica {
         self.timing.last_use = now;
         self.timing.next_tick = self.timing.next_tick.min(now.plus(TICK));
         if std::mem::take(&mut self.timing.is_asleep) {
-            self.timing.leading_since = None;
+            (self.timing.leading_since, self.timing.last_led) = (None, now);
         }
+    }
+
+    /// Whether the whole log is on disk, as Raft requires of a new leader.
+    pub(super) fn is_log_synced(&self) -> bool {
+        let log = &self.raft.raft.raft_log;
+        log.persisted == log.last_index()
     }
 
     /// Whether the member `id` has responded lately.
@@ -102,7 +118,7 @@ impl Replica {
             AppendResponse | HeartbeatResponse
                 if message.term == term && self.matched(from) >= last.index => {}
             Append | Heartbeat if message.term >= term => {
-                (self.timing.doublings, self.timing.is_needed) = (0, false);
+                self.timing.note_leader(now);
                 self.wake(now);
             }
             _ if self.is_leader() && self.membership.get(from).is_none() => {}
@@ -136,10 +152,12 @@ impl Replica {
                 self.timing.next_tick = now.plus(SLOW_INTERVAL);
                 self.ping_members();
             }
+            // The leader has chosen another node, or is gone. Without data or a vote, nothing is lost.
+            Standing::Joining if now.since(self.timing.last_led) > PATIENCE => self.leave(),
             _ if !self.meta.standing.owns_data() => self.timing.next_tick = Time::NEVER,
             _ if !self.is_active() => {}
             _ if self.is_leader() => self.tick_leader(now),
-            _ => self.tick_follower(),
+            _ => self.tick_follower(now),
         }
     }
 
@@ -150,7 +168,7 @@ impl Replica {
         }
     }
 
-    fn tick_follower(&mut self) {
+    fn tick_follower(&mut self, now: Time) {
         (self.timing.leading_since, self.timing.is_asleep) = (None, false);
         self.raft.tick();
         let me = self.membership.get(self.meta.id);
@@ -165,7 +183,8 @@ impl Replica {
         self.timing.doublings = MAX_DOUBLINGS.min(self.timing.doublings + u32::from(was_candidate));
         self.timing.timeout = self.random.random_range(ELECTION_TICKS);
         // One that can't serve stands only to pass on the entries that the others lack.
-        if is_voter && (!self.shuns_lead() || self.timing.is_needed || is_alone) {
+        let is_needed = self.timing.is_needed || now.since(self.timing.last_led) > VACANCY;
+        if is_voter && self.is_log_synced() && (!self.shuns_lead() || is_needed || is_alone) {
             _ = self.raft.campaign();
         } else {
             self.ping_members();
@@ -177,13 +196,11 @@ impl Replica {
             return self.call_laggards(now);
         }
         self.timing.leading_since.get_or_insert(now);
-        (self.timing.doublings, self.timing.is_needed) = (0, false);
+        self.timing.note_leader(now);
         let responsive = self.membership.voters().filter(|one| self.is_responsive(now, one.id));
         let has_quorum = 2 * responsive.count() > self.membership.voters().count();
         if self.has_listened(now) && !has_quorum {
-            let term = self.raft.raft.term;
-            self.raft.raft.become_follower(term, raft::INVALID_ID);
-            return self.check_tenure();
+            return self.step_down();
         }
         // Raft's own check of the quorum would come after one lease, which is too early on a slow line.
         self.raft.raft.election_elapsed = 0;

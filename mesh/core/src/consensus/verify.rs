@@ -86,9 +86,11 @@ impl Replica {
     }
 
     pub(super) fn advance_verification(&mut self, now: Time) {
-        if !self.is_leader() {
+        // No entry may overtake the proposals that wait for a change of members.
+        if !self.is_leader() || self.raft.raft.has_pending_conf() {
             return;
         }
+        self.propose_batch();
         let Some(piece) = &self.verifier.piece else {
             if self.verifier.due.take_if(|due| *due <= now).is_some() {
                 self.verifier.has_tie = false;

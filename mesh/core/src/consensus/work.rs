@@ -23,8 +23,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The size of the applied log that is kept for a member that lags, in bytes. Beyond it, that member needs a copy.
 const MAX_LOG_BYTES: usize = 64 << 20;
 
-/// The same while a lagging member responds, so that its copy can end.
-const MAX_LOG_BYTES_FOR_COPY: usize = 256 << 20;
+/// The factor by which that grows while a lagging member responds, so that its copy can end.
+const LOG_FACTOR_FOR_COPY: usize = 4;
 
 /// Work on the data. See `Machine` in the crate `wattle-node-providers`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,6 +105,7 @@ pub(super) struct Data {
     applied: u64,
     /// The index up to which the data may have effects from before a restart.
     replayed_until: u64,
+    max_log_bytes: usize,
     unflushed_bytes: usize,
     flush_at: Option<Time>,
     retry_at: Option<Time>,
@@ -114,7 +115,7 @@ pub(super) struct Data {
 impl Data {
     pub(super) fn new(meta: &Meta, last: u64) -> Self {
         let applied = meta.applied.max(meta.base.position.index);
-        Self { applied, replayed_until: last, ..Self::default() }
+        Self { applied, replayed_until: last, max_log_bytes: MAX_LOG_BYTES, ..Self::default() }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -160,6 +161,11 @@ impl Data {
 }
 
 impl Replica {
+    /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.
+    pub fn limit_log(&mut self, bytes: usize) {
+        self.data.max_log_bytes = bytes.min(MAX_LOG_BYTES);
+    }
+
     /// Reports the result of the last [`Output::Work`].
     pub fn handle_worked(&mut self, now: Time, result: Worked) {
         let Some(job) = self.data.job.take() else { return };
@@ -260,7 +266,7 @@ impl Replica {
                 self.meta.applied = self.meta.applied.max(durable.min(self.data.applied));
                 let lags = |id| self.matched(id) < self.meta.applied && self.is_responsive(now, id);
                 let is_needed = self.is_leader() && self.others().iter().any(|one| lags(one.id));
-                let max_bytes = if is_needed { MAX_LOG_BYTES_FOR_COPY } else { MAX_LOG_BYTES };
+                let max_bytes = self.data.max_log_bytes * if is_needed { LOG_FACTOR_FOR_COPY } else { 1 };
                 self.raft.mut_store().compact(&mut self.meta, self.floor, max_bytes);
                 if before != (self.meta.applied, self.log().base()) {
                     self.write(&[]);
