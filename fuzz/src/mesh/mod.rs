@@ -11,6 +11,7 @@
 pub mod address;
 #[path = "../change.rs"]
 mod change;
+pub mod consensus;
 pub mod exchange;
 pub mod gossip;
 pub mod mux;
@@ -27,6 +28,7 @@ use wattle_contracts::key::SigningKey;
 /// All targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "address", holds: address::holds, seeds: address::seeds },
+    Target { name: "consensus", holds: consensus::holds, seeds: consensus::seeds },
     Target { name: "exchange", holds: exchange::holds, seeds: exchange::seeds },
     Target { name: "fact", holds: signed_statement::holds, seeds: signed_statement::seeds },
     Target { name: "gossip", holds: gossip::holds, seeds: gossip::seeds },
