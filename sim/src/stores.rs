@@ -2,6 +2,8 @@
 
 #[cfg(test)]
 mod each_side;
+#[cfg(test)]
+mod majority;
 
 use std::ops::RangeInclusive;
 

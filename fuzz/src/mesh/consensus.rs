@@ -113,7 +113,16 @@ fn raft(kind: RaftKind, position: Position, commit: u64, kinds: Vec<EntryKind>) 
     let entry = |(kind, index)| Entry { position: at(2, index), kind, data: vec![7].into() };
     let entries = kinds.into_iter().zip(position.index + 1..).map(entry).collect();
     let (commit, rejection, context) = (at(0, commit), None, Vec::new());
-    Body::Raft(RaftMessage { kind, term: 2, position, commit, rejection, context, entries, floor: 0 })
+    Body::Raft(RaftMessage {
+        kind,
+        term: 2,
+        position,
+        commit,
+        rejection,
+        context,
+        entries,
+        floor: 0,
+    })
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {

@@ -36,7 +36,8 @@ impl Replica {
         // The log begins after an entry that no one has, so that every other replica needs a copy.
         // Its indexes continue those of a dissolved log, to which receipts may still refer.
         let (id, index) = (self.new_id(), self.log().last().index + 1);
-        let base = Base { position: Position { term: 1, index }, membership: self.alone(id, index) };
+        let base =
+            Base { position: Position { term: 1, index }, membership: self.alone(id, index) };
         let standing = Standing::Member;
         let meta = Meta { standing, lineage, id, term: 1, base, ..Meta::default() };
         self.restart(Meta { applied: index, last_effect: index, ..meta }, Vec::new());

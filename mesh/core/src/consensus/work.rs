@@ -266,7 +266,8 @@ impl Replica {
                 self.meta.applied = self.meta.applied.max(durable.min(self.data.applied));
                 let lags = |id| self.matched(id) < self.meta.applied && self.is_responsive(now, id);
                 let is_needed = self.is_leader() && self.others().iter().any(|one| lags(one.id));
-                let max_bytes = self.data.max_log_bytes * if is_needed { LOG_FACTOR_FOR_COPY } else { 1 };
+                let max_bytes =
+                    self.data.max_log_bytes * if is_needed { LOG_FACTOR_FOR_COPY } else { 1 };
                 self.raft.mut_store().compact(&mut self.meta, self.floor, max_bytes);
                 if before != (self.meta.applied, self.log().base()) {
                     self.write(&[]);
