@@ -139,7 +139,9 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
         (0..NODES).for_each(|node| world.after(Duration::ZERO, Event::Start(node)));
         world.start_clients();
         world.after(Duration::from_secs(1), Event::Fault { recurs: true });
-        world.run_for(FAULT_TIME)?;
+        while world.now.elapsed() < FAULT_TIME && !world.ends_during_copy() {
+            world.run_for(Duration::from_millis(50))?;
+        }
         world.recover()
     }));
     let violation = result.unwrap_or_else(|_| Err("a replica has panicked".into())).err();

@@ -3,7 +3,7 @@
 //! The receiver fetches piece after piece while the data changes, and then replays the log from the point at which the copy
 //! began. It saves its cursor now and then, so a copy resumes after a restart, also from another leader.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,9 @@ const QUICK: Duration = Duration::from_millis(250);
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(16);
 
+/// The number of timeouts in a row after which a copy may begin again.
+const MAX_TIMEOUTS: u32 = 2;
+
 /// The maximum number of pieces that wait to be written.
 const MAX_WAITING: usize = 2;
 
@@ -30,6 +33,8 @@ const MAX_WAITING: usize = 2;
 pub(super) struct Copier {
     /// The pieces that members have requested from this replica.
     pub(super) requests: VecDeque<PieceRequest>,
+    /// The `newest` of the last piece that each of them was sent.
+    pub(super) reported: BTreeMap<u64, u64>,
     /// The pieces that have arrived, each with the cursor after it.
     pub(super) pieces: VecDeque<(Bytes, Option<Vec<u8>>)>,
     /// The cursor after the last piece that is written and not flushed.
@@ -50,6 +55,8 @@ struct Fetch {
     cursor: Option<Vec<u8>>,
     size: u32,
     timeout: Duration,
+    /// The number of timeouts since the last piece.
+    timeouts: u32,
     /// The time of the open request, and the leader that it went to.
     sent: Option<(Time, u64)>,
 }
@@ -57,19 +64,23 @@ struct Fetch {
 impl Replica {
     /// Offers a copy to the members that need entries which the log no longer has.
     pub(super) fn offer_copies(&mut self, now: Time) {
-        let (floor, index) = (self.log().base(), self.data.applied());
-        let Ok(applied_term) = self.raft.raft.raft_log.term(index) else { return };
-        if self.membership.index > index {
-            return;
-        }
         for member in self.others() {
             let next = self.raft.raft.prs().get(member.id).map(|progress| progress.next_idx);
-            if next.is_some_and(|next| next <= floor.index) && self.is_responsive(now, member.id) {
-                let position = Position { term: applied_term, index };
-                let base = Base { position, membership: self.membership.clone() };
-                let term = self.raft.raft.term;
-                self.send((member.node, member.id), Body::Offer { term, base, floor });
+            if next.is_some_and(|next| next <= self.log().base().index)
+                && self.is_responsive(now, member.id)
+            {
+                self.offer_copy((member.node, member.id));
             }
+        }
+    }
+
+    fn offer_copy(&mut self, to: (NodeId, u64)) {
+        let (floor, index) = (self.log().base(), self.data.applied());
+        let Ok(applied_term) = self.raft.raft.raft_log.term(index) else { return };
+        if self.membership.index <= index {
+            let position = Position { term: applied_term, index };
+            let base = Base { position, membership: self.membership.clone() };
+            self.send(to, Body::Offer { term: self.raft.raft.term, base, floor });
         }
     }
 
@@ -91,11 +102,19 @@ impl Replica {
             return;
         }
         let log = &self.raft.raft.raft_log;
-        let has_floor = log.committed >= floor.index || log.match_term(floor.index, floor.term);
+        let has = |it: Position| log.committed >= it.index || log.match_term(it.index, it.term);
+        let (has_floor, has_base) = (has(floor), has(base.position));
+        let is_stalled =
+            self.copy.fetch.as_ref().is_some_and(|fetch| fetch.timeouts >= MAX_TIMEOUTS)
+                && base.position.index < self.needed_index();
         match &self.meta.standing {
             Standing::Member if has_floor => {
                 self.process_ready(now);
                 self.acknowledge(leader, floor.index);
+            }
+            // This leader's data is older than the pieces so far, and stays so until this replica's vote counts.
+            Standing::Copying { .. } if is_stalled && !has_base => {
+                self.enter(Standing::Copying { base, cursor: None });
             }
             Standing::Copying { base: own, .. } if own.position.index >= floor.index => {}
             _ if has_floor => {}
@@ -118,7 +137,12 @@ impl Replica {
     ) {
         // A higher index was that of an entry which was never committed.
         let needed = index.min(self.log().last().index);
-        if self.meta.standing == Standing::Member && self.data.applied() >= needed {
+        // If the previous piece came from here, the data is as new, even if a restart has left its index uncertain.
+        let is_ready =
+            self.data.applied() >= needed || self.copy.reported.get(&from.1) == Some(&index);
+        if self.is_leader() && !is_ready {
+            self.offer_copy(from);
+        } else if self.meta.standing == Standing::Member && is_ready {
             let size = size.min(MAX_PIECE) as usize;
             self.copy.requests.retain(|request| request.from != from);
             self.copy.requests.push_back(PieceRequest { from, index, cursor, size });
@@ -132,9 +156,8 @@ impl Replica {
         (effect, next): (Bytes, Option<Vec<u8>>),
         newest: u64,
     ) {
-        let Standing::Copying { base, .. } = &self.meta.standing else { return };
+        let asked = self.needed_index();
         let Some(fetch) = &mut self.copy.fetch else { return };
-        let asked = base.position.index.max(self.meta.whole_from);
         if index != asked || fetch.cursor.as_deref() != Some(cursor) {
             return;
         }
@@ -144,16 +167,22 @@ impl Replica {
             fetch.timeout = (4 * now.since(sent)).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
         }
         fetch.cursor.clone_from(&next);
+        fetch.timeouts = 0;
         self.meta.whole_from = self.meta.whole_from.max(newest);
         self.copy.pieces.push_back((effect, next));
     }
 
+    /// The index whose effect the next piece must include. It is never older than the one before it, even from another
+    /// leader.
+    fn needed_index(&self) -> u64 {
+        let Standing::Copying { base, .. } = &self.meta.standing else { return 0 };
+        base.position.index.max(self.meta.whole_from)
+    }
+
     /// Requests the next piece.
     pub(super) fn advance_copy(&mut self, now: Time) {
-        let Standing::Copying { base, cursor: Some(cursor) } = &self.meta.standing else { return };
-        // A piece is never older than the one before it, even from another leader.
-        let (index, leader) =
-            (base.position.index.max(self.meta.whole_from), self.raft.raft.leader_id);
+        let Standing::Copying { cursor: Some(cursor), .. } = &self.meta.standing else { return };
+        let (index, leader) = (self.needed_index(), self.raft.raft.leader_id);
         let Some(node) = self.leader().filter(|_| self.copy.pieces.len() < MAX_WAITING) else {
             return;
         };
@@ -161,12 +190,14 @@ impl Replica {
             cursor: Some(cursor.clone()),
             size: MIN_PIECE,
             timeout: MIN_TIMEOUT,
+            timeouts: 0,
             sent: None,
         });
         match fetch.sent {
             Some((sent, to)) if to == leader && now.since(sent) < fetch.timeout => return,
             Some(_) => {
-                (fetch.size, fetch.timeout) = (MIN_PIECE, MAX_TIMEOUT.min(2 * fetch.timeout))
+                (fetch.size, fetch.timeout) = (MIN_PIECE, MAX_TIMEOUT.min(2 * fetch.timeout));
+                fetch.timeouts = fetch.timeouts.saturating_add(1);
             }
             None => {}
         }

@@ -279,7 +279,7 @@ impl World {
                 return Ok(Worked::Failed("the disk is full".into()));
             }
             Work::Open { is_new: true } => data.flushed.clone_from(&data.values),
-            Work::Open { .. } | Work::Lead(_) => {}
+            Work::Open { .. } | Work::CaughtUp | Work::Lead(_) => {}
             Work::Apply(effects) => {
                 effects.iter().try_for_each(|(index, bytes)| self.apply(number, *index, bytes))?;
             }

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use rand::Rng as _;
+use wattle_mesh_core::consensus::Standing;
 use wattle_mesh_core::time::Time;
 
 use super::data::COLD;
-use super::node::number_of;
+use super::node::{Node, number_of};
 use super::{Checked, NODES, World};
 
 /// The time that each stage of the recovery may take.
@@ -18,6 +20,14 @@ const STEP: Duration = Duration::from_secs(2);
 const SILENCE: Duration = Duration::from_secs(40);
 
 impl World {
+    /// Whether the faults end early, so that the recovery begins with a voter that is copying the data.
+    pub(super) fn ends_during_copy(&mut self) -> bool {
+        let is_copying = |node: &Node| matches!(node.saved.meta.standing, Standing::Copying { .. });
+        self.operator.is_settled
+            && self.nodes.iter().any(is_copying)
+            && self.rng.random_ratio(1, 10)
+    }
+
     pub(super) fn recover(&mut self) -> Checked {
         (self.conditions.kinds, self.conditions.loss) = (0, 0);
         self.conditions.partitions.clear();
@@ -61,7 +71,11 @@ impl World {
             return Ok(());
         }
         self.nodes[node].is_off = true;
-        self.cut_power(node, Duration::ZERO);
+        for other in holders {
+            if other == node || self.rng.random() {
+                self.cut_power(other, Duration::ZERO);
+            }
+        }
         self.await_write("while a minority is down")?;
         self.nodes[node].is_off = false;
         Ok(())
