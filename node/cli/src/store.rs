@@ -3,6 +3,7 @@
 mod assign;
 mod backup;
 mod check;
+mod conflicts;
 mod copy;
 mod ls;
 mod mv;
@@ -40,6 +41,10 @@ pub(super) enum StoreVerb {
     /// Writes that only the missing nodes have are lost. If those nodes return, they are fenced: they set their data
     /// aside, and get a new copy. Exits with status 0 once the store serves.
     TakeOver(take_over::TakeOver),
+    /// List the keys or objects of an each-side store that were written on several sides at once.
+    ///
+    /// The latest write is kept. The others are listed until the key is written again or deleted. `--json` has whole values.
+    Conflicts(conflicts::Conflicts),
     /// Copy a store to another provider, embedded or external, and optionally switch apps to it.
     ///
     /// Apps keep using FROM meanwhile. Running the command again writes only the differences, so it updates a copy or
@@ -74,6 +79,7 @@ impl StoreVerb {
             Self::Mv(verb) => verb.run().await,
             Self::Assign(verb) => verb.run().await,
             Self::TakeOver(verb) => verb.run().await,
+            Self::Conflicts(verb) => verb.run().await,
             Self::Copy(verb) => verb.run().await,
             Self::Backup(verb) => verb.run().await,
             Self::Restore(verb) => verb.run().await,

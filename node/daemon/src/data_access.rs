@@ -1,5 +1,6 @@
 //! Serves `wattle sql`, `wattle kv` and the backups of single stores on the node that has the store, and audits them.
 
+mod conflicts;
 mod keyvalue;
 mod sql;
 mod store_backup;

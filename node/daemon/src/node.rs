@@ -396,7 +396,13 @@ impl Node {
         tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(replicas::run(self.providers.replicas().clone(), mesh.clone(), stop.clone()));
-        tasks.spawn(each_side::run(self.providers.each_side().clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(each_side::run(
+            self.providers.each_side().clone(),
+            self.stores.clone(),
+            self.known_damage.clone(),
+            mesh.clone(),
+            stop.clone(),
+        ));
         tasks.spawn(sweep_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
         tasks.spawn(messenger::run(messenger.clone(), mesh.clone(), stop.clone()));

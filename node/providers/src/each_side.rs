@@ -111,7 +111,9 @@ impl MergingStore {
     /// Deletes the replica; see [`MergeTables::erase`]. Its next writes must not repeat the dots of earlier ones.
     pub async fn erase(&self, keeps_values: bool) -> Result<()> {
         *self.writer.lock() = random();
-        self.tables.erase(keeps_values).await
+        self.tables.erase(keeps_values).await?;
+        self.changed.notify_one();
+        Ok(())
     }
 
     async fn execute(&self, request: KeyValueRequest) -> Result<KeyValueReply> {

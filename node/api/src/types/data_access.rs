@@ -19,6 +19,9 @@ pub const BACKUP_STORE_QUESTION: &str = "backup-store";
 /// The question whose arguments are a [`RestoreStep`].
 pub const RESTORE_STORE_QUESTION: &str = "restore-store";
 
+/// The question for the conflicts of an each-side store, without arguments. They arrive as [`DataLine::Conflict`].
+pub const CONFLICTS_QUESTION: &str = "store-conflicts";
+
 /// The question for the status of a provider's migrations. Its argument is the digest of their artifact.
 pub const MIGRATIONS_QUESTION: &str = "migrations";
 
@@ -115,10 +118,29 @@ pub enum DataLine {
     Upload(u64),
     /// The number of keys, databases or objects that were backed up or restored.
     Entries(u64),
+    /// One side of a conflict.
+    Conflict(ConflictingWrite),
     /// The request has succeeded.
     Done,
     /// The request has failed, for this reason.
     Failed(String),
+}
+
+/// One of several concurrent writes to a key or object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConflictingWrite {
+    /// The bucket or container.
+    pub bucket: String,
+    /// The key or object.
+    pub key: String,
+    /// Whether reads return it.
+    pub kept: bool,
+    /// The time on its writer's clock, in milliseconds since the Unix epoch.
+    pub written_ms: u64,
+    /// The size of the value or object.
+    pub bytes: u64,
+    /// The value of a key. For increments it is their sum, with a sign.
+    pub value: Option<Base64Bytes>,
 }
 
 /// An SQL value in a form that JSON keeps exactly.

@@ -1,5 +1,7 @@
 //! The changes of a replicated store that a declaration may make.
 
+use std::collections::BTreeMap;
+
 use futures::future::join_all;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::ManifestProvider;
@@ -7,6 +9,7 @@ use wattle_contracts::record::{ProviderSpec, ReplicationMode};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::{Candidate, replica_shortfalls};
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_net::View;
 
 use super::Deployer;
 use super::stores::{HomeStatus, StoreChangeError};
@@ -45,6 +48,9 @@ impl Deployer {
             _ => {}
         }
         let view = self.state.view().unwrap_or_default();
+        if next == Some(ReplicationMode::EachSide) {
+            check_data_stays_selected(&view, store, wanted)?;
+        }
         let nodes = view.nodes.values();
         let nodes: Vec<_> =
             nodes.map(|node| Candidate { node: node.id, labels: &node.about.labels }).collect();
@@ -113,4 +119,32 @@ impl Deployer {
         let asked = eligible.take(MAX_ASKED).map(|node| self.stores.may_have_data(node.id, store));
         join_all(asked).await.contains(&true)
     }
+}
+
+/// Only selected nodes exchange the data of an each-side store, so one that has it must stay selected at each site that keeps it.
+fn check_data_stays_selected(
+    view: &View,
+    store: &ComponentId,
+    wanted: &ManifestProvider,
+) -> Result<(), StoreChangeError> {
+    let mut sites = BTreeMap::<_, Vec<_>>::new();
+    for node in view.nodes.values() {
+        let labels = &node.about.labels;
+        let site = wanted.per.as_ref().map(|label| (label, labels.get(label)));
+        let has_data = node.runs.components.contains_key(store);
+        sites.entry(site).or_default().push((has_data, carries(labels, &wanted.on)));
+    }
+    for (site, nodes) in sites {
+        if nodes.contains(&(true, false))
+            && nodes.contains(&(false, true))
+            && !nodes.contains(&(true, true))
+        {
+            let site = site.and_then(|(label, value)| Some(format!(" at {label}={}", value?)));
+            return Err(StoreChangeError::LeavesData {
+                store: store.clone(),
+                site: site.unwrap_or_default(),
+            });
+        }
+    }
+    Ok(())
 }

@@ -58,6 +58,12 @@ pub(crate) enum StoreChangeError {
          replicas = 1"
     )]
     KeepsReplicas { store: ComponentId, why: String },
+    /// No node that has the data of an each-side store would be allowed to pass it on.
+    #[error(
+        "`on` of store `{store}` would select none of the nodes that have its data{site}, so nothing was changed: first \
+         select both those and the new nodes, and wait until a new one has a replica"
+    )]
+    LeavesData { store: ComponentId, site: String },
     /// The replicas would have outdated data.
     #[error(
         "store `{store}` was switched to `{to}`, which has its current data, so it can't get replicas, and nothing was \

@@ -106,7 +106,7 @@ impl StoreAdmin {
     }
 
     /// Removes the damaged data of `store`, and checks its app again.
-    async fn discard_damaged(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
+    pub(crate) async fn discard_damaged(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
         self.maintain(move |stores, is_cancelled| {
             let (name, database) = (store.to_string(), &stores.database);
             let damage =

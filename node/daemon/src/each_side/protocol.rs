@@ -1,0 +1,243 @@
+//! The calls between replicas, and the serving end of them.
+//!
+//! A replica only ever fetches changes, so no call writes to the callee's store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::merge::MergeStatus;
+use wattle_contracts::wire;
+use wattle_mesh_core::merge::{Difference, Summary, Vector};
+use wattle_mesh_net::{BodyStream, NodeStatus, Reply};
+use wattle_node_providers::each_side::Stored;
+use wattle_node_providers::error::BackendError;
+use wattle_node_providers::keyvalue::{in_parts, whole};
+use wattle_node_storage::state::MergeSnapshot;
+use wattle_runtime::CallContext;
+
+use super::replica::{LocalReplica, lock};
+use crate::peers::{call_header, contract};
+use crate::state::NodeState;
+
+/// The contract of calls between replicas.
+pub(crate) const EACH_SIDE: &str = "wattle:node/each-side";
+
+/// Timeout of a call without data.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Timeout of a call for data. It suits a slow line; a call to a node that is no longer alive ends earlier.
+const DATA_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The size of a part of a difference, and of a blob, in bytes.
+pub(super) const PART_BYTES: usize = 1 << 20;
+
+/// Maximum size of a response, in bytes. A part has at least one key, with all values of a conflict.
+const MAX_RESPONSE: usize = 256 << 20;
+
+/// Maximum number of differences that are kept for the requests of their further parts.
+const MAX_OFFERS: usize = 512;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    Status,
+    /// Asks whether the node has any data of the store.
+    Holding,
+    Greet(Summary),
+    /// Asks for the first part of the changes for a replica with this vector.
+    Pull(Vector),
+    Continue {
+        id: u64,
+        from: String,
+    },
+    /// Asks for a part of a blob.
+    Bytes {
+        stored: Stored,
+        start: u64,
+    },
+}
+
+/// The start of a response. Its data follows it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Response {
+    Status(Option<MergeStatus>),
+    Holding(Holding),
+    Summary(Summary),
+    /// A first part has its difference.
+    Part {
+        difference: Option<Difference>,
+        next: Option<String>,
+    },
+    Bytes,
+    NoBytes,
+}
+
+/// The data of a store that a node has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Holding {
+    Nothing,
+    /// Data that it may turn into a replica.
+    Unmerged,
+    Replica,
+}
+
+/// A difference that another replica is fetching, with the snapshot that it is read from.
+pub(super) struct Offer {
+    difference: Difference,
+    snapshot: MergeSnapshot,
+}
+
+/// The offer for each node, and the time at which it is dropped.
+#[derive(Default)]
+pub(super) struct Offers(BTreeMap<NodeId, (Arc<Offer>, Instant)>);
+
+impl Offers {
+    /// Drops the abandoned offers, and returns the time at which the next one is.
+    pub(super) fn prune(&mut self) -> Option<Instant> {
+        self.0.retain(|_, (_, until)| *until > Instant::now());
+        self.0.values().map(|(_, until)| *until).min()
+    }
+}
+
+pub(super) fn failed(error: impl Into<anyhow::Error>) -> CallError {
+    CallError::new(ErrorKind::Internal, format!("{:#}", error.into()))
+}
+
+pub(super) fn unexpected() -> CallError {
+    CallError::new(ErrorKind::Internal, "the other replica's response does not fit the request")
+}
+
+/// Calls the replica of `store` on `to`, and returns its response with the data.
+pub(super) async fn ask(
+    state: &NodeState,
+    to: NodeId,
+    store: &ComponentId,
+    request: &Request,
+) -> Result<(Response, Bytes), CallError> {
+    let has_data = !matches!(request, Request::Status | Request::Holding | Request::Greet(_));
+    let until = Instant::now() + if has_data { DATA_TIMEOUT } else { ANSWER_TIMEOUT };
+    let context = CallContext::new(Source::Component(store.clone()), until);
+    let header = call_header(&context, store, &contract(EACH_SIDE)?, "merge", Encoding::Message);
+    let (payload, body) = in_parts(wire::encode(request).map_err(failed)?);
+    let mesh = state.mesh_started()?;
+    let call = async {
+        let reply = mesh.call(to, header, payload, body).await?;
+        let bytes = match reply.body {
+            Some(body) => body.collect(MAX_RESPONSE).await?,
+            None => reply.payload,
+        };
+        let (response, data) = wire::decode_first(&bytes).map_err(failed)?;
+        Ok((response, bytes.slice(bytes.len() - data.len()..)))
+    };
+    let gone = async {
+        let mut view = mesh.watch_view();
+        _ = view
+            .wait_for(|view| view.node(to).is_none_or(|node| node.status != NodeStatus::Alive))
+            .await;
+    };
+    tokio::select! {
+        outcome = Box::pin(call) => outcome,
+        () = gone => Err(CallError::new(ErrorKind::Unreachable, format!("node {} is unreachable", to.short()))),
+        () = tokio::time::sleep_until(until) => Err(CallError::new(ErrorKind::Deadline, "the response is too slow")),
+    }
+}
+
+/// Answers a call of `caller`.
+pub(super) async fn serve(
+    replica: &Arc<LocalReplica>,
+    caller: NodeId,
+    payload: Bytes,
+    body: Option<BodyStream>,
+) -> Result<Reply, CallError> {
+    let plan = replica.plan();
+    let is_allowed = plan.layout.is_some() && plan.eligible.contains(&caller);
+    let refusal = || {
+        let why = format!("only nodes that {} selects may exchange its data", replica.instance);
+        CallError::new(ErrorKind::NotAllowed, why)
+    };
+    if !is_allowed && body.is_some() {
+        return Err(refusal());
+    }
+    let request = wire::decode(&whole(payload, body).await?).map_err(failed)?;
+    let (response, data) = match request {
+        Request::Status => (Response::Status(replica.status()), Bytes::new()),
+        Request::Holding => {
+            (Response::Holding(replica.holding().await.map_err(failed)?), Bytes::new())
+        }
+        _ if !is_allowed => return Err(refusal()),
+        Request::Greet(theirs) => {
+            replica.heard(caller, theirs);
+            (Response::Summary(replica.summary().map_err(failed)?), Bytes::new())
+        }
+        Request::Pull(base) => {
+            let (snapshot, id) =
+                (replica.snapshot().map_err(failed)?, SmallRng::from_os_rng().random());
+            let difference = snapshot.read(|read| Ok(read.offer(id, base)?)).map_err(failed)?;
+            part(replica, caller, Arc::new(Offer { difference, snapshot }), String::new()).await?
+        }
+        Request::Continue { id, from } => {
+            let offer = lock(&replica.offers).0.get(&caller).map(|(offer, _)| Arc::clone(offer));
+            let offer = offer.filter(|offer| offer.difference.id == id);
+            part(replica, caller, offer.context("the transfer has expired").map_err(failed)?, from)
+                .await?
+        }
+        Request::Bytes { stored, start } => {
+            let blobs = replica.blobs.as_ref().ok_or_else(unexpected)?;
+            match blobs
+                .read_bytes(stored, (start, start.saturating_add(PART_BYTES as u64 - 1)))
+                .await
+            {
+                Ok((_, data)) => {
+                    let parts: Vec<Bytes> =
+                        data.try_collect().await.map_err(|why| failed(anyhow::anyhow!(why)))?;
+                    (Response::Bytes, parts.concat().into())
+                }
+                Err(BackendError::NotFound(_) | BackendError::Damaged(_)) => {
+                    (Response::NoBytes, Bytes::new())
+                }
+                Err(error) => return Err(failed(error)),
+            }
+        }
+    };
+    let mut bytes = wire::encode(&response).map_err(failed)?;
+    bytes.extend_from_slice(&data);
+    Ok(match in_parts(bytes) {
+        (payload, Some(body)) => Reply::streaming(payload, body),
+        (payload, None) => Reply::new(payload),
+    })
+}
+
+/// Reads a part of `offer`, and keeps that while more parts follow.
+async fn part(
+    replica: &LocalReplica,
+    caller: NodeId,
+    offer: Arc<Offer>,
+    from: String,
+) -> Result<(Response, Bytes), CallError> {
+    let read = Arc::clone(&offer);
+    let read = move || read.snapshot.read(|step| step.part(&read.difference, &from, PART_BYTES));
+    let part = tokio::task::spawn_blocking(read).await.map_err(failed)?.map_err(failed)?;
+    let difference = part.from.is_empty().then(|| offer.difference.clone());
+    let offers = &mut lock(&replica.offers).0;
+    offers.remove(&caller);
+    if part.next.is_some() {
+        if offers.len() >= MAX_OFFERS {
+            return Err(CallError::new(
+                ErrorKind::Overloaded,
+                "too many replicas are fetching changes",
+            ));
+        }
+        offers.insert(caller, (offer, Instant::now() + DATA_TIMEOUT));
+        replica.wake();
+    }
+    Ok((Response::Part { difference, next: part.next }, part.rows))
+}
