@@ -10,6 +10,8 @@ mod components;
 #[cfg(test)]
 mod conformance_table;
 #[cfg(test)]
+mod each_side;
+#[cfg(test)]
 mod fault_conformance;
 #[cfg(test)]
 mod fault_proxy;

@@ -12,7 +12,7 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
 /// Replaces each occurrence of `text` in a file, in place.
-fn replace(path: &Path, text: &[u8], by: &[u8]) {
+pub(crate) fn replace(path: &Path, text: &[u8], by: &[u8]) {
     let (bytes, file) = (fs::read(path).unwrap(), File::options().write(true).open(path).unwrap());
     let places = bytes.windows(text.len()).enumerate().filter(|(_, found)| *found == text);
     let count = places.map(|(at, _)| file.write_all_at(by, at as u64).unwrap()).count();

@@ -34,6 +34,7 @@ mod databases;
 mod detours;
 mod dev;
 mod discovery;
+mod each_side;
 mod exactly_once;
 mod examples;
 mod exit_status;

@@ -1,0 +1,190 @@
+//! Stores whose replicas all accept writes, and merge.
+
+use std::ffi::OsStr;
+use std::path::Path;
+
+use serde_json::Value;
+use wattle_tests::http::{get, served};
+use wattle_tests::manifest::ManifestText;
+use wattle_tests::node::meet;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::wire::Wires;
+use wattle_tests::{TestMesh, TestNode, Up};
+
+use crate::blobs;
+use crate::damage::replace;
+
+const COUNTS: &str = "counter/counts";
+
+/// The example `app`, whose component runs on all nodes, and whose `store` has these `settings`.
+fn everywhere(app: &str, store: &str, settings: &str) -> ManifestText {
+    let (component, provider) = (format!("[component.{app}]"), format!("[provider.{store}]"));
+    let manifest = ManifestText::of_example(app);
+    let manifest = if app == "counter" { manifest.with("replicas = 1\n", "") } else { manifest };
+    manifest
+        .with(&component, &format!("{component}\nreplicas = \"all\""))
+        .with(&provider, &format!("{provider}\n{settings}"))
+}
+
+fn each_side(replicas: &str) -> String {
+    format!("replicas = {replicas}\nduring_partition = \"each-side\"")
+}
+
+/// Waits until exactly these `nodes` have a replica that serves, and all are equal.
+async fn replicas_are(nodes: &[&TestNode]) {
+    eventually("the replicas are in place", PATIENCE, async || {
+        let set = nodes[0].api("/v1/stores").await[0]["replication"].take();
+        let all = set["members"].as_array().cloned().unwrap_or_default();
+        let serves = |node: &&TestNode| {
+            all.iter()
+                .any(|one| one["node"] == node.id() && one["role"] == "replica" && one["lag"] == 0)
+        };
+        holds(all.len() == nodes.len() && nodes.iter().all(serves), set)
+    })
+    .await;
+}
+
+async fn kv(node: &TestNode, verb: &str, rest: &[&str]) -> String {
+    node.verb([&["kv", verb, COUNTS], rest].concat()).await.ok()
+}
+
+async fn visit(node: &TestNode) -> u64 {
+    served(node.http().await, "a", "/till").await.number()
+}
+
+async fn counts(node: &TestNode, expected: u64) {
+    eventually(&format!("{} counts {expected}", node.name()), PATIENCE, async || {
+        let answer = get(node.http().await, "a", "/peek/till").await;
+        holds(answer.status == 200 && answer.number() == expected, answer)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_sides_of_a_partition_write_and_merge_and_a_new_node_gets_it_all() {
+    let (mesh, wires) = (TestMesh::new().await, Wires::default());
+    let (left, right, third) = (wires.string().await, wires.string().await, wires.string().await);
+    let node = |name, wire| mesh.node(name).behind(wire).http();
+    let [a, b] = Up::start_all([node("a", &left), node("b", &right)]).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let plain = everywhere("counter", "counts", "").write(&mesh, "plain.toml").await;
+    a.apply(&plain).await.ok();
+    assert_eq!(visit(&b).await, 1);
+    kv(&a, "put", &["gone", "soon"]).await;
+    let merging = everywhere("counter", "counts", &each_side("\"all\""));
+    a.apply(&merging.write(&mesh, "merging.toml").await).await.ok();
+    replicas_are(&[&a, &b]).await;
+    assert!(a.apply(&plain).await.refused().contains("replicas = 1"));
+
+    wires.cut_off(&left);
+    assert_eq!([visit(&a).await, visit(&b).await, visit(&b).await], [2, 2, 3]);
+    kv(&a, "put", &["price", "10"]).await;
+    kv(&b, "put", &["price", "12"]).await;
+    kv(&a, "rm", &["gone"]).await;
+    wires.heal();
+    counts(&a, 4).await;
+    counts(&b, 4).await;
+
+    let c = node("c", &third).start().await;
+    assert_eq!(visit(&c).await, 5, "it never serves an empty replica");
+    replicas_are(&[&c, &a, &b]).await;
+    for node in [&a, &b, &c] {
+        assert_eq!(kv(node, "ls", &[]).await, "price\n");
+        assert_eq!(kv(node, "get", &["price"]).await.trim(), "12");
+    }
+    let listed = c.verb(["store", "conflicts", COUNTS]).await.ok();
+    let has =
+        |outcome, value| listed.lines().any(|line| line.contains(outcome) && line.ends_with(value));
+    assert!(has(" kept ", " 12") && has(" lost ", " 10"), "{listed}");
+    kv(&c, "put", &["price", "11"]).await;
+    let listed: Vec<Value> = c.verb(["store", "conflicts", COUNTS, "--json"]).await.json();
+    assert!(listed.is_empty(), "{listed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_replica_loses_no_write_and_a_damaged_one_is_repaired() {
+    let mesh = TestMesh::new().await;
+    let [mut a, mut b] = Up::start_all(["a", "b"].map(|name| mesh.node(name).http())).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let app = everywhere("counter", "counts", &each_side("2"));
+    a.apply(&app.write(&mesh, "app.toml").await).await.ok();
+    replicas_are(&[&a, &b]).await;
+    assert_eq!(visit(&b).await, 1);
+    let backup = mesh.folder().join("backup");
+    b.verb([OsStr::new("backup"), backup.as_os_str()]).await.ok();
+    assert_eq!(visit(&b).await, 2);
+    counts(&a, 2).await;
+
+    a.kill();
+    b.kill();
+    std::fs::remove_dir_all(b.data()).unwrap();
+    b.verb([OsStr::new("restore"), backup.as_os_str()]).await.ok();
+    b.restart().await;
+    assert_eq!(visit(&b).await, 2);
+    a.restart().await;
+    counts(&a, 3).await;
+    counts(&b, 3).await;
+
+    kv(&a, "put", &["note", "precious-data"]).await;
+    replicas_are(&[&a, &b]).await;
+    b.stop(PATIENCE).await;
+    replace(&b.data().join("state.redb"), b"precious-data", b"worthless-one");
+    b.restart().await;
+    eventually("it is repaired", PATIENCE, async || {
+        let check = b.verb(["store", "check", "counter"]).await;
+        holds(check.code == Some(0), check.stdout)
+    })
+    .await;
+    replicas_are(&[&b, &a]).await;
+    a.kill();
+    assert_eq!(kv(&b, "get", &["note"]).await.trim(), "precious-data");
+    assert_eq!(visit(&b).await, 4);
+}
+
+/// The files of at least `size` bytes below `folder`.
+fn large_files(folder: &Path, size: usize) -> Vec<std::path::PathBuf> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let files = entries.flat_map(|entry| match entry.metadata() {
+        Ok(found) if found.is_dir() => large_files(&entry.path(), size),
+        Ok(found) if found.len() >= size as u64 => vec![entry.path()],
+        _ => Vec::new(),
+    });
+    files.collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn blobs_reach_a_new_node_lost_bytes_are_fetched_and_a_surplus_replica_is_deleted() {
+    const SIZE: usize = 3_000_000;
+    let mesh = TestMesh::new().await;
+    let a = mesh.node("a").http().start().await;
+    a.apply(&everywhere("album", "photos", "").write(&mesh, "app.toml").await).await.ok();
+    assert_eq!(blobs::put(&a, "/old", SIZE).await, 201);
+    let apply = async |replicas| {
+        let app = everywhere("album", "photos", &each_side(replicas));
+        a.apply(&app.write(&mesh, "app.toml").await).await.ok();
+    };
+    apply("\"all\"").await;
+    let b = mesh.node("b").http().start().await;
+    b.sees_running("album/album", &[&a, &b]).await;
+    replicas_are(&[&b, &a]).await;
+    assert_eq!(blobs::get(&b, "/old").await, SIZE);
+
+    let files = |node: &TestNode| large_files(&node.data().join("providers"), SIZE);
+    std::fs::remove_file(&files(&b)[0]).unwrap();
+    served(b.http().await, "a", "/old").await;
+    assert_eq!(blobs::get(&b, "/old").await, SIZE);
+
+    assert_eq!(blobs::put(&a, "/from-a", 10).await, 201);
+    assert_eq!(blobs::put(&b, "/from-b", 0).await, 201);
+    apply("1").await;
+    eventually("one replica is left", PATIENCE, async || {
+        let left = [files(&a), files(&b)].concat();
+        holds(left.len() == 1, left)
+    })
+    .await;
+    for node in [&a, &b] {
+        for (name, size) in [("/old", SIZE), ("/from-a", 10), ("/from-b", 0)] {
+            assert_eq!(blobs::get(node, name).await, size);
+        }
+    }
+}
