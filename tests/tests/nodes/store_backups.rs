@@ -56,7 +56,8 @@ async fn each_kind_of_store_is_restored_under_another_name_into_replicas_of_anot
         other.node("b"),
     ])
     .await;
-    tokio::join!(meet(&[&front, &back], PATIENCE), meet(&[&a, &b], PATIENCE));
+    meet(&[&front, &back], PATIENCE).await;
+    meet(&[&a, &b], PATIENCE).await;
     tokio::join!(
         deploy(&mesh, &front, "old", "on = { name = \"back\" }"),
         deploy(&other, &a, "new", "replicas = 2\nduring_partition = \"majority\""),
