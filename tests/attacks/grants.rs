@@ -189,6 +189,11 @@ bytes_per_call = "100B"
     assert_eq!(rule(ask("secrets", Op::Get(key("eu/a"))).await), "bucket");
     assert_eq!(rule(ask("visits", Op::Delete(key("eu/a"))).await), "function");
     assert_eq!(rule(ask("visits", Op::DeleteMany(vec![key("eu/a")])).await), "function");
+    let swap = Op::Swap { key: key("eu/a"), expected: None, value: Vec::new() };
+    for operation in [swap, Op::Expire { key: key("eu/a"), ttl_millis: Some(1) }] {
+        assert_eq!(rule(ask("visits", operation).await), "function");
+    }
+    assert_eq!(rule(ask("visits", Op::Decrement(key("e"), 1)).await), "key-prefix");
     assert_eq!(rule(ask("visits", Op::Set(key("eu/b"), vec![0; 200])).await), "bytes-per-call");
     let keys = ask("visits", Op::ListKeys(None)).await.unwrap();
     assert_eq!(keys, KeyValueReply::Keys(vec![key("eu/a")], None));
