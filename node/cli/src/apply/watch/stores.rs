@@ -1,6 +1,6 @@
 //! Waiting until the stores of an app serve: each has its home, or all the replicas for which nodes exist.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::Result;
 use wattle_contracts::id::LabelSelector;
