@@ -19,6 +19,7 @@ mod pace;
 mod receive;
 mod record_replicator;
 mod relays;
+mod replicas;
 mod requests;
 mod scheduler;
 mod serve;
@@ -36,7 +37,7 @@ use std::sync::Arc;
 use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::message::{Group, MessageId};
-use wattle_contracts::record::{RecordBody, RecordKey};
+use wattle_contracts::record::{RecordBody, RecordKey, StoreInstance};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::grants::Meters;
@@ -57,6 +58,7 @@ use crate::wasm::{Guests, StoreServer};
 pub(crate) use calls::Calling;
 pub(crate) use frame::{SimFrame, answer_size};
 pub(crate) use homes::WitnessMessage;
+pub(crate) use replicas::{Lineages, ReplicaFrame};
 pub(crate) use requests::Asking;
 pub use requests::OutsideHost;
 pub use settings::{Behaviour, Fidelity, GossipBy, Settings};
@@ -126,6 +128,7 @@ pub(crate) enum Payload {
     Gossip(Arc<StandInMessage>),
     Call(Box<SimFrame>),
     Witness(Box<WitnessMessage>),
+    Replica(Box<ReplicaFrame>),
 }
 
 /// The continuation of a disk write.
@@ -133,10 +136,18 @@ pub(crate) enum Payload {
 pub(crate) enum Then {
     Nothing,
     Records,
-    Kept { sequence: u64, groups: Vec<Group> },
+    Kept {
+        sequence: u64,
+        groups: Vec<Group>,
+    },
     Settled(Vec<messages::Settling>),
-    Handled { delivery: u64, message: MessageId },
+    Handled {
+        delivery: u64,
+        message: MessageId,
+    },
     Stored(u64),
+    /// A write of a replica's log, with the number of the replica's load and its own.
+    Logged(Box<StoreInstance>, u64, u64),
 }
 
 /// The reason for a wake-up.
@@ -163,6 +174,7 @@ pub(crate) enum Wake {
     Measure,
     Backlog,
     Homes,
+    Replica(Box<StoreInstance>),
     /// The relays of outboxes in databases are due.
     Relays,
 }
@@ -211,6 +223,7 @@ pub(crate) struct Machine {
     /// The peers' wire versions, in a mesh that began with several versions.
     mixed: Option<versions::Mixed>,
     stores: StoreServer,
+    replicas: replicas::SimReplicas,
     guests: Option<Box<Guests<guests::Ends>>>,
     /// Whether state that other parts depend on has changed since the last check.
     changed: bool,
@@ -230,6 +243,7 @@ pub(crate) struct Identity {
     pub(crate) known_peers: Option<Arc<BTreeSet<NodeId>>>,
     /// Its wire version, in a mesh that began with several versions.
     pub(crate) reads: Option<u16>,
+    pub(crate) lineages: Lineages,
 }
 
 impl Machine {
@@ -240,7 +254,8 @@ impl Machine {
         hints: &[String],
         cx: &mut Cx<'_>,
     ) -> Self {
-        let Identity { id, key, members, numbers, labels, cell, known_peers, reads } = identity;
+        let Identity { id, key, members, numbers, labels, cell, known_peers, reads, lineages } =
+            identity;
         let (kept, tick) = (cx.disk, settings.timing.tick);
         let first = cx.now.plus(cx.rng.up_to(tick));
         let node = MeshNode::new(
@@ -290,6 +305,7 @@ impl Machine {
             homes: homes::Homes::new(id),
             mixed: reads.map(|reads| versions::Mixed::load(reads, kept)),
             stores: StoreServer::start(kept.stores()),
+            replicas: replicas::SimReplicas::new(lineages),
             guests: None,
             changed: true,
             pace: pace::SimPace::default(),
@@ -297,6 +313,7 @@ impl Machine {
             settings,
         };
         machine.load_records(cx);
+        machine.load_groups(cx);
         for address in hints {
             machine.node.add_hint(
                 cx.now,
@@ -342,6 +359,7 @@ impl Machine {
             Wake::Backlog => self.sample_backlog(cx),
             Wake::Relays => self.step_relays(true, cx),
             Wake::Homes => self.step_homes(cx),
+            Wake::Replica(instance) => self.replica_due(&instance, cx),
         }
         self.settle(cx);
     }
@@ -367,6 +385,7 @@ impl Machine {
             }
             Payload::Control(_) => {}
             Payload::Witness(message) => self.on_witness_message(from, *message, cx),
+            Payload::Replica(frame) => self.on_replica_frame(frame, cx),
             Payload::Call(frame) => self.on_frame(from, connection, *frame, cx),
         }
         self.settle(cx);
@@ -376,6 +395,9 @@ impl Machine {
     pub(crate) fn written(&mut self, then: Then, is_done: bool, cx: &mut Cx<'_>) {
         match then {
             Then::Nothing => {}
+            Then::Logged(instance, load, number) => {
+                self.log_written(&instance, (load, number), is_done, cx)
+            }
             Then::Records => self.records_written(is_done, cx),
             Then::Kept { sequence, groups } => self.message_kept(sequence, groups, is_done, cx),
             Then::Settled(settled) => self.messages_settled(settled, is_done, cx),
@@ -405,6 +427,7 @@ impl Machine {
         self.perform_outputs(cx);
         while self.may_reconcile(cx) {
             self.changed = false;
+            self.step_replicas(cx);
             self.reconcile(cx);
             self.step_calls(cx);
             self.step_messages(cx);

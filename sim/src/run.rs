@@ -13,7 +13,7 @@ use wattle_mesh_core::time::Time;
 
 use self::active_faults::ActiveFaults;
 use self::record::Recorder;
-pub use self::record::{Line, MeshSample, SingleResponse, StatusChange};
+pub use self::record::{Leader, Line, MeshSample, SingleResponse, StatusChange};
 use self::timeline::{Act, Timeline};
 use crate::machine::{Fidelity, Settings};
 use crate::mutant::Mutant;
@@ -76,6 +76,9 @@ pub struct RunOutcome {
     pub placements: BTreeMap<Duration, Vec<Vec<ComponentId>>>,
     /// Number of runs of each timer on each node.
     pub timers: BTreeMap<String, BTreeMap<String, u64>>,
+    /// The first leaders of each store in `majority` mode, in order.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub leaders: BTreeMap<String, Vec<Leader>>,
     /// The apps whose new version has failed, each with the reason.
     pub failed_updates: BTreeMap<String, String>,
     /// Periodic samples of the mesh's state.
@@ -394,6 +397,7 @@ impl<'a> Run<'a> {
             single_responses: self.recorder.single_responses,
             placements: self.recorder.placements,
             timers: self.recorder.timers,
+            leaders: self.recorder.leaders,
             failed_updates: self.recorder.failed_updates,
             samples: self.recorder.samples,
             status_changes: self.recorder.status_changes,

@@ -46,7 +46,7 @@ pub use self::plan::{CallPlan, NodePlan};
 pub use self::request::RequestPlan;
 use self::slots::Slots;
 use crate::machine::{
-    Calling, Cx, Effect, Fidelity, Identity, Machine, Payload, Settings, Then, Wake,
+    Calling, Cx, Effect, Fidelity, Identity, Lineages, Machine, Payload, Settings, Then, Wake,
 };
 use crate::mutant::Mutant;
 use crate::queue::Queue;
@@ -123,6 +123,8 @@ struct SimulatedNode {
     members: Arc<BTreeSet<NodeId>>,
     /// The newest wire version that the node reads from its next start.
     reads: u16,
+    /// The data of the mesh's stores in `majority` mode.
+    lineages: Lineages,
     clocks: Clocks,
     disk: Disk,
     /// The duration of a disk write.
@@ -184,6 +186,7 @@ impl SimulatedMesh {
         let ids: Vec<NodeId> = keys.iter().map(|key| NodeId::from_bytes(key.public())).collect();
         let id = |number: &usize| ids.get(*number).copied();
         let members: Arc<BTreeSet<NodeId>> = Arc::new(ids.iter().copied().collect());
+        let lineages = Lineages::default();
         let node = |(plan, key): (&NodePlan, &Arc<SigningKey>)| {
             let known_peers =
                 plan.known_peers.as_ref().map(|all| all.iter().filter_map(id).collect());
@@ -197,6 +200,7 @@ impl SimulatedMesh {
                 known_peers: known_peers.map(Arc::new),
                 members: Arc::clone(&members),
                 reads: plan.reads.unwrap_or(wire::NEWEST),
+                lineages: lineages.clone(),
                 clocks: Clocks::right(),
                 disk: Disk::default(),
                 disk_takes: Duration::from_millis(2),
@@ -490,6 +494,7 @@ impl SimulatedMesh {
             cell: node.cell.clone(),
             known_peers: node.known_peers.clone(),
             reads: is_mixed.then_some(node.reads),
+            lineages: node.lineages.clone(),
         }
     }
 }

@@ -22,7 +22,9 @@ pub use self::code::{Code, CodeError};
 pub(crate) use self::guests::{GuestOutput, Guests, Job};
 pub(crate) use self::host_call_queue::QueuedPublication;
 pub use self::possible::Impossible;
-pub(crate) use self::store::server::{DiskStores, StoreServer, StoreStep, migration_status};
+pub(crate) use self::store::disk::DiskStores;
+pub(crate) use self::store::merging::Changes;
+pub(crate) use self::store::server::{StoreServer, StoreStep, migration_status};
 pub use self::store::{
     MigrationRefusal, SimulatedSchema, SimulatedStore, StoreCall, StoreContext, StoreFactory,
     StoreReply, StoreRequest, StoreResponse,

@@ -300,6 +300,13 @@ fn outcome_text(outcome: &RunOutcome, took: Duration) -> String {
         text += &format!("the new version of {app} has failed: {why}\n");
     }
     let name = |node: usize| outcome.nodes.get(node).map_or("?", String::as_str);
+    for (store, leaders) in &outcome.leaders {
+        let seconds = |micros: u64| micros as f64 / 1e6;
+        let led = leaders
+            .iter()
+            .map(|it| format!("{} from {:.1} s", name(it.node), seconds(it.at_micros)));
+        text += &format!("store {store} was led by {}\n", led.collect::<Vec<_>>().join(", "));
+    }
     let at = |micros: u64| format!("{:>12.3} s", micros as f64 / 1e6);
     for breach in outcome.verdicts.iter().flat_map(|verdict| &verdict.breaches) {
         text += &format!("\n{}  {}: {}", at(breach.at_micros), breach.oracle, breach.text);

@@ -1,6 +1,7 @@
 //! Calls that begin here, from the choice of their link to their end. Drives [`Invocation`] and [`Retry`].
 
 mod choice;
+mod replicated;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,6 +72,8 @@ enum CallPhase {
     /// The link allows repeats. The error is that of the last attempt.
     Repeating(Invocation, Option<CallError>),
     Retrying(Retry),
+    /// The target is a replicated store.
+    Replicated(replicated::Following),
 }
 
 impl Calls {
@@ -109,6 +112,10 @@ impl Machine {
         let hedge = options.hedge_millis.map(|millis| Duration::from_millis(millis.into()));
         let (mut phase, mut options) = (CallPhase::First, options);
         let to = match self.serving_node(&route.target, &options) {
+            _ if self.replication_of(&route.target).is_some() => {
+                phase = CallPhase::Replicated(Default::default());
+                None
+            }
             ServingNode::Local => Some(Ok(self.me)),
             ServingNode::Remote(RemoteNode::Home(node) | RemoteNode::Pinned(node)) => {
                 options = LinkOptions::ONCE;
@@ -153,7 +160,8 @@ impl Machine {
             if let CallPhase::Repeating(call, _) = &mut outgoing.phase {
                 call.check_silence(cx.now, |node| self.node.is_silent(*node));
             }
-            if cx.now < outgoing.wakes && outgoing.wakes != Time::NEVER {
+            let polls = matches!(outgoing.phase, CallPhase::Replicated(_));
+            if cx.now < outgoing.wakes && outgoing.wakes != Time::NEVER && !polls {
                 outgoing.wake_at(cx.now, *id, cx);
             }
         }
@@ -177,6 +185,7 @@ impl Machine {
         *wakes = Time::NEVER;
         match phase {
             CallPhase::First => {}
+            &mut CallPhase::Replicated(state) => self.advance_replicated(id, state, cx),
             CallPhase::Repeating(call, failed) => match call.next(now, budgets.of(target)) {
                 Step::Wait(until) if is_timed => outgoing.wake_at(until, id, cx),
                 Step::Wait(_) => {}
@@ -292,6 +301,9 @@ impl Machine {
                 }
             }
             (_, Ok(results), _) => return self.end_call(id, Ok(results), cx),
+            (CallPhase::Replicated(_), Err(error), Some(by)) => {
+                return self.replica_failed(id, by, &error, cx);
+            }
             (CallPhase::Retrying(retry), Err(error), Some(by)) => retry.handle_failure(by, error),
             (_, Err(error), _) => return self.retry_call(id, error, by, cx),
         }

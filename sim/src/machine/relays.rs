@@ -6,7 +6,6 @@ use std::time::Duration;
 use rand::Rng as _;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlOperation, SqlReply, SqlRequest};
-use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::outbox::{OutboxWriter, RELAY_INTERVAL, Relay, RelayedMessage};
 
 use super::{Cx, Machine, Wake};
@@ -40,7 +39,7 @@ impl Machine {
         if self.settings.code.is_none() || self.is_stopping() {
             return;
         }
-        let is_served = |store: &ComponentId| matches!(self.desired.target(store), Ok(Target::Provider(spec)) if spec.node == Some(self.me));
+        let is_served = |store: &ComponentId| self.serves_store(store);
         let stores: BTreeSet<_> = Relay::stores(&self.desired).filter(is_served).collect();
         let mut before = std::mem::take(&mut self.relays.running);
         for store in stores {

@@ -71,6 +71,7 @@ impl Machine {
     /// Whether this node answers calls of `target`: it runs it, or holds it.
     pub(super) fn serves_here(&self, target: &ComponentId) -> bool {
         self.desired.call_target(target).is_ok_and(|target| match target.provider {
+            Some(spec) if spec.kind.is_stateful() => self.serves_store(target.id),
             Some(spec) => routing::provides(spec, self.me, self.node.labels(self.me)),
             None => self.runs(target.id),
         })
@@ -96,7 +97,11 @@ impl Machine {
         };
         let actions = reconciler.reconcile(cx.now, &inputs);
         self.perform_reconcile_actions(actions, cx);
-        let holdings = NodeHoldings { unavailable: self.home_problems(), ..Default::default() };
+        let holdings = NodeHoldings {
+            stores: self.announced_stores(),
+            unavailable: self.home_problems(),
+            ..Default::default()
+        };
         let mut runs = self.scheduler.replicas.announcement(self.me, &self.desired, holdings);
         if self.is_broken(Mutant::HideFailedStarts) {
             runs.failing.clear();

@@ -230,15 +230,21 @@ impl Machine {
         self.request(Whose::Relayed { connection, id, passing }, to, header, body, cx);
     }
 
-    /// Executes a call that is authorized, for a target that is served here.
-    pub(super) fn execute(
+    /// Refuses a call that was not processed, because its store is served elsewhere.
+    pub(super) fn refuse(&mut self, answers: Whom, header: &CallHeader, cx: &mut Cx<'_>) {
+        let CallError { kind, message, .. } = self.not_running(header);
+        self.reply_to(answers, Err(CallError::unprocessed(kind, message)), cx);
+    }
+
+    /// Begins to execute a call of a target that is served here, and returns the number of the execution.
+    pub(super) fn begin_execution(
         &mut self,
         answers: Whom,
         header: &CallHeader,
         call: u64,
         input: &Input,
         cx: &mut Cx<'_>,
-    ) {
+    ) -> u64 {
         let target = header.route.target.clone();
         self.serving.next += 1;
         let (id, result) = (self.serving.next, Ok(CallResults::default()));
@@ -248,6 +254,7 @@ impl Machine {
         if !self.begin_guest(id, header, input, cx) {
             self.make_up(id, header, cx);
         }
+        id
     }
 
     /// Simulates a stub component with its configured duration and failure rate.
@@ -261,6 +268,10 @@ impl Machine {
         };
         self.set_result(id, result);
         cx.wake(cx.now.plus(takes), Wake::Serve(id));
+    }
+
+    pub(super) fn result_of(&self, id: u64) -> Option<Result<CallResults, ErrorKind>> {
+        self.serving.executing.get(&id).map(|executing| executing.result.clone())
     }
 
     pub(super) fn set_result(&mut self, id: u64, result: Result<CallResults, ErrorKind>) {
@@ -282,14 +293,31 @@ impl Machine {
 
     /// Completes an execution.
     pub(super) fn executed(&mut self, id: u64, cx: &mut Cx<'_>) {
-        let Some(Executing { answers, result, .. }) = self.serving.executing.remove(&id) else {
-            return;
-        };
+        if let Some(Executing { answers, result, .. }) = self.serving.executing.remove(&id) {
+            self.answer(answers, result, cx);
+        }
+    }
+
+    pub(super) fn answer(
+        &mut self,
+        answers: Whom,
+        result: Result<CallResults, ErrorKind>,
+        cx: &mut Cx<'_>,
+    ) {
         let result = result.map_err(|kind| CallError::new(kind, "")).map(|results| {
             // A stub's results get a typical size.
             let bytes = if results.is_empty() { 64 } else { results.len() };
             ResponseBody::Done { bytes, results }
         });
+        self.reply_to(answers, result, cx);
+    }
+
+    fn reply_to(
+        &mut self,
+        answers: Whom,
+        result: Result<ResponseBody, CallError>,
+        cx: &mut Cx<'_>,
+    ) {
         match answers {
             Whom::Own(attempt) => self.attempt_ended(attempt, result, cx),
             Whom::Peer { connection, id } => self.respond(connection, id, result, cx),

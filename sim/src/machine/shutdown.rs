@@ -15,6 +15,9 @@ use crate::mutant::Mutant;
 /// The default of `wattle up --drain`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The time that the leaders of stores get to hand over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Interval at which the end of local work, and of the connections, is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -43,6 +46,7 @@ impl Machine {
             None => {
                 self.shutdown = Some(Shutdown { begun, stage, restarts: false });
                 cx.wake(begun, Wake::Shutdown);
+                self.stop_groups(cx);
             }
         }
     }
@@ -75,7 +79,8 @@ impl Machine {
             ShutdownStage::LocalWork => {
                 let is_busy = self.calls.has_requests()
                     || !self.receiving.is_idle()
-                    || !self.timers.is_idle();
+                    || !self.timers.is_idle()
+                    || (self.can_hand_over() && elapsed < HANDOVER_TIMEOUT);
                 if !is_busy || elapsed >= local_work_timeout(DRAIN_TIMEOUT) {
                     self.node.stop_dialling();
                     let trips = self.node.everybody().filter_map(|id| self.node.round_trip(id));

@@ -12,6 +12,7 @@ use crate::wasm::{StoreContext, StoreStep};
 impl Machine {
     pub(super) fn perform_store_step(&mut self, serve: u64, step: StoreStep, cx: &mut Cx<'_>) {
         match step {
+            StoreStep::Execute => self.resume_store(serve, false, cx),
             StoreStep::Flush => {
                 cx.out.push(Effect::Write { ops: vec![Op::Store], then: Then::Stored(serve) });
             }
@@ -40,5 +41,6 @@ impl Machine {
         if let Some(step) = self.stores.resume(serve, is_disk_full, context) {
             self.perform_store_step(serve, step, cx);
         }
+        self.spread_writes(cx);
     }
 }

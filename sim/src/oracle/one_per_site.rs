@@ -40,7 +40,7 @@ impl Oracle for OnePerSite {
         for declared in &scene.scenario.apps {
             let is_due = scene.is_calm_for(within) && now.elapsed() >= declared.at + within;
             for (name, spec) in &declared.app.providers {
-                if spec.per.is_some() && spec.kind.is_stateful() {
+                if spec.per.is_some() && spec.is_elected() {
                     let store = ComponentId::new(declared.app.name.clone(), name.clone());
                     self.check(scene, &store, spec, is_due);
                 }

@@ -19,6 +19,9 @@ const MAX_REPORTED_LINES: usize = 60;
 /// Maximum number of status changes kept.
 const MAX_STATUS_CHANGES: usize = 20_000;
 
+/// Maximum number of leaders kept for each store.
+const MAX_LEADERS: usize = 100;
+
 /// An entry of the timeline.
 #[derive(Debug, Clone, Serialize)]
 pub struct Line {
@@ -66,6 +69,15 @@ pub struct StatusChange {
     pub stands: &'static str,
 }
 
+/// The start of a node's leadership of a store.
+#[derive(Debug, Clone, Serialize)]
+pub struct Leader {
+    /// The time, in virtual microseconds since the run began.
+    pub at_micros: u64,
+    /// The node.
+    pub node: usize,
+}
+
 /// The response to a request that is made once.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct SingleResponse {
@@ -87,6 +99,8 @@ pub(super) struct Recorder {
     pub(super) placements: BTreeMap<Duration, Vec<Vec<ComponentId>>>,
     /// By timer and node.
     pub(super) timers: BTreeMap<String, BTreeMap<String, u64>>,
+    /// By store.
+    pub(super) leaders: BTreeMap<String, Vec<Leader>>,
     /// By app, as seen by the last node to observe it.
     pub(super) failed_updates: BTreeMap<String, String>,
     /// The nodes that have seen an app's update fail. A success on any other is that of another site.
@@ -135,6 +149,12 @@ impl Recorder {
                     }
                 }
             },
+            SimEvent::Leads(store) => {
+                let leaders = self.leaders.entry(store.to_string().replace('`', "")).or_default();
+                if leaders.len() < MAX_LEADERS {
+                    leaders.push(Leader { at_micros: micros(event.at), node: event.node });
+                }
+            }
             SimEvent::Fault(_) => counts.refused += 1,
             SimEvent::Stands { of, to } => {
                 if let Some(of) =

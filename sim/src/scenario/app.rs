@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeValueName, PublisherKey};
 use wattle_contracts::manifest::{Manifest, UsesError, read_limited};
-use wattle_contracts::record::{App, ComponentSpec, ProviderKind, ProviderSpec, ReplicaRange};
+use wattle_contracts::record::{
+    App, ComponentSpec, ProviderKind, ProviderSpec, ReplicaRange, ReplicationMode,
+};
 use wattle_mesh_core::placement::{Candidate, choose_home};
 
 use crate::simulated_mesh::{NodePlan, SimulatedMesh};
@@ -99,7 +101,9 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
             kind if kind.is_blob_store() => ProviderKind::embedded(kind.contract()).unwrap_or(kind),
             kind => kind,
         };
-        let node = if kind.is_stateful() && provider.per.is_none() {
+        let mode = provider.replication.as_ref().map(|replication| replication.mode);
+        let has_home = provider.per.is_none() && mode != Some(ReplicationMode::EachSide);
+        let node = if kind.is_stateful() && has_home {
             Some(
                 choose_home(&id, &provider.on, &candidates)
                     .ok_or_else(|| AppError::NoHome(id.clone()))?,

@@ -12,6 +12,8 @@ use rand::Rng;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::{AppName, NodeId, Subject};
 use wattle_contracts::message::Group;
+use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::consensus::{DiskWrite, Saved};
 use wattle_mesh_core::outbox::{OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage};
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_core::rollout::KeptVersions;
@@ -69,6 +71,8 @@ pub enum Op {
     Sites(Vec<u8>),
     /// A write of a store, which applies it when the flush has ended.
     Store,
+    /// A change of a replica's log.
+    Log(Box<StoreInstance>, Box<DiskWrite>),
 }
 
 /// The durable contents of a node's disk.
@@ -85,6 +89,7 @@ pub struct DiskContents {
     versions: Versions,
     app_versions: BTreeMap<AppName, KeptVersions>,
     stores: DiskStores,
+    replicas: BTreeMap<StoreInstance, Saved>,
     bodies: BTreeMap<u64, Arc<[u8]>>,
 }
 
@@ -226,6 +231,11 @@ impl DiskContents {
         &self.stores
     }
 
+    /// The logs of its replicas of stores in `majority` mode.
+    pub(crate) fn replicas(&self) -> &BTreeMap<StoreInstance, Saved> {
+        &self.replicas
+    }
+
     /// Whether a message waits for a group here, or is parked.
     pub fn holds(&self, sequence: u64, group: &Group) -> bool {
         let message = self.messages.get(&sequence);
@@ -258,6 +268,7 @@ impl DiskContents {
             Op::Body(sequence, body) => _ = self.bodies.insert(sequence, body),
             Op::Sites(sites) => self.sites = sites,
             Op::Store => {}
+            Op::Log(instance, write) => self.replicas.entry(*instance).or_default().apply(*write),
         }
     }
 

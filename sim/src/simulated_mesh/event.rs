@@ -5,7 +5,7 @@ use std::fmt;
 use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{AppName, ComponentId, Digest, NodeId};
 use wattle_contracts::message::{Group, MessageId};
-use wattle_contracts::record::{RecordKey, Version};
+use wattle_contracts::record::{RecordKey, StoreInstance, Version};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::rollout::Outcome;
@@ -189,6 +189,8 @@ pub enum SimEvent {
         /// The outcome.
         outcome: Outcome,
     },
+    /// A node begins to serve a store in `majority` mode.
+    Leads(StoreInstance),
     /// Input that no honest node sends was refused.
     Fault(String),
     /// A fault of the scenario begins.
@@ -261,6 +263,7 @@ impl fmt::Display for SimEvent {
                     write!(f, "stops the update of {app}: {}", failure.why)
                 }
             },
+            Self::Leads(store) => write!(f, "leads {store}"),
             Self::Fault(what) => write!(f, "refuses {what}"),
             Self::Begins(what) => write!(f, "begins: {what}"),
             Self::Ends(what) => write!(f, "is over: {what}"),

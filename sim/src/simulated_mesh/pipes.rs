@@ -126,7 +126,7 @@ impl SimulatedMesh {
         let mut at = now.plus(transit.takes + slow);
         // QUIC never duplicates or reorders calls. Control messages suffer both here, which is harsher than
         // QUIC, and the state machines must tolerate it.
-        let is_control = !matches!(payload, Payload::Call(_));
+        let is_control = !matches!(payload, Payload::Call(_) | Payload::Replica(_));
         if transit.in_order || !is_control {
             at = at.max(end.last);
             end.last = at;
@@ -317,7 +317,7 @@ impl SimulatedMesh {
         let kind = match payload {
             Payload::Control(Control::Records(_)) => &mut traffic.records,
             Payload::Gossip(_) | Payload::Control(Control::Gossip(_)) => &mut traffic.gossip,
-            Payload::Call(_) => &mut traffic.calls,
+            Payload::Call(_) | Payload::Replica(_) => &mut traffic.calls,
             Payload::Control(_) | Payload::Witness(_) => &mut traffic.other,
         };
         *kind += bytes as u64;
@@ -335,6 +335,7 @@ impl Payload {
             Payload::Control(control) => wire::encode(control),
             Payload::Gossip(message) => wire::encode(&**message),
             Payload::Witness(message) => wire::encode(&**message),
+            Payload::Replica(frame) => wire::encode(&**frame),
             Payload::Call(frame) => match &**frame {
                 SimFrame::Request { id, header, body } => {
                     let CallHeader { time_left, trace, route, hops, relay } = header;

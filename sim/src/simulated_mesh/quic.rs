@@ -147,7 +147,7 @@ impl SimulatedMesh {
     pub(super) fn quic_send(&mut self, number: usize, id: u64, payload: Payload) {
         let bytes = self.account(number, id, &payload);
         let lane = match payload {
-            Payload::Call(_) => Lane::Calls,
+            Payload::Call(_) | Payload::Replica(_) => Lane::Calls,
             _ => Lane::Control,
         };
         let frame = match payload {

@@ -187,6 +187,11 @@ impl SimulatedMesh {
         self.number_of(app.providers.get(&store.name)?.node?)
     }
 
+    /// Whether a node serves a store now: as its home, its leader, or a replica in `each-side` mode.
+    pub fn serves_store(&self, number: usize, store: &ComponentId) -> bool {
+        self.machine(number).is_some_and(|machine| machine.serves_store(store))
+    }
+
     /// Whether a node can't start the version of a component that the others adopted while it was unreachable.
     pub fn is_left_behind(&self, number: usize, component: &ComponentId) -> bool {
         self.machine(number).is_some_and(|machine| machine.is_left_behind(component))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{ComponentId, LocalName};
-use wattle_contracts::record::{App, LinkSpec, ProviderKind};
+use wattle_contracts::record::{App, LinkSpec, ProviderKind, ReplicationMode};
 use wattle_runtime::LoadError;
 
 use super::StoreFactory;
@@ -117,6 +117,13 @@ pub(super) fn unsimulated_store(
             )
         });
     };
+    if kind.is_blob_store()
+        && app.providers.get(to)?.replication_mode() == Some(ReplicationMode::EachSide)
+    {
+        return Some(format!(
+            "it uses `{to}`, and a blob store in each-side mode can't be simulated"
+        ));
+    }
     let ProviderKind::Backend(backend) = kind else { return None };
     if !(kind.is_sql() || kind.is_blob_store()) || stores(kind).is_some() {
         return None;

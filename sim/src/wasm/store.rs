@@ -5,7 +5,9 @@
 //! supplies them as [`SimulatedStore`]s.
 
 pub(super) mod client;
+pub(super) mod disk;
 mod key_value;
+pub(super) mod merging;
 pub(super) mod server;
 
 use std::sync::Arc;

@@ -103,3 +103,18 @@ fn the_trace_is_the_same_on_another_thread() {
     assert!(one.is_good());
     assert_eq!((one.trace, one.events), (other.trace, other.events));
 }
+
+#[test]
+fn a_rehearsal_with_stubs_shows_the_failover_of_a_store_and_the_loss_of_its_majority() {
+    let (_, path) = library().into_iter().find(|(name, _)| name == "replicated-stores").unwrap();
+    let outcome = with_seed(&Scenario::load(&path).unwrap(), 1);
+    let north = &outcome.leaders["chain/numbers of cell=north"];
+    assert!(north.iter().any(|leader| leader.node != north[0].node), "{north:?}");
+    // The calls that have failed by a time.
+    let failed = |seconds| {
+        let sample = outcome.samples.iter().find(|sample| sample.at_seconds >= seconds).unwrap();
+        sample.calls - sample.answered
+    };
+    assert!(failed(145) <= failed(45) + 3, "{:?}", outcome.samples);
+    assert!(failed(180) >= failed(145) + 4, "{:?}", outcome.samples);
+}

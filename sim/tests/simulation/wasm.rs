@@ -1,6 +1,7 @@
 //! Real components in virtual time. They are those of `tests/guests`: `cargo xtask guests`.
 
 mod http_requests;
+mod replicas;
 mod updates;
 
 use std::path::Path;

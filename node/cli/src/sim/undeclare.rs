@@ -71,14 +71,16 @@ fn file_of(
     PathBuf::from(format!("{}.wasm", id.name))
 }
 
-/// A store stays where it is: its home is named by the labels that only that node carries.
+/// A store without replicas stays where it is: its home is named by the labels that only that node carries.
 fn provider_on(
     id: &ComponentId,
     spec: &ProviderSpec,
     around: &Around<'_>,
     notes: &mut Vec<String>,
 ) -> LabelSelector {
-    let Some(home) = spec.node else { return spec.on.clone() };
+    let Some(home) = spec.node.filter(|_| spec.replication.is_none()) else {
+        return spec.on.clone();
+    };
     let Some(labels) = around.nodes.get(&home) else {
         notes.push(format!(
             "`{id}` is kept on {}, which has left; here another node keeps it",

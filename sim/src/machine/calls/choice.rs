@@ -68,7 +68,7 @@ impl Machine {
         let link = link.map_err(|error| error.kind)?;
         let target = self.desired.target(&link.to).map_err(|error| error.kind)?;
         if let (Target::Provider(spec), Request::Store(_)) = (&target, &request)
-            && let Some(home) = spec.node
+            && let Some(home) = spec.node.filter(|_| spec.replication.is_none())
         {
             self.selector().check_home(link, home).map_err(|error| error.kind)?;
         }

@@ -34,6 +34,15 @@ impl SimulatedStore for SimulatedKeyValue {
 }
 
 impl SimulatedKeyValue {
+    /// Sets or deletes a key.
+    pub(super) fn put(&mut self, (bucket, key): (&str, &str), value: Option<StoredValue>) {
+        let values = self.0.entry(bucket.into()).or_default();
+        match value {
+            Some(value) => values.insert(key.into(), value),
+            None => values.remove(key),
+        };
+    }
+
     fn handle(&mut self, request: KeyValueRequest, now_millis: u64) -> KeyValueReply {
         if let Err(why) = request.check() {
             return KeyValueReply::Failed(why.to_string());

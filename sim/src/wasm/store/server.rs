@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallError, ErrorKind};
@@ -17,6 +17,7 @@ use wattle_mesh_core::time::Time;
 use wattle_runtime::{Actor, CallContext};
 
 use super::client::{collect, stream_of};
+use super::disk::{DiskStores, StoreKey};
 use super::key_value::SimulatedKeyValue;
 use super::{
     SimulatedSchema, SimulatedStore, StoreCall, StoreContext, StoreReply, StoreRequest,
@@ -34,29 +35,12 @@ const LOCK_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The contract in the key of an SQL store.
 const SQL_CONTRACT: &str = "wattle:sql";
 
-/// A provider and its contract. An update may give the same name to another kind of store.
-type StoreKey = (ComponentId, String);
-
-/// The stores on one disk. Clones share them.
-#[derive(Clone, Default)]
-pub(crate) struct DiskStores(Arc<Mutex<BTreeMap<StoreKey, Box<dyn SimulatedStore>>>>);
-
-impl DiskStores {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<StoreKey, Box<dyn SimulatedStore>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl std::fmt::Debug for DiskStores {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_set().entries(self.lock().keys()).finish()
-    }
-}
-
 /// The requests that a running node is serving, by their ids.
 #[derive(Debug)]
 pub(crate) struct StoreServer {
     stores: DiskStores,
+    /// The data of the stores in `majority` mode that the node leads.
+    mounted: BTreeMap<ComponentId, DiskStores>,
     pending: BTreeMap<u64, PendingRequest>,
 }
 
@@ -73,6 +57,8 @@ struct PendingRequest {
 /// The next step of a request.
 #[derive(Debug)]
 pub(crate) enum StoreStep {
+    /// [Resume](StoreServer::resume) the request at once.
+    Execute,
     /// Flush the disk, then [resume](StoreServer::resume) the request.
     Flush,
     /// Resume the request after this delay.
@@ -84,8 +70,37 @@ pub(crate) enum StoreStep {
 impl StoreServer {
     /// Starts serving the stores of a disk.
     pub(crate) fn start(stores: &DiskStores) -> Self {
-        stores.lock().values_mut().for_each(|store| store.restart());
-        Self { stores: stores.clone(), pending: BTreeMap::new() }
+        stores.restart();
+        Self { stores: stores.clone(), mounted: BTreeMap::new(), pending: BTreeMap::new() }
+    }
+
+    /// Serves `provider` from `data` instead of the disk.
+    pub(crate) fn mount(&mut self, provider: &ComponentId, data: &DiskStores) {
+        data.restart();
+        self.mounted.insert(provider.clone(), data.clone());
+    }
+
+    /// Ends that. Drops the provider's pending requests, and returns their ids.
+    pub(crate) fn unmount(&mut self, provider: &ComponentId) -> Vec<u64> {
+        self.mounted.remove(provider);
+        let dropped = self.pending.extract_if(.., |_, request| request.store.0 == *provider);
+        dropped.map(|(id, _)| id).collect()
+    }
+
+    /// Whether the request `id` has not been executed yet.
+    pub(crate) fn is_pending(&self, id: u64) -> bool {
+        self.pending.contains_key(&id)
+    }
+
+    /// Whether `request` changes the store. The first one creates it.
+    pub(crate) fn is_write(&self, provider: &ComponentId, request: &StoreRequest) -> bool {
+        let data = self.data_of(provider).lock();
+        let store = data.stores.iter().find(|((id, _), _)| id == provider);
+        store.is_none_or(|(_, store)| store.is_write(request))
+    }
+
+    fn data_of(&self, provider: &ComponentId) -> &DiskStores {
+        self.mounted.get(provider).unwrap_or(&self.stores)
     }
 
     /// Accepts the request `id`, which has from `arrived` until `deadline`. The first request of a provider creates its store.
@@ -98,7 +113,7 @@ impl StoreServer {
         code: &Code,
     ) -> StoreStep {
         let key = (provider.clone(), kind.contract().to_owned());
-        let is_write = match self.stores.lock().entry(key.clone()) {
+        let is_write = match self.data_of(provider).lock().stores.entry(key.clone()) {
             Entry::Occupied(store) => store.get().is_write(&call.request),
             Entry::Vacant(entry) if kind.is_key_value() => {
                 entry.insert(Box::<SimulatedKeyValue>::default()).is_write(&call.request)
@@ -112,13 +127,23 @@ impl StoreServer {
             id,
             PendingRequest { store: key, call: Arc::clone(call), schema, arrived, deadline },
         );
-        if is_write { StoreStep::Flush } else { StoreStep::Resume(Duration::ZERO) }
+        match is_write {
+            // The replicas have written it already.
+            _ if self.mounted.contains_key(provider) => StoreStep::Execute,
+            true => StoreStep::Flush,
+            false => StoreStep::Resume(Duration::ZERO),
+        }
     }
 
     /// The names of the SQL databases that `provider` has on this disk.
     pub(crate) fn databases(&self, provider: &ComponentId) -> Vec<String> {
         let key = (provider.clone(), SQL_CONTRACT.to_owned());
-        self.stores.lock().get(&key).map(|store| store.databases()).unwrap_or_default()
+        self.data_of(provider)
+            .lock()
+            .stores
+            .get(&key)
+            .map(|store| store.databases())
+            .unwrap_or_default()
     }
 
     /// Executes a statement of the node's own at once. Returns `None` if it waits for a lock.
@@ -129,7 +154,8 @@ impl StoreServer {
         context: &StoreContext<'_>,
     ) -> Option<SqlReply> {
         let key = (provider.clone(), SQL_CONTRACT.to_owned());
-        let response = self.stores.lock().get_mut(&key)?.execute(call, context)?;
+        let response =
+            self.data_of(provider).lock().stores.get_mut(&key)?.execute(call, context)?;
         let StoreReply::Sql(reply) = response.reply else { return None };
         Some(reply)
     }
@@ -147,8 +173,9 @@ impl StoreServer {
         }
         context.waited = context.now.since(pending.arrived);
         context.time_left = pending.deadline.since(context.now);
-        let mut stores = self.stores.lock();
-        let store = stores.get_mut(&pending.store)?;
+        let data = self.data_of(&pending.store.0).clone();
+        let mut data = data.lock();
+        let store = data.stores.get_mut(&pending.store)?;
         if is_disk_full {
             // A commit that fails ends its transaction.
             let mut call = StoreCall::clone(&pending.call);

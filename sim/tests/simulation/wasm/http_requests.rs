@@ -8,20 +8,26 @@ use super::*;
 
 /// The response that an external client received, and its latency.
 #[derive(Debug, PartialEq, Eq)]
-struct Got {
-    status: u16,
+pub(super) struct Got {
+    pub(super) status: u16,
     body: Digest,
     micros: u128,
 }
 
 impl Got {
-    fn is(&self, status: u16, body: impl AsRef<[u8]>) -> bool {
+    pub(super) fn is(&self, status: u16, body: impl AsRef<[u8]>) -> bool {
         (self.status, self.body) == (status, Digest::of(body.as_ref()))
     }
 }
 
 /// Sends a request to a node's gateway, with a timeout of ten seconds.
-fn ask(mesh: &mut SimulatedMesh, node: usize, method: &str, target: &str, body: &[u8]) -> Got {
+pub(super) fn ask(
+    mesh: &mut SimulatedMesh,
+    node: usize,
+    method: &str,
+    target: &str,
+    body: &[u8],
+) -> Got {
     let uri = format!("http://shop.example{target}");
     let request = Request::builder().method(method).uri(uri).body(body.to_vec()).unwrap();
     let plan = RequestPlan::new(&request, Duration::from_secs(10)).unwrap();
