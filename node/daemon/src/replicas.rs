@@ -5,6 +5,7 @@ mod group;
 mod inbound;
 mod locate;
 mod reconcile;
+mod room;
 mod task;
 mod transport;
 mod work;

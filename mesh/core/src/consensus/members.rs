@@ -85,6 +85,18 @@ impl Replica {
         self.members.reconsider();
     }
 
+    /// Passes the leadership to the member `to`, if that is a current voter. For reasons that only the driver knows.
+    pub fn step_down_for(&mut self, now: Time, to: u64) {
+        let is_able =
+            self.others().iter().any(|one| one.id == to && one.is_voter && !one.is_tiebreaker)
+                && self.matched(to) + MAX_LAG >= self.committed
+                && self.matched(to) >= self.log().base().index;
+        if self.is_leader() && is_able && !self.tenure.is_handing_over() {
+            self.wake(now);
+            self.hand_over(now, Some(to));
+        }
+    }
+
     pub(super) fn handle_join(&mut self, now: Time, (node, id): (NodeId, u64)) {
         let is_valid = id != 0 && self.membership.get(id).is_none();
         if let Some(invitation) = &mut self.members.invitation

@@ -27,6 +27,8 @@ pub(super) enum Command {
     Verify,
     Detach,
     Stop,
+    /// Pass the leadership to the member with this Raft id.
+    HandOver(u64),
     TakeOver(oneshot::Sender<Result<(), TakeOverError>>),
 }
 

@@ -74,7 +74,9 @@ impl ReplicaHost {
     fn local_status(&self, instance: &StoreInstance) -> Option<ReplicaStatus> {
         let group = self.group(instance)?;
         group.offer(Command::Wake);
-        group.with(|shared| shared.status.clone())
+        let mut status = group.with(|shared| shared.status.clone())?;
+        self.report_room(&mut status);
+        Some(status)
     }
 
     async fn receive(

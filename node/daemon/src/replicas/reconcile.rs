@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::consensus::ReplicaState;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
@@ -28,6 +29,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Runs the replicas until `stop`.
 pub(crate) async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
     host.all().iter().for_each(|group| task::spawn(&host, group));
+    let watcher = Arc::clone(&host);
+    let _room = AbortOnDropHandle::new(tokio::spawn(async move { watcher.watch_room().await }));
     let (mut records, mut views, mut pace) = (mesh.watch_records(), mesh.watch_view(), Pace::new());
     loop {
         records.mark_unchanged();

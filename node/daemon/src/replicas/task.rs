@@ -193,6 +193,7 @@ impl<'a> Task<'a> {
             Command::Verify => replica.verify(now),
             Command::Detach => replica.detach(),
             Command::Stop => replica.stop(now),
+            Command::HandOver(to) => replica.step_down_for(now, to),
             Command::TakeOver(done) => _ = done.send(replica.take_over(now, wall())),
         }
     }

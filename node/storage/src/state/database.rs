@@ -156,6 +156,11 @@ impl Database {
         self.inner.reserve.check(bytes)
     }
 
+    /// The bytes of component data that may still be stored; `None` if the free space is unknown.
+    pub(crate) fn room(&self) -> Option<u64> {
+        self.inner.reserve.left()
+    }
+
     /// Reports that `bytes` of component data were deleted, which frees space for as many.
     pub(crate) fn deleted(&self, bytes: u64) {
         self.inner.reserve.deleted(bytes);

@@ -122,6 +122,11 @@ impl ReplicaLogs {
         }
     }
 
+    /// The bytes that may still be stored; `None` if the free space is unknown.
+    pub fn room(&self) -> Option<u64> {
+        self.database.room()
+    }
+
     /// Deletes the log and the metadata of a replica.
     pub async fn delete(&self, storage: &ComponentId) -> Result<()> {
         let (first, end) = (format!("{storage}\0"), format!("{storage}\x01"));
