@@ -103,15 +103,6 @@ impl Locator {
 
 impl ReplicaHost {
     /// The node that serves `store` at this node's site. Waits for one, at most `until` then.
-    pub(crate) async fn locate(
-        self: &Arc<Self>,
-        store: &ComponentId,
-        until: Instant,
-    ) -> Result<NodeId, CallError> {
-        self.leader(store, until).await.map(|leader| leader.node)
-    }
-
-    /// The same, with the leader's term.
     pub(crate) async fn leader(
         self: &Arc<Self>,
         store: &ComponentId,
@@ -141,7 +132,7 @@ impl ReplicaHost {
         Err(CallError::unprocessed(ErrorKind::Unreachable, message))
     }
 
-    /// Completes once `store` is known to have a later leader than `leader`. For a call that waits for that one's response.
+    /// Completes once `store` is known to have another leader than `node`. For a call that waits for that one's response.
     pub(crate) async fn succeeded(self: &Arc<Self>, store: &ComponentId, node: NodeId) {
         sleep(OVERDUE).await;
         let mut known = self.search(store, &self.locators.of(store));

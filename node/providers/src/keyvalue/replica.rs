@@ -165,3 +165,6 @@ impl Machine for Replica {
         self.0.rows.release();
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,122 @@
+//! Key-value replicas behind a log that the test controls.
+
+use futures::FutureExt as _;
+use tokio::sync::mpsc::UnboundedReceiver;
+use wattle_contracts::provider::KeyValueOperation as Op;
+use wattle_mesh_core::consensus::RequestTag;
+use wattle_node_storage::state::Database;
+
+use super::*;
+use crate::keyvalue::{Attempt, AttemptOutcome, Store};
+use crate::replication::Request;
+
+struct Fixture {
+    tables: KeyValueTables,
+    _folder: tempfile::TempDir,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let database = Database::open(&folder.path().join("state.redb")).unwrap();
+        Self { tables: KeyValueTables::new(database), _folder: folder }
+    }
+
+    async fn replica(&self, name: &str) -> Arc<dyn Machine> {
+        let machine = replica(self.tables.clone(), &name.parse().unwrap());
+        machine.open(true).await.unwrap();
+        machine
+    }
+}
+
+async fn lead(machine: &dyn Machine, start: u64) -> (Arc<dyn Store>, UnboundedReceiver<Request>) {
+    let (tenure, requests) = Tenure::new(start);
+    let Service::KeyValue(store) = machine.lead(tenure).await.unwrap() else { panic!() };
+    (store, requests)
+}
+
+fn request(operation: Op) -> KeyValueRequest {
+    KeyValueRequest { bucket: "b".into(), operation }
+}
+
+fn attempt(id: u128, after: u64, is_retry: bool) -> Attempt {
+    Attempt { tag: RequestTag { id, after }, is_retry }
+}
+
+/// Runs `call`, and lets its one request to the log succeed. Returns its result and its effect.
+async fn commit<T>(
+    call: impl Future<Output = T>,
+    log: &mut UnboundedReceiver<Request>,
+) -> (T, Option<Bytes>) {
+    tokio::join!(call, async {
+        let Request { effect, done } = log.recv().await.unwrap();
+        done.send(()).unwrap();
+        effect
+    })
+}
+
+#[tokio::test]
+async fn a_write_that_is_retried_at_the_next_leader_takes_effect_once() {
+    let fixture = Fixture::new();
+    let (first, second) = (fixture.replica("a/one").await, fixture.replica("a/two").await);
+    let add = || request(Op::Increment("n".into(), 5));
+
+    let (store, mut log) = lead(&*first, 1).await;
+    let mut call = store.handle_once(add(), attempt(7, 1, false));
+    assert!((&mut call).now_or_never().is_none(), "no reply leaves before the commit");
+    let effect = log.recv().await.unwrap().effect.unwrap();
+    assert_eq!(call.await, AttemptOutcome::Deposed);
+
+    second.apply(vec![(2, effect)]).await.unwrap();
+    let (store, mut log) = lead(&*second, 3).await;
+    let (again, effect) = commit(store.handle_once(add(), attempt(7, 1, true)), &mut log).await;
+    assert_eq!((again, effect), (AttemptOutcome::Reply(KeyValueReply::Number(5), 3), None));
+    let (other, _) = commit(store.handle_once(add(), attempt(8, 1, true)), &mut log).await;
+    assert_eq!(other, AttemptOutcome::Reply(KeyValueReply::Number(10), 3));
+    // This replica has not seen the entries up to 1.
+    assert_eq!(store.handle_once(add(), attempt(9, 0, true)).await, AttemptOutcome::Forgotten(3));
+}
+
+#[tokio::test]
+async fn proposals_count_for_later_requests_and_are_forgotten_with_the_tenure() {
+    let fixture = Fixture::new();
+    let machine = fixture.replica("a/one").await;
+    let (store, mut log) = lead(&*machine, 1).await;
+    let set = |value: &str| store.handle(request(Op::Set("k".into(), value.into())));
+    let (_, old) = commit(set("old"), &mut log).await;
+    commit(set("new"), &mut log).await;
+    machine.apply(vec![(2, old.unwrap())]).await.unwrap();
+    let (read, _) = commit(store.handle(request(Op::Get("k".into()))), &mut log).await;
+    assert_eq!(read, KeyValueReply::Value(Some("new".into())));
+
+    drop(log);
+    machine.follow().await.unwrap();
+    assert!(matches!(set("late").await, KeyValueReply::Failed(_)));
+    let (store, mut log) = lead(&*machine, 3).await;
+    let (read, _) = commit(store.handle(request(Op::Get("k".into()))), &mut log).await;
+    assert_eq!(read, KeyValueReply::Value(Some("old".into())));
+}
+
+#[tokio::test]
+async fn a_copy_has_the_data_of_the_embedded_store_which_takes_writes_only_after_the_release() {
+    let (fixture, name) = (Fixture::new(), "a/one".parse().unwrap());
+    let embedded = |operation| fixture.tables.handle(&name, request(operation));
+    let pairs = (0..100).map(|n| (format!("k{n}"), vec![n; 50])).collect();
+    embedded(Op::SetMany(pairs)).await.unwrap();
+    embedded(Op::Expire { key: "k1".into(), ttl_millis: Some(1 << 30) }).await.unwrap();
+    let (source, copy) = (fixture.replica("a/one").await, fixture.replica("a/two").await);
+    assert!(matches!(embedded(Op::Delete("k2".into())).await, Ok(KeyValueReply::Failed(_))));
+
+    let (mut cursor, mut pieces) = (Some(Vec::new()), 0);
+    while let Some(at) = cursor {
+        let Piece { effect, next } = source.read(at, 1000).await.unwrap();
+        copy.apply(vec![(0, effect)]).await.unwrap();
+        (cursor, pieces) = (next, pieces + 1);
+    }
+    let whole = source.read(Vec::new(), usize::MAX).await.unwrap();
+    assert!(pieces > 5 && Effect::decode(&whole.effect).unwrap().changes.len() == 100);
+    assert_eq!(copy.read(Vec::new(), usize::MAX).await.unwrap(), whole);
+
+    source.release();
+    assert_eq!(embedded(Op::Delete("k2".into())).await.unwrap(), KeyValueReply::Done);
+}
