@@ -26,6 +26,9 @@ const HTTP: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOS
 /// The time after which a client gives up a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The timeout of a call. It also ends a transaction whose node was lost, which blocks the database until then.
+const CALL_TIMEOUT: &str = "3s";
+
 const DISK_MIB: u64 = 96;
 
 /// The nodes come first, so that they end before their disks.
@@ -58,7 +61,7 @@ impl Cluster {
         };
         let nodes = Up::start_all([0, 1, 2].map(up)).await;
         meet(&nodes.each_ref(), RECOVERY).await;
-        nodes[0].apply(&manifest(&mesh, "replicas = 3").await).await.ok();
+        nodes[0].apply(&manifest(&mesh, "replicas = 3", CALL_TIMEOUT).await).await.ok();
         let mut cluster = Self { nodes, disks, clocks, places, network, mesh };
         cluster.is_whole("the start").await;
         cluster
@@ -112,10 +115,11 @@ impl Cluster {
 }
 
 /// The app, with `replication` as the settings of both stores.
-pub(super) async fn manifest(mesh: &TestMesh, replication: &str) -> PathBuf {
+pub(super) async fn manifest(mesh: &TestMesh, replication: &str, timeout: &str) -> PathBuf {
     let text = format!(
         "app = \"teller\"\n\
          [component.teller]\nwasm = \"teller.wasm\"\nreplicas = \"all\"\nuses = [\"keys\", \"bank\"]\n\
+         limits = {{ time = \"{timeout}\" }}\n\
          [provider.keys]\ncontract = \"wasi:keyvalue\"\n{replication}\n\
          [provider.bank]\ncontract = \"wattle:sql\"\n{replication}\n\
          [[http]]\ncomponent = \"teller\"\n"

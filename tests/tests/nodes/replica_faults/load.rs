@@ -102,21 +102,30 @@ impl Load {
 
     /// Sends an increment `times` times, and records it once. No client overwrites its key, and with it the evidence.
     pub(super) async fn add_to_witness(&self, times: usize) {
-        let (shared, mut sum) = (&self.shared, None);
-        let called = shared.now();
-        for _ in 0..times {
-            let text = shared.patient().get(&format!("/add/{}/7", shared.key(WITNESS))).await;
-            sum = Some(text.unwrap().parse().unwrap());
+        let shared = &self.shared;
+        // Each attempt has its own delta, so that one with an unknown outcome can't explain a repetition.
+        'attempts: for delta in (0..10).map(|attempt| 10_i64.pow(attempt)) {
+            let (called, mut sum) = (shared.now(), None);
+            for _ in 0..times {
+                let path = format!("/add/{}/{delta}", shared.key(WITNESS));
+                let Ok(text) = shared.gateways[0].get(&path).await else {
+                    let unknown = Step::Add { delta, sum: None };
+                    (0..times).for_each(|_| shared.record().history.add(WITNESS, unknown, called, None));
+                    continue 'attempts;
+                };
+                sum = Some(text.parse().unwrap());
+            }
+            let returned = Some(shared.now());
+            return shared.record().history.add(WITNESS, Step::Add { delta, sum }, called, returned);
         }
-        let step = Step::Add { delta: 7, sum };
-        shared.record().history.add(WITNESS, step, called, Some(shared.now()));
+        panic!("the witness can't be written");
     }
 
     /// Sends a transfer twice, and records it once.
     pub(super) async fn transfer_twice(&self) {
         let id = self.shared.record().bank.begin(Transfer { from: 0, to: 1, amount: 1 });
         for _ in 0..2 {
-            insist(&self.shared.patient(), &format!("/transfer/{id}/0/1/1")).await;
+            insist(&self.shared.gateways[0], &format!("/transfer/{id}/0/1/1")).await;
         }
     }
 
@@ -213,10 +222,6 @@ impl Shared {
         gateway.get(&format!("/transfer/{id}/{from}/{to}/{amount}")).await?;
         self.record().bank.acknowledge(id);
         Ok(true)
-    }
-
-    fn patient(&self) -> Gateway {
-        Gateway { timeout: RECOVERY, ..self.gateways[0].clone() }
     }
 
     fn key(&self, key: usize) -> String {

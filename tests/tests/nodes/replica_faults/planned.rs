@@ -40,7 +40,7 @@ async fn gets_voters(node: &TestNode, count: usize) {
 async fn a_graceful_stop_of_the_leader_fails_no_request() {
     let mesh = TestMesh::new().await;
     let mut nodes = start(&mesh).await;
-    nodes[0].apply(&manifest(&mesh, "replicas = 3").await).await.ok();
+    nodes[0].apply(&manifest(&mesh, "replicas = 3", "30s").await).await.ok();
     for store in 0..2 {
         gets_voters(&nodes[0], 3).await;
         let leader = leaders(&nodes[0], &nodes).await[store];
@@ -55,7 +55,7 @@ async fn a_graceful_stop_of_the_leader_fails_no_request() {
 async fn a_store_goes_from_one_replica_to_three_and_back_while_it_serves() {
     let mesh = TestMesh::new().await;
     let nodes = start(&mesh).await;
-    let apply = async |settings| nodes[0].apply(&manifest(&mesh, settings).await).await.ok();
+    let apply = async |settings| nodes[0].apply(&manifest(&mesh, settings, "30s").await).await.ok();
     apply("").await;
     let load = load(nodes.iter()).await;
     for (settings, voters) in [("replicas = 3", 3), ("replicas = 1", 1)] {
