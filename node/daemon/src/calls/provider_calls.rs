@@ -255,6 +255,13 @@ impl CallRouter {
     ) -> Result<Reply, CallError> {
         let provider = &header.route.target;
         match &spec.kind {
+            // Only the leader admits new requests. Open transactions go on, since the first leader waits for them.
+            kind @ ProviderKind::Backend(backend)
+                if kind.is_sql() && self.providers.mode_of(provider).is_some() =>
+            {
+                let server = LocalProvider::Backend(backend);
+                self.serve_databases(authorized, server, header, payload, body).await
+            }
             kind if kind.is_sql() => {
                 let server = LocalProvider::Backend(self.providers.served_backend(provider, spec)?);
                 self.serve_databases(authorized, server, header, payload, body).await

@@ -43,12 +43,12 @@ impl<B: BackendSource> ServedDatabases<'_, B> {
             database: database.clone(),
         };
         let done = async {
-            let databases = self.open(provider, local).await?;
-            let (databases, transactions) = (Managed(&*databases), self.transactions);
+            // An open transaction needs no backend: it may end while its store is handed to a replica.
+            let (databases, transactions) = (self.open(provider, local), self.transactions);
             match operation {
-                Op::Run(statement) => databases.run(&database, statement).await,
+                Op::Run(statement) => Managed(&*databases.await?).run(&database, statement).await,
                 Op::Begin => {
-                    let begun = databases.begin(&database).await?;
+                    let begun = Managed(&*databases.await?).begin(&database).await?;
                     let until = until.min(Instant::now() + MAX_TRANSACTION_TIME);
                     let transaction = transactions.insert(owner, begun, until)?;
                     Ok(SqlReply::Begun { node: self.node, transaction })
