@@ -10,6 +10,7 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::id::PublisherKey;
 use wattle_contracts::key::SigningKey;
+use wattle_node_api::Client;
 use wattle_node_local::data_dir::write_private;
 
 use super::app;
@@ -28,6 +29,9 @@ const RECEIPTS: u64 = 10;
 
 /// Number of sales on the small and on the large side of the partition.
 const SALES: (u64, u64) = (7, 12);
+
+/// The pause between two sales at a till.
+const SALE_PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) struct Story {
     begun: Instant,
@@ -61,9 +65,7 @@ impl Story {
         if kept {
             self.keep().await?;
         }
-        for node in &mut self.nodes {
-            node.stop().await?;
-        }
+        futures::future::try_join_all(self.nodes.iter_mut().map(DemoNode::stop)).await?;
         self.nodes.clear();
         self.folder.take().map_or(Ok(()), TempDir::close)?;
         self.say("stopped the tills and removed their folders. No request failed.");
@@ -92,6 +94,8 @@ impl Story {
     /// Returns the index of the node that leads the receipt numbers.
     async fn apply(&mut self, manifest: &Path) -> Result<usize> {
         apply::send(&self.node(0)?.client(), manifest, Changes::default()).await?;
+        // Notes about upgrades don't concern a mesh that lives for seconds.
+        Client::notices().clear();
         let leader = self.wait_for_replicas().await?;
         self.say("applied the app: each till runs it, and has a replica of its two stores");
         self.say("  receipt numbers: replicas = 3, so each number is drawn once");
@@ -258,7 +262,7 @@ async fn sell(till: SocketAddr, count: u64) -> Result<()> {
             total == expected,
             "expected a total of {expected} during the partition, got {total}"
         );
-        sleep(PAUSE).await;
+        sleep(SALE_PAUSE).await;
     }
     Ok(())
 }

@@ -110,13 +110,19 @@ impl Load {
                 let path = format!("/add/{}/{delta}", shared.key(WITNESS));
                 let Ok(text) = shared.gateways[0].get(&path).await else {
                     let unknown = Step::Add { delta, sum: None };
-                    (0..times).for_each(|_| shared.record().history.add(WITNESS, unknown, called, None));
+                    (0..times)
+                        .for_each(|_| shared.record().history.add(WITNESS, unknown, called, None));
                     continue 'attempts;
                 };
                 sum = Some(text.parse().unwrap());
             }
             let returned = Some(shared.now());
-            return shared.record().history.add(WITNESS, Step::Add { delta, sum }, called, returned);
+            return shared.record().history.add(
+                WITNESS,
+                Step::Add { delta, sum },
+                called,
+                returned,
+            );
         }
         panic!("the witness can't be written");
     }
