@@ -76,7 +76,9 @@ impl Backup {
                 DataLine::Value(Base64Bytes(part)) => {
                     draft.write_all(&part).with_context(failed)?;
                     size += part.len() as u64;
-                    progress.tell(|| format!("{} received", bytes(size)));
+                    if size > PART_BYTES {
+                        progress.tell(|| format!("{} received", bytes(size)));
+                    }
                 }
                 DataLine::Entries(count) => entries = count,
                 _ => {}
@@ -122,7 +124,9 @@ impl Restore {
             sent += data.0.len() as u64;
             let step = self.step(RestoreStep::Part { upload, data }).await;
             step.inspect_err(|_| progress.end()).context("nothing was restored")?;
-            progress.tell(|| format!("{} of {} sent", bytes(sent), bytes(size)));
+            if sent < size {
+                progress.tell(|| format!("{} of {} sent", bytes(sent), bytes(size)));
+            }
         }
         progress.end();
         let entries = self.step(RestoreStep::Finish { upload, digest }).await?;
