@@ -17,7 +17,7 @@ use bindings::exports::wattle::bench::client::Guest;
 use bindings::wasi::clocks::monotonic_clock;
 use bindings::wasi::keyvalue::batch;
 use bindings::wasi::keyvalue::store::{self, Bucket};
-use bindings::wattle::sql::database::{Connection, Transaction, Value};
+use bindings::wattle::sql::database::{Connection, Error, Transaction, Value};
 
 lean::stand!();
 
@@ -65,7 +65,12 @@ impl Guest for Client {
             if statements == 1 {
                 return database.execute(insert, &row).map(drop).map_err(said);
             }
-            let transaction = database.begin().map_err(said)?;
+            let transaction = loop {
+                match database.begin() {
+                    Err(Error::Busy(_)) => {}
+                    begun => break begun.map_err(said)?,
+                }
+            };
             for _ in 0..statements {
                 transaction.execute(insert, &row).map_err(said)?;
             }
