@@ -119,6 +119,7 @@ async fn expiry_does_not_lose_increments_and_an_expired_key_is_deleted_everywher
         merge(&a, &b).await;
         assert_eq!((get(&*b, "hits").await, head(&b).floor.total()), (None, expected_floor));
     }
+    b.write(0, |replica| replica.clean(None, u64::MAX)).await.unwrap();
     assert!(b.tables().snapshot().unwrap().read(|replica| replica.keys("")).unwrap().is_empty());
 }
 

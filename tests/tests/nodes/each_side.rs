@@ -187,4 +187,17 @@ async fn blobs_reach_a_new_node_lost_bytes_are_fetched_and_a_surplus_replica_is_
             assert_eq!(blobs::get(node, name).await, size);
         }
     }
+
+    // The other node must not start an empty store while the only replica is down.
+    let [mut holder, mut other] = if files(&a).is_empty() { [b, a] } else { [a, b] };
+    holder.stop(PATIENCE).await;
+    other.stop(PATIENCE).await;
+    other.restart().await;
+    eventually("it waits for the data", PATIENCE, async || {
+        let status = other.verb(["status", "album"]).await.stdout;
+        holds(status.contains("waits for a node that has the data"), status)
+    })
+    .await;
+    holder.restart().await;
+    served(other.http().await, "a", "/from-a").await;
 }

@@ -1,5 +1,6 @@
 //! The beginning and the end of a replica: creating a store, adopting an unreplicated one, retiring, and starting over.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -52,6 +53,11 @@ impl LocalReplica {
         plan: &Plan,
         layout: &Layout,
     ) -> Result<bool> {
+        // The view forgets what a node has announced when it stops, or when this one restarts.
+        let tables = self.store.tables();
+        if !plan.holders.is_empty() && tables.holders()? != plan.holders {
+            tables.set_holders(&plan.holders).await?;
+        }
         match head.map(|head| head.stage) {
             Some(Stage::Ready) => {}
             Some(Stage::Erasing) => {
@@ -188,8 +194,11 @@ impl LocalReplica {
         if layout.has_holder || (self.state.uptime() < SETTLE_TIME && !is_only_member()) {
             return false;
         }
-        let asked: Vec<_> =
-            plan.witnesses.iter().map(|node| self.ask(*node, &Request::Holding)).collect();
+        let Ok(holders) = self.store.tables().holders() else { return false };
+        let mut witnesses: BTreeSet<_> = holders.into_iter().map(|node| mesh.present(node)).collect();
+        witnesses.retain(|node| !mesh.rights().is_revoked(*node));
+        witnesses.extend(&plan.witnesses);
+        let asked: Vec<_> = witnesses.into_iter().map(|node| self.ask(node, &Request::Holding)).collect();
         join_all(asked).await.into_iter().all(|response| {
             matches!(response, Ok((Response::Holding(theirs), _)) if theirs == Holding::Nothing || theirs == own)
         })

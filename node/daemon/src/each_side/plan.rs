@@ -21,6 +21,8 @@ pub(super) struct Plan {
     pub(super) eligible: BTreeSet<NodeId>,
     /// The homes that the store had before it was replicated, unless they are revoked.
     pub(super) former_homes: BTreeSet<NodeId>,
+    /// Some other nodes that have announced a replica.
+    pub(super) holders: BTreeSet<NodeId>,
     /// Other nodes that may have the data without having announced it yet.
     pub(super) witnesses: BTreeSet<NodeId>,
     /// Whether a check has found damage in the local data.
@@ -60,7 +62,9 @@ impl Plan {
             former_homes.filter(|home| !rights.is_revoked(*home)).collect();
         let alive = eligible.iter().filter(|one| one.is_alive).map(|one| one.node);
         let witnesses = alive.take(MAX_WITNESSES).chain(former_homes.iter().copied());
+        let holders = eligible.iter().filter(|one| one.serves && one.node != me);
         Self {
+            holders: holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
             layout: replication.map(|it| Layout::new(&instance.store, it, me, &eligible)),
             witnesses: witnesses.filter(|node| *node != me).collect(),
             eligible: eligible.iter().map(|one| one.node).collect(),

@@ -26,8 +26,11 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Minimum time between two repairs, and between two searches for missing blobs that have found none.
 const REPAIR_PAUSE: Duration = Duration::from_secs(30);
 
-/// The time for which a replica can be without data, or its pulls can fail, before that is reported.
+/// The time for which pulls can fail before that is reported.
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The time for which a chosen node can have neither data nor a source of it before that is reported.
+const DATA_PATIENCE: Duration = Duration::from_secs(4);
 
 /// Keeps `replica` in line with its plan and its peers.
 pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
@@ -283,7 +286,7 @@ impl Task {
             _ if is_stranded => Some("`on` no longer selects this node, which has writes that no other replica has: select it again".into()),
             _ if self.missing > 0 => Some(format!("no reachable replica has the bytes of {} objects: write or delete them", self.missing)),
             (Some((since, why)), _) if since.elapsed() > PATIENCE => Some(why.clone()),
-            (_, Some(since)) if since.elapsed() > PATIENCE && peers.is_empty() => {
+            (_, Some(since)) if since.elapsed() > DATA_PATIENCE && peers.is_empty() && head.stage != Stage::Adopting => {
                 Some("this replica waits for a node that has the data: start that node, or revoke it if it is lost".into())
             }
             _ => None,

@@ -115,6 +115,10 @@ impl KeyValueTables {
         self.guard.load(&self.database)?;
         let mut count = 0;
         for store in self.bulk_read(Self::stores_with_expired_keys).await? {
+            // Its replicas delete expired keys together, and a refused write would still sync the disk.
+            if self.guard.is_replicated(&store) {
+                continue;
+            }
             match self.sweep_store(store.clone()).await {
                 Ok(deleted) => count += deleted,
                 Err(error) => {

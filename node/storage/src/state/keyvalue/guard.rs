@@ -169,6 +169,10 @@ impl Guard {
         _ = if is_replicated { replicated.insert(store.into()) } else { replicated.remove(store) };
     }
 
+    pub(super) fn is_replicated(&self, store: &str) -> bool {
+        self.state.lock().replicated.contains(store)
+    }
+
     pub(super) fn is_leaving(&self, store: &str) -> bool {
         self.state.lock().leaving.contains_key(store)
     }

@@ -2,9 +2,11 @@
 //!
 //! The value of each key is also kept where an unreplicated store has it, and reads use only that.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, Error, Result};
 use redb::{ReadOnlyTable, ReadableTable, TableDefinition, WriteTransaction};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::StoredValue;
 use wattle_contracts::wire;
 use wattle_mesh_core::merge::{Changes, Head, Replica, Stage, Table, name_of, split_name};
@@ -20,6 +22,9 @@ pub(in crate::state) const MERGING: TableDefinition<'_, &str, &[u8]> =
 
 /// Maximum number of rows that one write deletes.
 const PART_ROWS: usize = 8_192;
+
+/// The name of the row with the nodes that were last known to have a replica.
+const HOLDERS: &str = "holders";
 
 /// One step of a replica on this node.
 pub type MergeStep<'a> = Replica<'a, MergeRows<'a>>;
@@ -123,6 +128,23 @@ impl MergeTables {
     /// Its state; `None` if it does not exist.
     pub fn head(&self) -> Result<Option<Head>> {
         self.snapshot()?.read(|replica| Ok(replica.exists().then(|| replica.head().clone())))
+    }
+
+    /// The nodes that were last known to have a replica, while this one had none.
+    pub fn holders(&self) -> Result<BTreeSet<NodeId>> {
+        let Some(table) = self.snapshot()?.table else { return Ok(BTreeSet::new()) };
+        let row = catch_damage(|| table.row(&row_of(&self.store, HOLDERS)))?;
+        Ok(row.map(|row| wire::decode(&row)).transpose()?.unwrap_or_default())
+    }
+
+    /// Replaces the [`Self::holders`].
+    pub async fn set_holders(&self, holders: &BTreeSet<NodeId>) -> Result<()> {
+        let (name, row) = (row_of(&self.store, HOLDERS), wire::encode(holders)?);
+        let set = move |transaction: &WriteTransaction| {
+            transaction.open_table(MERGING)?.insert(name.as_str(), row.as_slice())?;
+            Ok(())
+        };
+        self.tables.database.write(set).await
     }
 
     /// Runs a step that adds about `bytes`. Once it is on the disk, returns its outcome, and the changes that are not rows.
