@@ -5,6 +5,7 @@
 
 mod artifacts;
 mod belonging;
+mod each_side;
 mod grants;
 mod guests;
 mod liar;

@@ -195,10 +195,12 @@ impl LocalReplica {
             return false;
         }
         let Ok(holders) = self.store.tables().holders() else { return false };
-        let mut witnesses: BTreeSet<_> = holders.into_iter().map(|node| mesh.present(node)).collect();
+        let mut witnesses: BTreeSet<_> =
+            holders.into_iter().map(|node| mesh.present(node)).collect();
         witnesses.retain(|node| !mesh.rights().is_revoked(*node));
         witnesses.extend(&plan.witnesses);
-        let asked: Vec<_> = witnesses.into_iter().map(|node| self.ask(node, &Request::Holding)).collect();
+        let asked: Vec<_> =
+            witnesses.into_iter().map(|node| self.ask(node, &Request::Holding)).collect();
         join_all(asked).await.into_iter().all(|response| {
             matches!(response, Ok((Response::Holding(theirs), _)) if theirs == Holding::Nothing || theirs == own)
         })
