@@ -140,8 +140,10 @@ impl StoreAdmin {
         } else {
             let until = Instant::now() + ELECTION_TIME;
             loop {
+                // A query may wait for a dead leader until the election is over, and then has old reports of the others.
+                let is_last = Instant::now() >= until;
                 let set = judge.majority(&self.reports(group).await);
-                if set.quorum || !has_majority(&set) || Instant::now() >= until {
+                if set.quorum || !has_majority(&set) || is_last {
                     break set;
                 }
                 sleep(POLL_INTERVAL).await;
