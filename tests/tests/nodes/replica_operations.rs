@@ -60,8 +60,13 @@ async fn a_shop_replaces_its_founding_till_and_takes_over_when_it_also_loses_its
     let plain = mesh.invite(flags).await;
     let till = |name, token| mesh.node(name).invited(token).discovery(NO_DISCOVERY).http();
     let mut tills = Up::start_all(["till-1", "till-2"].map(|name| till(name, &plain.token))).await;
-    meet(&[&tills[0], &tills[1]], PATIENCE).await;
-    office.sees(&[&tills[0], &tills[1]], PATIENCE).await;
+    eventually("the office reaches both tills", PATIENCE, async || {
+        let nodes = office.nodes().await;
+        let is_alive =
+            |till: &TestNode| nodes.get(till.id()).is_some_and(|it| it.status == "alive");
+        holds(tills.iter().all(is_alive), nodes)
+    })
+    .await;
     let place = "on = { role = \"till\" }\nper = \"cell\"";
     let app = counter(place, "replicas = 2\ntiebreaker = { cell = \"hq\" }");
     let app = app.write(&mesh, "app.toml").await;

@@ -52,7 +52,7 @@ fn a_replicated_store_serves_while_it_has_a_quorum_whatever_became_of_its_founde
     let lost = "a replica of chain/shop is on north-1, which can't be reached";
     assert_eq!(site(&chain, "north"), (Serving, lost.into()));
     chain.nodes.retain(|node| node.name != "north-1");
-    let short = "chain/shop has 1 of 2 replicas: it needs more machines";
+    let short = "chain/shop has 1 of 2 replicas: it needs more machines; chain/till runs on 1 of 2 machines";
     assert_eq!(site(&chain, "north"), (Serving, short.into()));
     chain.node("north-2").fail("shop", "no quorum: 1 of 3 voters can be reached");
     let (state, why) = site(&chain, "north");
