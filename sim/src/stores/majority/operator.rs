@@ -207,7 +207,8 @@ impl World {
                 && meta.applied >= membership.index.max(meta.whole_from)
                 && !later.any(|entry| matches!(entry.kind, EntryKind::Members(_)))
                 && !(node.is_off || node.data.is_damaged || node.data.has_flipped_bit())
-                && member.is_voter == (!member.is_tiebreaker || self.wanted(false) % 2 == 0)
+                && member.is_voter
+                    == (!member.is_tiebreaker || self.wanted(false).is_multiple_of(2))
         };
         let count = |kind| membership.members.iter().filter(|it| it.is_tiebreaker == kind).count();
         let is_placed = |it: &Member| it.is_tiebreaker == (number_of(it.node) >= FIRST_TIEBREAKER);
