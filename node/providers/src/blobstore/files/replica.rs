@@ -4,7 +4,8 @@
 //! last. A replay or a copy may begin between two parts, when that file is already published. The rest is then ignored,
 //! which is correct because of two rules:
 //!
-//! - The leader proposes nothing else about an object between its first part and its last.
+//! - The leader proposes nothing else about an object between the first part and the last of the transfer that
+//!   publishes it.
 //! - A copy reads the staged files before the objects, and no piece is older than the one before it. So it finds a
 //!   file in one place or the other.
 
@@ -12,7 +13,9 @@ mod data;
 mod effect;
 mod leader;
 mod pieces;
+mod proposer;
 mod staging;
+mod transfer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,8 +26,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use self::data::Data;
+use self::effect::Change;
 use self::leader::Leader;
 use self::pieces::Reader;
+use self::proposer::Proposer;
 use super::joined;
 use crate::backends::Service;
 use crate::error::BackendError;
@@ -110,7 +115,11 @@ impl Machine for Replica {
             let has_leftovers = state.data.prepare_to_lead()?;
             let (sender, progress) = watch::channel(Progress::default());
             state.progress = Some(sender);
-            Ok(Service::Blobs(Arc::new(Leader::new(&root, tenure, progress, has_leftovers))))
+            let log = Proposer::new(tenure, progress);
+            if has_leftovers {
+                log.propose(&[Change::Discard(None)]);
+            }
+            Ok(Service::Blobs(Arc::new(Leader::new(&root, log))))
         })
     }
 

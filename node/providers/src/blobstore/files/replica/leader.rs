@@ -1,57 +1,42 @@
 //! The service of the leader. It reads the applied data, and replies to a write once that is applied.
 //!
-//! A large object is first received into a draft, so that a slow or abandoned upload holds no lock and leaves nothing
-//! in the log.
+//! An upload locks its object only for its last part. If another write has changed the object since the first part, the
+//! upload proposes all parts again, this time with the lock.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::Seek as _;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use parking_lot::Mutex;
-use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
-use tokio::sync::{RwLock, watch};
+use tokio::sync::RwLock;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
 use wattle_node_storage::state::Reserve;
 use wattle_runtime::BlobData;
 
-use super::Progress;
-use super::effect::{Change, Part};
-use super::staging::OF_COPY;
-use crate::blobstore::files::checksums::Object;
-use crate::blobstore::files::container::{Container, failed, file_name};
+use super::effect::Change;
+use super::proposer::{Proposer, moved};
+use super::transfer::Transfer;
+use crate::blobstore::files::container::file_name;
 use crate::blobstore::files::header::Header;
-use crate::blobstore::files::{Files, PART, check_room, joined, parts};
-use crate::blobstore::{Containers, ObjectPage, no_object};
+use crate::blobstore::files::{Files, joined};
+use crate::blobstore::{Containers, ObjectPage};
 use crate::error::BackendError;
-use crate::replication::{Deposed, Pending, Tenure};
-
-/// The number of parts of one object that may be proposed and not yet applied.
-pub(super) const WINDOW: usize = 32;
 
 /// The containers during one tenure.
-#[derive(Clone)]
 pub(super) struct Leader(Arc<Shared>);
 
 struct Shared {
     files: Files,
-    tenure: Tenure,
-    /// Closed when the replica stops leading.
-    progress: watch::Receiver<Progress>,
-    /// The number of proposed effects.
-    proposed: Mutex<u64>,
-    locks: Mutex<BTreeMap<LockKey, Weak<RwLock<()>>>>,
+    log: Arc<Proposer>,
+    locks: Mutex<BTreeMap<LockKey, Weak<Lock>>>,
 }
 
 /// A container, or an object in it.
 type LockKey = (String, Option<String>);
 
-/// A proposed effect, and its number in the tenure.
-struct Proposal(Pending, u64);
+/// The lock of a [`LockKey`]. It counts its writers.
+type Lock = RwLock<u64>;
 
 /// A write to a container.
 enum Mutation {
@@ -59,30 +44,29 @@ enum Mutation {
     Remove,
     Clear,
     Delete(Vec<String>),
-    /// Writes an object of this size.
-    Put(String, u64, BlobData),
+    Put(Box<Upload>),
+}
+
+/// An object whose data has arrived.
+struct Upload {
+    object: String,
+    transfer: Transfer,
+    /// The sum of the counts of its container and its object before the first part.
+    writes: u64,
+    /// Keeps those counts.
+    _locks: [Arc<Lock>; 2],
 }
 
 impl Leader {
-    pub(super) fn new(
-        root: &Path,
-        tenure: Tenure,
-        progress: watch::Receiver<Progress>,
-        has_leftovers: bool,
-    ) -> Self {
-        let (reserve, gate) = (Arc::new(Reserve::of(root)), Arc::clone(tenure.gate()));
+    pub(super) fn new(root: &Path, log: Proposer) -> Self {
+        let (reserve, gate) = (Arc::new(Reserve::of(root)), Arc::clone(log.tenure.gate()));
         let files = Files { root: root.to_owned(), reserve, gate };
-        let shared =
-            Shared { files, tenure, progress, proposed: Mutex::new(0), locks: Mutex::default() };
-        if has_leftovers {
-            shared.propose(&[Change::Discard(None)]);
-        }
-        Self(Arc::new(shared))
+        Self(Arc::new(Shared { files, log: Arc::new(log), locks: Mutex::default() }))
     }
 
     /// Executes a write in a task of its own: it must keep its locks until it is applied, even if the caller gives up.
     async fn mutate(&self, container: &str, mutation: Mutation) -> Result<(), BackendError> {
-        let pass = self.0.tenure.hold().map_err(|_| moved())?;
+        let pass = self.0.log.tenure.hold().map_err(|_| moved())?;
         let (shared, container) = (Arc::clone(&self.0), container.to_owned());
         joined(tokio::spawn(async move {
             let _pass = pass;
@@ -90,18 +74,13 @@ impl Leader {
         }))
         .await
     }
-
-    async fn put(&self, container: &str, name: &str, source: Object) -> Result<(), BackendError> {
-        let size = source.size;
-        self.mutate(container, Mutation::Put(name.to_owned(), size, parts(source, 0, size))).await
-    }
 }
 
 impl Shared {
     async fn mutate(&self, container: &str, mutation: Mutation) -> Result<(), BackendError> {
         let objects: BTreeSet<&String> = match &mutation {
             Mutation::Delete(objects) => objects.iter().collect(),
-            Mutation::Put(object, ..) => [object].into(),
+            Mutation::Put(upload) => [&upload.object].into(),
             _ => BTreeSet::new(),
         };
         let (whole, mut shared, mut exclusive) =
@@ -112,106 +91,45 @@ impl Shared {
             shared.push(whole.read_owned().await);
         }
         for object in objects {
-            exclusive.push(self.lock(container, Some(object)).write_owned().await);
+            let lock = self.lock(container, Some(object.as_str()));
+            exclusive.push(lock.write_owned().await);
+        }
+        let mut writes: u64 = shared.iter().map(|count| **count).sum();
+        for count in &mut exclusive {
+            writes += **count;
+            **count += 1;
         }
 
         let exists = self.files.with(container, |container| container.check_exists()).await;
-        if self.is_over() {
-            return Err(moved());
-        }
-        let folder = file_name(container);
-        let changes = match (mutation, exists) {
+        let (log, folder) = (&self.log, file_name(container));
+        log.check_leads()?;
+        let proposal = match (mutation, exists) {
             (Mutation::Create, Err(BackendError::NotFound(_))) => {
-                vec![Change::Create(folder, Header::new(container))]
+                log.propose(&[Change::Create(folder, Header::new(container))])
             }
             (Mutation::Create, Ok(())) | (Mutation::Remove, Err(BackendError::NotFound(_))) => {
-                return self.confirmed(Ok(())).await;
+                return log.confirmed(Ok(())).await;
             }
-            (_, Err(error)) => return self.confirmed(Err(error)).await,
-            (Mutation::Remove, _) => vec![Change::Remove(folder)],
-            (Mutation::Clear, _) => vec![Change::Clear(folder)],
+            (_, Err(error)) => return log.confirmed(Err(error)).await,
+            (Mutation::Remove, _) => log.propose(&[Change::Remove(folder)]),
+            (Mutation::Clear, _) => log.propose(&[Change::Clear(folder)]),
             (Mutation::Delete(objects), _) if objects.is_empty() => {
-                return self.confirmed(Ok(())).await;
+                return log.confirmed(Ok(())).await;
             }
             (Mutation::Delete(objects), _) => {
-                objects.into_iter().map(|object| Change::Delete(folder.clone(), object)).collect()
+                let delete = |object| Change::Delete(folder.clone(), object);
+                log.propose(&objects.into_iter().map(delete).collect::<Vec<_>>())
             }
-            (Mutation::Put(object, size, data), _) => {
-                return self.transfer(folder, &object, size, data).await;
-            }
+            (Mutation::Put(upload), _) if upload.writes == writes => upload.transfer.finish(folder),
+            (Mutation::Put(upload), _) => upload.transfer.repeat(&self.files).await?.finish(folder),
         };
-        self.applied(self.propose(&changes)).await
+        log.applied(proposal).await
     }
 
-    /// Proposes the parts of an object.
-    async fn transfer(
-        &self,
-        folder: String,
-        object: &str,
-        size: u64,
-        mut parts: BlobData,
-    ) -> Result<(), BackendError> {
-        check_room(&self.files.reserve, size)?;
-        let (transfer, header) =
-            (SmallRng::from_os_rng().random::<u64>() & !OF_COPY, Header::new(object));
-        let (mut window, mut offset) = (VecDeque::new(), 0);
-        loop {
-            let data = match parts.try_next().await {
-                Ok(data) => data.unwrap_or_default(),
-                Err(why) => {
-                    self.propose(&[Change::Discard(Some(transfer))]);
-                    return Err(BackendError::other(why));
-                }
-            };
-            let end = offset + data.len() as u64;
-            let container = (end == size).then(|| folder.clone());
-            let part = Part { transfer, header: header.clone(), offset, data, container };
-            let proposal = self.propose(&[Change::Write(part)]);
-            if end == size {
-                return self.applied(proposal).await;
-            }
-            offset = end;
-            window.push_back(proposal);
-            if window.len() == WINDOW
-                && let Some(oldest) = window.pop_front()
-            {
-                self.applied(oldest).await?;
-            }
-        }
-    }
-
-    fn propose(&self, changes: &[Change]) -> Proposal {
-        let mut effect = Vec::new();
-        changes.iter().for_each(|change| change.encode(&mut effect));
-        let mut proposed = self.proposed.lock();
-        *proposed += 1;
-        Proposal(self.tenure.propose(effect.into()), *proposed)
-    }
-
-    async fn applied(&self, Proposal(committed, number): Proposal) -> Result<(), BackendError> {
-        committed.await.map_err(|error: Deposed| BackendError::Unreachable(error.into()))?;
-        // If the tenure ends first, the write has succeeded all the same: the next leader applies it before it serves.
-        _ = self.progress.clone().wait_for(|progress| progress.count >= number).await;
-        Ok(())
-    }
-
-    /// Returns the outcome of a read once it is known not to be stale.
-    async fn confirmed<T>(&self, outcome: Result<T, BackendError>) -> Result<T, BackendError> {
-        if self.is_over() {
-            return Err(moved());
-        }
-        self.tenure.confirm().await.map_err(|_| moved())?;
-        outcome
-    }
-
-    fn is_over(&self) -> bool {
-        self.tenure.is_over() || self.progress.has_changed().is_err()
-    }
-
-    fn lock(&self, container: &str, object: Option<&String>) -> Arc<RwLock<()>> {
+    fn lock(&self, container: &str, object: Option<&str>) -> Arc<Lock> {
         let mut locks = self.locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
-        let entry = locks.entry((container.to_owned(), object.cloned())).or_default();
+        let entry = locks.entry((container.to_owned(), object.map(str::to_owned))).or_default();
         let lock = entry.upgrade().unwrap_or_default();
         *entry = Arc::downgrade(&lock);
         lock
@@ -223,7 +141,7 @@ impl Containers for Leader {
         Box::pin(async move {
             // Apps create their containers again and again, which must not wait for uploads.
             match self.0.files.with(container, |container| container.check_exists()).await {
-                Ok(()) => self.0.confirmed(Ok(())).await,
+                Ok(()) => self.0.log.confirmed(Ok(())).await,
                 Err(_) => self.mutate(container, Mutation::Create).await,
             }
         })
@@ -233,7 +151,9 @@ impl Containers for Leader {
         &'a self,
         container: &'a str,
     ) -> BoxFuture<'a, Result<Option<u64>, BackendError>> {
-        Box::pin(async move { self.0.confirmed(self.0.files.created_at(container).await).await })
+        Box::pin(
+            async move { self.0.log.confirmed(self.0.files.created_at(container).await).await },
+        )
     }
 
     fn clear<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), BackendError>> {
@@ -249,7 +169,9 @@ impl Containers for Leader {
         container: &'a str,
         from: Option<String>,
     ) -> BoxFuture<'a, Result<ObjectPage, BackendError>> {
-        Box::pin(async move { self.0.confirmed(self.0.files.list(container, from).await).await })
+        Box::pin(
+            async move { self.0.log.confirmed(self.0.files.list(container, from).await).await },
+        )
     }
 
     fn info<'a>(
@@ -257,7 +179,9 @@ impl Containers for Leader {
         container: &'a str,
         object: &'a str,
     ) -> BoxFuture<'a, Result<Option<ObjectInfo>, BackendError>> {
-        Box::pin(async move { self.0.confirmed(self.0.files.info(container, object).await).await })
+        Box::pin(
+            async move { self.0.log.confirmed(self.0.files.info(container, object).await).await },
+        )
     }
 
     fn read<'a>(
@@ -267,7 +191,7 @@ impl Containers for Leader {
         range: (u64, u64),
     ) -> BoxFuture<'a, Result<(u64, BlobData), BackendError>> {
         Box::pin(async move {
-            self.0.confirmed(self.0.files.read(container, object, range).await).await
+            self.0.log.confirmed(self.0.files.read(container, object, range).await).await
         })
     }
 
@@ -275,41 +199,23 @@ impl Containers for Leader {
         &'a self,
         container: &'a str,
         object: &'a str,
-        mut data: BlobData,
+        data: BlobData,
     ) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move {
-            let _pass = self.0.tenure.hold().map_err(|_| moved())?;
-            let mut start = Vec::new();
-            let large = loop {
-                let Some(part) = data.try_next().await.map_err(BackendError::other)? else {
-                    let (size, data) = (start.len() as u64, stream::iter([Ok(Bytes::from(start))]));
-                    return self
-                        .mutate(container, Mutation::Put(object.to_owned(), size, data.boxed()))
-                        .await;
-                };
-                if start.len() + part.len() > PART {
-                    break stream::iter([Ok(start.into()), Ok(part)]).chain(data).boxed();
-                }
-                start.extend_from_slice(&part);
-            };
-            let received = tokio::select! {
-                received = self.0.files.receive(container, object, large) => received,
-                () = self.0.tenure.ended() => return Err(moved()),
-            };
-            let (mut file, draft) = match received {
-                Ok(received) => received,
-                Err(error) => return self.0.confirmed(Err(error)).await,
-            };
-            let name = object.to_owned();
-            let open = move |_: Container| {
-                let opened = draft
-                    .finish(&file)
-                    .and_then(|_| file.rewind())
-                    .and_then(|()| Object::open(file));
-                opened.map_err(|error| failed("write", &name, &error))
-            };
-            let source = self.0.files.with(container, open).await?;
-            self.put(container, object, source).await
+            let Shared { files, log, .. } = &*self.0;
+            let _pass = log.tenure.hold().map_err(|_| moved())?;
+            let locks = [None, Some(object)].map(|object| self.0.lock(container, object));
+            let mut writes = 0;
+            for lock in &locks {
+                writes += *lock.read().await;
+            }
+            if let Err(error) = files.with(container, |container| container.check_exists()).await {
+                return log.confirmed(Err(error)).await;
+            }
+            log.check_leads()?;
+            let transfer = Transfer::receive(log, files, object, data).await?;
+            let upload = Upload { object: object.to_owned(), transfer, writes, _locks: locks };
+            self.mutate(container, Mutation::Put(Box::new(upload))).await
         })
     }
 
@@ -327,28 +233,18 @@ impl Containers for Leader {
         object: &'a str,
         to: &'a ObjectId,
     ) -> BoxFuture<'a, Result<(), BackendError>> {
-        let name = object.to_owned();
         Box::pin(async move {
-            let open = move |from: Container| {
-                from.open(&name)?.ok_or_else(|| no_object(from.name(), &name))
-            };
-            match self.0.files.with(container, open).await {
-                Ok(source) => self.put(&to.container, &to.object, source).await,
-                Err(error) => self.0.confirmed(Err(error)).await,
-            }
+            let (_, data) = self.read(container, object, (0, u64::MAX)).await?;
+            self.write(&to.container, &to.object, data).await
         })
     }
 
     fn names(&self) -> BoxFuture<'_, Result<Vec<String>, BackendError>> {
-        Box::pin(async move { self.0.confirmed(self.0.files.names().await).await })
+        Box::pin(async move { self.0.log.confirmed(self.0.files.names().await).await })
     }
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         // A health check must not wake an idle store.
-        Box::pin(async move { if self.0.is_over() { Err(moved()) } else { Ok(()) } })
+        Box::pin(async move { self.0.log.check_leads() })
     }
-}
-
-fn moved() -> BackendError {
-    BackendError::Moved("the store's leader has changed, and nothing was done: try again".into())
 }

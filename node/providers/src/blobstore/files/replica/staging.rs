@@ -97,7 +97,7 @@ impl Staging {
         self.transfers()?.into_iter().try_for_each(sync)
     }
 
-    fn path(&self, transfer: u64) -> PathBuf {
+    pub(super) fn path(&self, transfer: u64) -> PathBuf {
         self.folder.join(format!("{transfer:016x}"))
     }
 }

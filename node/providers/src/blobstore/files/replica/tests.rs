@@ -219,10 +219,10 @@ async fn a_large_object_is_proposed_in_a_window_and_appears_at_once() {
     let mut group = Group::lead(opened(folder.path()).await, Vec::new()).await;
     let service = Arc::clone(&group.service);
     group.run(service.create("photos")).await.unwrap();
-    let (size, writer) = ((leader::WINDOW + 2) * PART, Arc::clone(&service));
+    let (size, writer) = ((transfer::WINDOW + 2) * PART, Arc::clone(&service));
     let writing = tokio::spawn(async move { write(&*writer, "a", data(size)).await });
     let mut window = Vec::new();
-    while window.len() < leader::WINDOW {
+    while window.len() < transfer::WINDOW {
         window.push(group.requests.recv().await.unwrap());
     }
     assert!(tokio::time::timeout(Duration::from_millis(50), group.requests.recv()).await.is_err());
@@ -232,6 +232,32 @@ async fn a_large_object_is_proposed_in_a_window_and_appears_at_once() {
     assert!(!Container::of(folder.path(), "photos").path("a").exists());
     group.run(writing).await.unwrap().unwrap();
     assert_eq!(group.run(read(&*service, "a", (0, u64::MAX))).await.unwrap().len(), size);
+}
+
+#[tokio::test]
+async fn an_upload_outlasts_a_deletion_in_any_replay_and_an_abandoned_one_leaves_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut group = Group::lead(opened(folder.path()).await, Vec::new()).await;
+    let service = Arc::clone(&group.service);
+    group.run(service.create("photos")).await.unwrap();
+    let other = Arc::clone(&service);
+    let deleting = stream::once(async move {
+        other.delete("photos", &["a".into()]).await.unwrap();
+        Ok(Bytes::new())
+    });
+    group.run(write(&*service, "a", data(2 * PART + 1).chain(deleting).boxed())).await.unwrap();
+    let broken = data(2 * PART).chain(stream::iter([Err("broken".into())])).boxed();
+    group.run(write(&*service, "a", broken)).await.unwrap_err();
+    let expected = data(2 * PART + 1).try_collect::<Vec<_>>().await.unwrap().concat();
+    for index in (0..=group.log.len()).rev() {
+        let service = Arc::clone(&group.service);
+        assert!(
+            group.run(read(&*service, "a", (0, u64::MAX))).await.unwrap() == expected,
+            "{index}"
+        );
+        assert!(names_in(&folder.path().join(STAGED)).unwrap().is_empty());
+        group = group.restart(index).await;
+    }
 }
 
 #[tokio::test]
