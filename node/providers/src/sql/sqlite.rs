@@ -9,6 +9,7 @@ mod log;
 mod math;
 mod memory;
 mod pool;
+mod queue;
 mod quota;
 mod reclaim;
 mod replica;

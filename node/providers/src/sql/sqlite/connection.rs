@@ -1,5 +1,6 @@
 //! A connection on which a component's statements can't reach beyond their database.
 
+use std::cell::Cell;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -16,6 +17,7 @@ use wattle_node_local::data_dir::{make_private_folder, open_private};
 use wattle_node_storage::state::Reserve;
 
 use super::foreign_keys::ForeignKeys;
+use super::queue::{Turn, WriteQueue};
 use super::quota::heap;
 use super::replica::View;
 
@@ -66,6 +68,8 @@ pub(super) struct Guarded {
     connection: Connection,
     state: Arc<AuthorizerState>,
     reserve: Reserve,
+    queue: Arc<WriteQueue>,
+    turn: Cell<Option<Turn>>,
 }
 
 /// The state that the authorizer shares with the node.
@@ -119,7 +123,23 @@ impl Guarded {
         connection.authorizer(Some(move |asked: rusqlite::hooks::AuthContext<'_>| {
             authorizer.authorize(&asked.action)
         }))?;
-        Ok(Self { connection, state, reserve })
+        Ok(Self { connection, state, reserve, queue: Arc::default(), turn: Cell::default() })
+    }
+
+    /// Makes it take turns with the other connections that have `queue`.
+    pub(super) fn sharing(self, queue: Arc<WriteQueue>) -> Self {
+        Self { queue, ..self }
+    }
+
+    /// Waits for its turn to write. Returns false after a timeout or an interrupt.
+    pub(super) fn take_turn(&self) -> bool {
+        self.end_turn();
+        let turn = self.queue.wait(|| self.connection.is_interrupted());
+        turn.map(|turn| self.turn.set(Some(turn))).is_some()
+    }
+
+    pub(super) fn end_turn(&self) {
+        self.turn.set(None);
     }
 
     /// The connection, for statements of a component.
@@ -191,6 +211,7 @@ impl Guarded {
     /// Rolls back an open transaction. Returns whether the connection can be reused.
     pub(super) fn settle(&self) -> bool {
         let is_settled = self.connection.is_autocommit() || self.run("ROLLBACK").is_ok();
+        self.end_turn();
         is_settled
             && !self.state.has_temporary_objects.load(Ordering::Relaxed)
             && self.foreign_keys().is_enforced()

@@ -15,6 +15,7 @@ use wattle_node_storage::state::{GatePass, StoreGate};
 
 use super::check::{damaged, is_damage};
 use super::connection::Guarded;
+use super::queue::WriteQueue;
 use super::quota::{MAX_HEAP, Quota};
 use super::reclaim;
 use super::replica::View;
@@ -33,6 +34,7 @@ pub(super) struct Pool {
     gate: Arc<StoreGate>,
     idle: Mutex<Vec<Guarded>>,
     permits: Arc<Semaphore>,
+    queue: Arc<WriteQueue>,
     quota: Arc<Quota>,
     /// Wakes the task that returns free space.
     written: Arc<Notify>,
@@ -58,6 +60,7 @@ impl Pool {
             gate,
             idle: Mutex::default(),
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
+            queue: Arc::default(),
             written: Arc::default(),
             opening: Mutex::default(),
         });
@@ -97,7 +100,7 @@ impl Pool {
 
     fn open(&self) -> anyhow::Result<Guarded> {
         let _opening = self.opening.lock();
-        Guarded::open(&self.path)
+        Ok(Guarded::open(&self.path)?.sharing(Arc::clone(&self.queue)))
     }
 
     /// Whether a connection may stay open. Idle ones must not use up the heap of an app that has many databases.

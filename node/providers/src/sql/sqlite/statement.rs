@@ -64,6 +64,9 @@ pub(super) fn run(connection: &Guarded, statement: &SqlStatement) -> Result<SqlR
 pub(super) fn begin(connection: &Guarded) -> Result<(), SqlError> {
     reclaim::make_room(connection).map_err(explain)?;
     connection.leave_room().map_err(explain)?;
+    if !connection.take_turn() {
+        return Err(SqlError::new(SqlErrorKind::Busy, "database is locked"));
+    }
     connection.run("BEGIN IMMEDIATE").map_err(explain)
 }
 
@@ -72,7 +75,9 @@ pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
         connection.foreign_keys().check(connection.of_component())?;
     }
     let _write = commit.then(StoreWrite::begin);
-    connection.run(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)
+    connection.run(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)?;
+    connection.end_turn();
+    Ok(())
 }
 
 /// Compiles a statement and binds its parameters.
