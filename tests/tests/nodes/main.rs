@@ -84,6 +84,7 @@ mod shop;
 mod site_health;
 mod site_stores;
 mod site_updates;
+mod sql_replicas;
 mod store_backups;
 mod stores;
 mod streaming;
