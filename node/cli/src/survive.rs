@@ -1,6 +1,6 @@
 //! `wattle survive`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -47,11 +47,17 @@ pub(super) fn text(reply: &SurviveReply) -> String {
     let failures = reply.failures.iter().flat_map(|FailureInfo { nodes, breaks }| {
         breaks.iter().map(move |loss| (&nodes[..], loss))
     });
+    let all: Vec<_> = missing.chain(failures).collect();
     // The same loss at several sites is one row.
+    let mut sites_of = BTreeMap::<_, BTreeSet<&String>>::new();
+    for &(nodes, loss) in &all {
+        sites_of.entry((nodes.len(), &loss.why)).or_default().extend(&loss.site);
+    }
     let (mut groups, mut places) = (Vec::<(_, &Loss, Vec<&str>)>::new(), BTreeMap::new());
-    for (nodes, loss) in missing.chain(failures) {
+    for (nodes, loss) in all {
         let next = groups.len();
         let key = loss.site.as_ref().map(|_| (nodes.len(), &loss.why));
+        let key = key.filter(|key| sites_of.get(key).is_some_and(|sites| sites.len() > 1));
         let place = key.map_or(next, |key| *places.entry(key).or_insert(next));
         match groups.get_mut(place) {
             Some((_, _, sites)) => sites.extend(loss.site.as_deref()),
@@ -60,9 +66,11 @@ pub(super) fn text(reply: &SurviveReply) -> String {
     }
     let rows = groups.into_iter().map(|(nodes, loss, mut sites)| {
         sites.sort_unstable();
+        sites.dedup();
         let named: Vec<String> = nodes.iter().map(|node| reply.names.short(*node)).collect();
         let fails = match (nodes.len(), sites.len()) {
             (0, _) => "-".into(),
+            (count, 2..) if loss.kind == "quorum" => format!("{count} of a site's voters"),
             (1, 2..) => "one machine of a site".into(),
             (_, 2..) => "two machines of a site".into(),
             _ => named.join(" and "),

@@ -88,7 +88,7 @@ async fn a_shop_replaces_its_founding_till_and_takes_over_when_it_also_loses_its
 
     dead.kill();
     assert!(visit(&other).await >= 2);
-    reports(&office, &["serving (!)", "a replica of counter/counts is on"]).await;
+    reports(&office, &["serving (!)", "there are replicas on"]).await;
     let folder = mesh.folder().join("refused").display().to_string();
     let up = ["up", "--invite", &plain.token, "--replaces", &old, "--data", &folder];
     let refused = command::wattle(up).await.refused();

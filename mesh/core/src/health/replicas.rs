@@ -50,9 +50,10 @@ pub(super) fn warnings<'a>(
     let is_missed = |node: &&&ObservedNode<'_>| {
         !node.is_alive() && (!is_on_all || node.status != NodeStatus::Left)
     };
-    let lost = instance.serving.iter().filter(is_missed).map(|node| {
-        (Some(*node), warning(format!("a replica of {id} is on {}", absent(&[*node]))))
-    });
+    let lost =
+        instance.serving.iter().filter(is_missed).map(|node| {
+            (Some(*node), warning(format!("there are replicas on {}", absent(&[*node]))))
+        });
     let troubled = instance.failing.iter().filter(|(node, _)| node.is_alive());
     let troubled = troubled.map(|(node, why)| {
         let text = format!("the replica of {id} on {} needs attention", node.display_name());

@@ -49,7 +49,7 @@ fn a_replicated_store_serves_while_it_has_a_quorum_whatever_became_of_its_founde
     chain.unusable.push(("north", "its home was revoked"));
     assert_eq!(site(&chain, "north"), (Serving, String::new()));
     chain.lose("north-1");
-    let lost = "a replica of chain/shop is on north-1, which can't be reached";
+    let lost = "there are replicas on north-1, which can't be reached";
     assert_eq!(site(&chain, "north"), (Serving, lost.into()));
     chain.nodes.retain(|node| node.name != "north-1");
     let short = "chain/shop has 1 of 2 replicas: it needs more machines; chain/till runs on 1 of 2 machines";

@@ -39,6 +39,8 @@ pub(super) enum Action {
     Move,
     /// Hold the data of a new store.
     Hold,
+    /// Hold a replica of a new store.
+    Replicate,
     /// Keep the data of a store that is dropped, or whose labels the node lacks.
     Stay,
 }
@@ -153,7 +155,7 @@ fn homes(
                 (Some(one), _) => (
                     place_replicas(&of, one.replicas, &store.on, one.spread.as_deref(), &nodes)
                         .nodes,
-                    "it is a replica of a new store",
+                    "it is a new store",
                 ),
                 (None, site) => (
                     Vec::from_iter(choose_home(&of, &store.on, &nodes)),
@@ -169,7 +171,9 @@ fn homes(
             }
             steps.extend(holders.into_iter().map(|node| {
                 let (of, site) = (of.clone(), site.map(String::from));
-                Step { of, action: Action::Hold, node, from: None, site, why: why.into() }
+                let action =
+                    if store.replication.is_some() { Action::Replicate } else { Action::Hold };
+                Step { of, action, node, from: None, site, why: why.into() }
             }));
         }
     }

@@ -48,6 +48,7 @@ fn verb(action: Action) -> &'static str {
         Action::Change => "changes on",
         Action::Move => "moves to",
         Action::Stay => "stays on",
+        Action::Replicate => "gets a replica on",
         Action::Hold => "gets its home on",
     }
 }

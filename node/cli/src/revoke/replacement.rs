@@ -12,10 +12,8 @@ use crate::output::shown;
 
 /// The node with the name, short id or id `text`. A revocation is permanent, so no other abbreviation is accepted.
 pub(crate) fn find<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo> {
-    let is_meant = |node: &&NodeInfo| {
-        node.name.as_deref() == Some(text) || node.id.short() == text || text.parse() == Ok(node.id)
-    };
-    let mut meant: Vec<&NodeInfo> = nodes.nodes.iter().filter(is_meant).collect();
+    let mut meant: Vec<&NodeInfo> =
+        nodes.nodes.iter().filter(|node| is_named(node, text)).collect();
     // A new machine may have the host name of the old one.
     if meant.len() > 1 {
         meant.retain(|node| !node.is_self);
@@ -33,6 +31,11 @@ pub(crate) fn find<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo
     }
 }
 
+/// Whether `text` is the name, the short id or the id of `node`.
+pub(crate) fn is_named(node: &NodeInfo, text: &str) -> bool {
+    node.name.as_deref() == Some(text) || node.id.short() == text || text.parse() == Ok(node.id)
+}
+
 /// Fails unless the nodes of its cell have lost `node`.
 pub(crate) fn check_dead(nodes: &NodesReply, node: &NodeInfo) -> Result<()> {
     let is_up = |node: &NodeInfo| {
@@ -43,8 +46,7 @@ pub(crate) fn check_dead(nodes: &NodesReply, node: &NodeInfo) -> Result<()> {
     ensure!(
         nodes.nodes.iter().any(|other| other.cell == node.cell && is_up(other)),
         "there is no contact with the cell of node {name}, which may be alive, so it was not replaced: start the new \
-         node at that site, with --label cell={}",
-        node.cell
+         node at that site, with an invitation from `wattle invite --replaces`"
     );
     Ok(())
 }

@@ -3,7 +3,6 @@
 //! A node's labels are fixed while it runs, and only a member can learn those of another node. So the new node first
 //! runs for a moment in the background, and then starts as usual.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use wattle_contracts::id::{CellName, Labels, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{RecordKey, Revoked};
 use wattle_contracts::trust::{AuthoritySigner as _, Token};
+use wattle_mesh_core::names::is_name;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{Client, NodeInfo, NodesReply};
 use wattle_node_daemon::process;
@@ -27,7 +27,7 @@ use super::joining::{self, Joining};
 use crate::invite::read_token;
 use crate::operator::publish;
 use crate::output::shown;
-use crate::revoke::replacement::{check_dead, find, revocations};
+use crate::revoke::replacement::{check_dead, find, is_named, revocations};
 use crate::settings::{self, FILE};
 use crate::user_keys::UserKeys;
 
@@ -36,6 +36,9 @@ const REPLACED: &str = "replaces";
 
 /// Timeout for the mesh to tell the new node about the old one, and to notice that it has died.
 const DETECTION_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Time for a node that has joined to hear of all live nodes.
+const LISTEN_TIME: Duration = Duration::from_secs(4);
 
 /// The name and the labels of a replaced node.
 type Identity = (Option<String>, Labels);
@@ -82,7 +85,9 @@ pub(super) async fn run(complete: &mut Complete) -> Result<()> {
     // The invitation and the flags come first.
     labels.retain(|key, _| !token.invitation.body.labels.contains_key(key));
     labels.extend(std::mem::take(&mut options.labels));
-    settings.say("label", labels.iter().map(|(key, value)| format!("{key}={value}")).collect());
+    if !labels.is_empty() {
+        settings.say("label", labels.iter().map(|(key, value)| format!("{key}={value}")).collect());
+    }
     options.labels = labels.into_iter().collect();
     options.name = options.name.take().or(name);
     settings.say("name", Vec::from_iter(options.name.clone()));
@@ -143,28 +148,48 @@ impl Replacement<'_> {
     }
 
     async fn wait_until_dead(&self, client: &Client) -> Result<(NodeId, Identity)> {
-        let until = Instant::now() + DETECTION_TIMEOUT;
+        let begun = Instant::now();
         loop {
             let nodes: NodesReply = client.get("/v1/nodes").await?;
-            let found = find(&nodes, self.old).and_then(|node| {
-                check_dead(&nodes, node)?;
-                self.check_is_meant(node)?;
-                Ok((node.id, (node.name.clone(), node.labels.clone())))
-            });
-            // A node that has just died still counts as alive, but can't have accepted a connection.
-            let is_alive = find(&nodes, self.old).is_ok_and(|node| node.connected && !node.is_self);
-            if found.is_ok() || is_alive || Instant::now() >= until {
-                return found;
+            // The node that the token revokes counts, whatever its name is by now.
+            let meant = self.revoked().map_or(self.old.to_owned(), |id| id.to_string());
+            let refusal = match (find(&nodes, &meant), self.revoked()) {
+                (Ok(node), _) => {
+                    self.check_is_meant(node)?;
+                    match check_dead(&nodes, node) {
+                        Ok(()) => return Ok((node.id, (node.name.clone(), node.labels.clone()))),
+                        // A node that has just died still counts as alive, but can't have accepted a connection.
+                        Err(why) if node.connected || node.is_self => return Err(why),
+                        Err(why) => why,
+                    }
+                }
+                // A node learns of a dead one in its own cell only from a neighbour that has met it.
+                (Err(_), Some(id)) if begun.elapsed() >= LISTEN_TIME => {
+                    let is_name = is_name(self.old) && !id.to_string().ends_with(self.old);
+                    return Ok((id, (is_name.then(|| self.old.to_owned()), Labels::new())));
+                }
+                (Err(why), _) => anyhow!(
+                    "{why}; if it is dead, use `wattle invite --replaces` on a node that lists it"
+                ),
+            };
+            if begun.elapsed() >= DETECTION_TIMEOUT {
+                return Err(refusal);
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
+    /// The node that the token revokes.
+    fn revoked(&self) -> Option<NodeId> {
+        match self.token.revocations.last()?.key {
+            RecordKey::Revocation(Revoked::Node(id)) => Some(id),
+            _ => None,
+        }
+    }
+
     fn check_is_meant(&self, node: &NodeInfo) -> Result<()> {
-        let keys: BTreeSet<&RecordKey> =
-            self.token.revocations.iter().map(|one| &one.key).collect();
         ensure!(
-            keys.is_empty() || keys.contains(&RecordKey::Revocation(Revoked::Node(node.id))),
+            is_named(node, self.old),
             "this invitation replaces another node than {}",
             shown(self.old)
         );

@@ -22,7 +22,7 @@ pub(super) use self::judge::has_majority;
 use super::StoreAdmin;
 
 /// Timeout for a replica's report.
-pub(super) const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum wait for replicas that have a majority to elect a leader, and the interval of the queries.
 const ELECTION_TIME: Duration = Duration::from_secs(3);
@@ -138,7 +138,8 @@ impl StoreAdmin {
             let ask = |node| self.providers.each_side().status_of(node, &instance.store);
             judge.each_side(&self.ask(&asked, ask).await, &asked)
         } else {
-            let until = Instant::now() + ELECTION_TIME;
+            // The first query wakes the replicas, and may wait long for one that has just died.
+            let mut until = None;
             loop {
                 // A query may wait for a dead leader until the election is over, and then has old reports of the others.
                 let is_last = Instant::now() >= until;

@@ -62,9 +62,15 @@ fn named<'n, 'a: 'n>(
             None => {}
         }
     }
-    let alike = at_sites.into_iter().map(|(need, machines)| match machines.as_slice() {
-        [(name, site)] => format!("{name} at {site}: {}", dependence(need, there)),
-        all => format!("{some} at each of {} sites: {}", all.len(), dependence(need, there)),
+    let alike = at_sites.into_iter().map(|(need, machines)| {
+        // A quorum depends on several machines of each site.
+        let sites: BTreeSet<&str> = machines.iter().map(|(_, site)| *site).collect();
+        let names: Vec<&str> = machines.iter().map(|(name, _)| name.as_str()).collect();
+        let place = match sites.first() {
+            Some(site) if sites.len() == 1 => format!("{} at {site}", names.join(", or ")),
+            _ => format!("{some} at each of {} sites", sites.len()),
+        };
+        format!("{place}: {}", dependence(need, there))
     });
     let mut all: Vec<String> = alike.chain(named).collect();
     if all.len() > MAX_NAMED {

@@ -86,7 +86,11 @@ impl Judge<'_> {
     pub(super) fn each_side(&self, reports: &Reports<MergeStatus>, asked: &[NodeId]) -> ReplicaSet {
         let reporting =
             reports.iter().filter(|(_, status)| status.is_some()).map(|(node, _)| *node);
-        let silent = self.group.announcers().map(|node| node.id);
+        // A store that is on all nodes does not miss one that has left.
+        let is_on_all = self.replication().is_some_and(|one| one.replicas == Replication::ALL);
+        let silent =
+            self.group.announcers().filter(|node| !is_on_all || node.status != NodeStatus::Left);
+        let silent = silent.map(|node| node.id);
         let nodes: BTreeSet<NodeId> =
             silent.filter(|node| !reports.contains_key(node)).chain(reporting).collect();
         let most = reports.values().flatten().map(|status| status.writes).max().unwrap_or(0);
