@@ -138,8 +138,7 @@ impl StoreAdmin {
             let ask = |node| self.providers.each_side().status_of(node, &instance.store);
             judge.each_side(&self.ask(&asked, ask).await, &asked)
         } else {
-            // The first query wakes the replicas, and may wait long for one that has just died.
-            let mut until = None;
+            let until = Instant::now() + ELECTION_TIME;
             loop {
                 // A query may wait for a dead leader until the election is over, and then has old reports of the others.
                 let is_last = Instant::now() >= until;
