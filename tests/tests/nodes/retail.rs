@@ -41,6 +41,11 @@ impl Office {
 
     /// Starts a machine in the place of the dead till `old`.
     async fn replace_till(&self, name: &'static str, old: &str, place: Place) -> Machine {
+        eventually(&format!("the office misses {old}"), PATIENCE, async || {
+            let node = node_named(&self.machine, old).await;
+            holds(node["standing"] == "unreachable", node)
+        })
+        .await;
         let data = self.machine.data();
         let invite = ["--replaces", old, "--data", data.to_str().unwrap()];
         self.invite(name, &invite, &["--replaces", old, "--name", name], place).await
@@ -108,11 +113,15 @@ async fn sells_tea_for(till: &Machine, cents: u32) {
     .await;
 }
 
+/// The node `name`, as `asked` lists it.
+async fn node_named(asked: &Machine, name: &str) -> Value {
+    let nodes: Value = asked.wattle(&["nodes", "--json"]).await.json();
+    nodes["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name).unwrap().clone()
+}
+
 /// Waits until `till` knows `voters` reachable voters of its shop's database and a leader. Returns whether it leads.
 async fn leads(till: &Machine, voters: usize) -> bool {
-    let nodes: Value = till.wattle(&["nodes", "--json"]).await.json();
-    let own = nodes["nodes"].as_array().unwrap().iter().find(|node| node["name"] == till.name);
-    let id = own.unwrap()["id"].clone();
+    let id = node_named(till, till.name).await["id"].clone();
     eventually(&format!("{} knows {voters} voters", till.name), PATIENCE, async || {
         let listed = till.wattle(&["store", "ls", "--cell", "south", "--json"]).await;
         let rows: Vec<Value> = serde_json::from_str(&listed.stdout).unwrap_or_default();
