@@ -1,4 +1,4 @@
-//! The cost of idle replicated stores: two replicas in a shop, and a tiebreaker in the office's cell.
+//! The cost of idle replicated stores: each has two replicas in a shop, and its tiebreaker in the office.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -13,6 +13,8 @@ use crate::node::{Node, Site, wait};
 use crate::places;
 use crate::report::{Report, Target};
 
+/// Number of shops. Two nodes could not announce a thousand stores each.
+const SHOPS: usize = 2;
 const STORES_PER_APP: usize = 100;
 
 /// The time within which the stores go to sleep.
@@ -24,54 +26,57 @@ struct Cost {
     cpu: f64,
     /// The bytes that all nodes write to the disk.
     disk: f64,
-    /// The bytes between the cells.
+    /// The bytes to and from the office.
     traffic: f64,
 }
 
 pub(super) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     eprintln!("idle replicated stores");
     let (site, wires) = (Site::at(places::on_disk("idle")?)?, Wires::default());
-    let (line, first, second) = (wires.string().await, wires.string().await, wires.string().await);
+    let line = wires.string().await;
     let office = site.start_behind("office", &line, &["--label", "cell=hq"]).await?;
-    let join = line.outside().to_string();
-    let flags = ["--label", "cell=shop", "--join", &join];
-    let (a, b) = (
-        site.start_behind("a", &first, &flags).await?,
-        site.start_behind("b", &second, &flags).await?,
-    );
-    wait("the office to see the shop", async || {
-        let nodes = office.get("/v1/nodes").await?;
+    let (join, mut tills) = (line.outside().to_string(), Vec::new());
+    for at in 0..2 * SHOPS {
+        let (wire, cell) = (wires.string().await, format!("cell=shop{}", at / 2));
+        let flags = ["--label", &cell, "--join", &join];
+        tills.push((site.start_behind(&format!("till{at}"), &wire, &flags).await?, wire));
+    }
+    let nodes: Vec<&Node> = tills.iter().map(|(till, _)| till).chain([&office]).collect();
+    wait("the office to see the shops", async || {
+        let seen = office.get("/v1/nodes").await?;
         ensure!(
-            nodes.get("nodes").and_then(|all| all.as_array()).map(Vec::len) == Some(3),
-            "{nodes}"
+            seen.get("nodes").and_then(|all| all.as_array()).map(Vec::len) == Some(nodes.len()),
+            "{seen}"
         );
         Ok(())
     })
     .await?;
-    let (nodes, time) = ([&a, &b, &office], Duration::from_secs(options.pick(10, 2)));
+    let time = Duration::from_secs(options.pick(10, 2));
     tokio::time::sleep(REST / 2).await;
-    let without = cost(nodes, (&wires, &line), time).await?;
+    let without = cost(&nodes, (&wires, &line), time).await?;
 
     let apps = options.pick(10, 1);
-    let settings = "on = { cell = \"shop\" }\nreplicas = 2\ntiebreaker = { cell = \"hq\" }";
-    let stores =
-        (0..STORES_PER_APP).map(|at| provider(&format!("s{at}"), "wasi:keyvalue", settings));
-    let stores: String = stores.collect();
     for app in 0..apps {
-        site.declare(&a, &format!("app = \"idle{app}\"\n{stores}"))?;
+        let shop = app % SHOPS;
+        let settings = format!(
+            "on = {{ cell = \"shop{shop}\" }}\nreplicas = 2\ntiebreaker = {{ cell = \"hq\" }}"
+        );
+        let stores =
+            (0..STORES_PER_APP).map(|at| provider(&format!("s{at}"), "wasi:keyvalue", &settings));
+        site.declare(&office, &format!("app = \"idle{app}\"\n{}", stores.collect::<String>()))?;
+        wait("the replicas of an app", async || {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            let stores = office.get(&format!("/v1/stores?app=idle{app}")).await?;
+            let stores = stores.as_array().into_iter().flatten();
+            let whole = stores.filter(|store| voters(&store["replication"]) == 3).count();
+            ensure!(whole == STORES_PER_APP, "{whole} stores have their replicas");
+            Ok(())
+        })
+        .await?;
     }
     let count = apps * STORES_PER_APP;
-    wait("all replicas", async || {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        let stores = a.get("/v1/stores").await?;
-        let stores = stores.as_array().into_iter().flatten();
-        let whole = stores.filter(|store| voters(&store["replication"]) == nodes.len()).count();
-        ensure!(whole == count, "{whole} of {count} stores have their replicas");
-        Ok(())
-    })
-    .await?;
     tokio::time::sleep(REST).await;
-    let with = cost(nodes, (&wires, &line), time).await?;
+    let with = cost(&nodes, (&wires, &line), time).await?;
 
     let text =
         format!("{:.1} % of a core with {count} stores, {:.1} % without", with.cpu, without.cpu);
@@ -83,7 +88,7 @@ pub(super) async fn measure(options: &Options, report: &mut Report) -> Result<()
     );
     for (what, with, without) in [
         ("disk writes", with.disk, without.disk),
-        ("traffic between the cells", with.traffic, without.traffic),
+        ("traffic between the office and the shops", with.traffic, without.traffic),
     ] {
         let text = format!("{with:.0} bytes a second with {count} stores, {without:.0} without");
         report.print(format!("idle replicated stores: {what}"), text);
@@ -91,7 +96,7 @@ pub(super) async fn measure(options: &Options, report: &mut Report) -> Result<()
     Ok(())
 }
 
-async fn cost(nodes: [&Node; 3], (wires, line): (&Wires, &Wire), time: Duration) -> Result<Cost> {
+async fn cost(nodes: &[&Node], (wires, line): (&Wires, &Wire), time: Duration) -> Result<Cost> {
     let counters =
         || nodes.iter().map(|node| Ok((node.cpu()?, written(node)?))).collect::<Result<Vec<_>>>();
     let (before, traffic, begun) = (counters()?, wires.bytes(line), Instant::now());
