@@ -48,7 +48,7 @@ pub(crate) async fn check_stores(stores: Arc<StoreAdmin>, stop: CancellationToke
                 Ok(found) => {
                     let damaged = stores.damaged_replicas(&found);
                     for replica in &damaged {
-                        if let Err(error) = stores.discard_replica(replica).await {
+                        if let Err(error) = stores.repair_replica(replica).await {
                             tracing::warn!(
                                 error = format!("{error:#}"),
                                 "can't repair a replica yet"
@@ -98,8 +98,7 @@ impl StoreAdmin {
             if let Some(replica) =
                 self.damaged_replicas(&findings).iter().find(|one| one.storage == store)
             {
-                self.discard_replica(replica).await?;
-                return self.await_copy(replica).await;
+                return self.repair_replica(replica).await;
             }
         }
         self.discard_damaged(store).await

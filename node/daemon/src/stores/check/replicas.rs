@@ -67,7 +67,7 @@ impl StoreAdmin {
 
     /// Gives up the data of a damaged replica, so that it is copied again. Most of a store is better than none, so the
     /// others must be able to serve without it.
-    pub(super) async fn discard_replica(self: &Arc<Self>, replica: &LocalReplica) -> Result<()> {
+    async fn discard_replica(self: &Arc<Self>, replica: &LocalReplica) -> Result<()> {
         let (LocalReplica { instance, storage, .. }, me) = (replica, self.state.id());
         let mut set = self.replica_set(instance).await.context("its store is not declared")?;
         let own = set.members.iter_mut().filter(|one| one.node == me);
@@ -89,8 +89,12 @@ impl StoreAdmin {
         self.discard_damaged(storage.clone()).await.map(drop)
     }
 
-    /// Waits for the new copy of a discarded replica, and returns the damage that is left.
-    pub(super) async fn await_copy(self: &Arc<Self>, replica: &LocalReplica) -> Result<Findings> {
+    /// Discards a damaged replica, waits for its new copy, and returns the damage that is left.
+    pub(super) async fn repair_replica(
+        self: &Arc<Self>,
+        replica: &LocalReplica,
+    ) -> Result<Findings> {
+        self.discard_replica(replica).await?;
         // The replica needs a moment to report that it is detached.
         sleep(POLL_INTERVAL).await;
         self.wait_for(&replica.instance, COMPARISON_TIMEOUT, |set| set.settled).await?;
