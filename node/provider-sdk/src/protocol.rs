@@ -23,7 +23,7 @@ pub const MAX_DATA: usize = 16 << 20;
 /// The size of the two length fields, in bytes.
 pub const PREFIX: usize = 8;
 
-/// The [feature](Greeting::features) of a provider that understands the requests from [`Request::Decrement`] to
+/// The [feature](FullGreeting::features) of a provider that understands the requests from [`Request::Decrement`] to
 /// [`Request::TimeToLive`]. It may still answer some of them with an error.
 pub const ATOMICS: &str = "atomics";
 
@@ -53,7 +53,15 @@ pub struct Greeting {
     /// The error, if the provider can't serve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// The optional groups of requests that it understands, such as [`ATOMICS`]. It receives no others.
+}
+
+/// A [`Greeting`] with its optional fields. Both are the same frame.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FullGreeting {
+    /// The required fields.
+    #[serde(flatten)]
+    pub greeting: Greeting,
+    /// The optional groups of requests that the provider understands, such as [`ATOMICS`]. It receives no others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub features: Vec<String>,
 }

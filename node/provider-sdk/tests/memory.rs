@@ -8,7 +8,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 
-use wattle_provider::protocol::{self, Answer, Call, Greeting, Request, Welcome};
+use wattle_provider::protocol::{self, Answer, Call, FullGreeting, Request, Welcome};
 
 struct Example {
     socket: UnixStream,
@@ -69,7 +69,7 @@ fn a_program_serves_until_it_is_drained() {
         folder: "/".into(),
     };
     example.send(&welcome, &[]);
-    let (greeting, _) = example.read::<Greeting>();
+    let (FullGreeting { greeting, features }, _) = example.read();
     assert!(greeting.protocol == protocol::VERSION && greeting.error.is_none());
 
     let (bucket, key) = ("b".to_owned(), "k".to_owned());
@@ -79,7 +79,7 @@ fn a_program_serves_until_it_is_drained() {
     let (answer, value) = example.ask(get, &[]);
     assert_eq!((answer.sizes, value), (Some(vec![Some(2)]), b"41".to_vec()));
     // It implements none of the optional methods.
-    assert_eq!(greeting.features, [protocol::ATOMICS]);
+    assert_eq!(features, [protocol::ATOMICS]);
     let swap = Request::Swap { bucket: bucket.clone(), key: key.clone(), expected: Some(2) };
     assert!(example.ask(swap, &[b"41", b"0"]).0.error.unwrap().contains("compare-and-swap"));
     let lifetime =

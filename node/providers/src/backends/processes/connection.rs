@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use wattle_contracts::call::CallError;
-use wattle_provider::protocol::{self, Answer, Call, Greeting, Request, Welcome};
+use wattle_provider::protocol::{self, Answer, Call, FullGreeting, Greeting, Request, Welcome};
 
 /// Timeout for a program to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -166,10 +166,10 @@ pub(super) async fn greet(
     reader: &mut (impl AsyncRead + Unpin),
     writer: &mut (impl AsyncWrite + Unpin),
     welcome: &Welcome,
-) -> Result<Greeting, GreetingError> {
+) -> Result<FullGreeting, GreetingError> {
     let greeted = async {
         writer.write_all(&protocol::frame(welcome, &[])?).await?;
-        read::<Greeting>(reader).await
+        read::<FullGreeting>(reader).await
     };
     let greeting = match timeout(START_TIMEOUT, greeted).await {
         Ok(Ok(Some((greeting, _)))) => greeting,
@@ -177,7 +177,7 @@ pub(super) async fn greet(
         Ok(Err(error)) => return Err(GreetingError::Unreadable(error)),
         Err(_) => return Err(GreetingError::Timeout),
     };
-    match greeting {
+    match greeting.greeting {
         Greeting { error: Some(why), .. } => Err(GreetingError::Refused(CallError::truncate(why))),
         Greeting { protocol: 1..=protocol::VERSION, .. } => Ok(greeting),
         Greeting { protocol, .. } => Err(GreetingError::Version(protocol)),

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::manifest::Process;
-use wattle_provider::protocol::{self, Greeting, Request, Welcome};
+use wattle_provider::protocol::{self, FullGreeting, Request, Welcome};
 
 use super::Program;
 use super::backoff::Backoff;
@@ -87,7 +87,7 @@ impl Supervisor {
             () = self.stop.cancelled() => return End::Drained,
         };
         let (requests, features) = match greeted {
-            Ok(Greeting { requests, features, .. }) => (requests, features),
+            Ok(FullGreeting { greeting, features }) => (greeting.requests, features),
             Err(error) => return self.ended(running, &error.to_string()).await,
         };
         self.log("info", &format!("started as process {}", running.id()));
