@@ -185,7 +185,8 @@ const WITHOUT_MATCH: [(&str, &str); 3] = [
 /// The imports for which a component gets the host's `wasi:keyvalue@0.2.0-draft2`. Any other one keeps the adapter, with
 /// which nodes of version 0.2 can run it too.
 const NATIVE_KEY_VALUE: [&str; 2] =
-    ["wasi:keyvalue/atomics@0.2.0-draft2", "wattle:keyvalue/expiry@"];
+    ["wasi:keyvalue/atomics@0.2.0-draft2", EXPIRY];
+const EXPIRY: &str = "wattle:keyvalue/expiry@";
 
 impl Adapter {
     /// The built-in adapter with this digest, if this version of Wattle has it.
@@ -196,11 +197,20 @@ impl Adapter {
 
     /// The built-in adapters that a component needs in addition to the `given` ones.
     pub fn needed_by(component: &[u8], given: &[Self]) -> Vec<Self> {
+        Self::needed(component, given, &NATIVE_KEY_VALUE)
+    }
+
+    /// The same in a mesh with nodes of version 0.2, which can run the second draft's `atomics` only with the adapter.
+    pub fn needed_beside_0_2(component: &[u8], given: &[Self]) -> Vec<Self> {
+        Self::needed(component, given, &[EXPIRY])
+    }
+
+    fn needed(component: &[u8], given: &[Self], native: &[&str]) -> Vec<Self> {
         let given: Vec<_> = given.iter().map(|adapter| InterfaceNames::of(&adapter.file)).collect();
         let is_given = |import: &str| given.iter().any(|names| names.serving(import).is_some());
         let is_called = |export: &str| given.iter().any(|names| names.imports.contains(export));
         let names = InterfaceNames::of(component);
-        let is_native = NATIVE_KEY_VALUE
+        let is_native = native
             .iter()
             .any(|one| names.imports.iter().any(|import| import.starts_with(one)));
         let imports = names
@@ -282,6 +292,7 @@ mod tests {
         let needed = |interface: &str| Adapter::needed_by(&importing(interface), &[]).len();
         for one in BUILT_IN.iter().flat_map(|one| one.exports) {
             assert_eq!(needed(one), usize::from(!NATIVE_KEY_VALUE.contains(one)), "{one}");
+            assert_eq!(Adapter::needed_beside_0_2(&importing(one), &[]).len(), 1, "{one}");
         }
         for other in ["wasi:config/store@0.2.0-rc.1", "wasi:io/poll@0.2.0", "example:shop/price"] {
             assert_eq!(needed(other), 0, "{other}");

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use wattle_contracts::id::{ComponentId, ContractId, Digest, PublisherKey};
 use wattle_contracts::record::{AdapterSpec, ComponentSpec, SignedComponent};
+use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_net::Mesh;
+use wattle_mesh_net::{Mesh, WallClock};
 use wattle_runtime::{Adapter, Component, Limits};
 
 use super::ArtifactLoader;
@@ -199,7 +200,11 @@ impl Loading<'_> {
         let signed = signed.into_iter().map(|digest| self.signed(digest, publishers));
         let signed = signed.collect::<Result<Vec<_>, _>>()?;
         let given: Vec<Adapter> = signed.iter().map(SignedFile::adapter).collect();
-        let built_in = Adapter::needed_by(component, &given);
+        let has_older_nodes = self.loader.state.mesh().is_some_and(|mesh| {
+            !mesh.behind(wire::RELEASE_0_3, WallClock::default().now()).is_empty()
+        });
+        let needed = if has_older_nodes { Adapter::needed_beside_0_2 } else { Adapter::needed_by };
+        let built_in = needed(component, &given);
         Ok(WithAdapters { signed, built_in })
     }
 }
