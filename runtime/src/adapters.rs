@@ -184,8 +184,7 @@ const WITHOUT_MATCH: [(&str, &str); 3] = [
 
 /// The imports for which a component gets the host's `wasi:keyvalue@0.2.0-draft2`. Any other one keeps the adapter, with
 /// which nodes of version 0.2 can run it too.
-const NATIVE_KEY_VALUE: [&str; 2] =
-    ["wasi:keyvalue/atomics@0.2.0-draft2", EXPIRY];
+const NATIVE_KEY_VALUE: [&str; 2] = ["wasi:keyvalue/atomics@0.2.0-draft2", EXPIRY];
 const EXPIRY: &str = "wattle:keyvalue/expiry@";
 
 impl Adapter {
@@ -210,9 +209,8 @@ impl Adapter {
         let is_given = |import: &str| given.iter().any(|names| names.serving(import).is_some());
         let is_called = |export: &str| given.iter().any(|names| names.imports.contains(export));
         let names = InterfaceNames::of(component);
-        let is_native = native
-            .iter()
-            .any(|one| names.imports.iter().any(|import| import.starts_with(one)));
+        let is_native =
+            native.iter().any(|one| names.imports.iter().any(|import| import.starts_with(one)));
         let imports = names
             .imports
             .iter()

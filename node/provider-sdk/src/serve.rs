@@ -72,7 +72,8 @@ fn run<S: ContractHandler>(open: impl FnOnce(&Welcome) -> Result<S, String>) -> 
     let error = opened.as_ref().err().cloned();
     let protocol = welcome.protocol.min(protocol::VERSION);
     let features = vec![protocol::ATOMICS.into()];
-    let greeting = FullGreeting { greeting: Greeting { protocol, requests: THREADS, error }, features };
+    let greeting =
+        FullGreeting { greeting: Greeting { protocol, requests: THREADS, error }, features };
     write(&writer, &greeting, &[])?;
     let service = opened.map_err(io::Error::other)?;
     // The node sends no more concurrent requests than this, so the reader never blocks on the queue.

@@ -233,8 +233,18 @@ async fn lifetime(
     found: &Found,
 ) -> Result<Option<Option<u64>>> {
     let Some((key, _)) = found else { return Ok(None) };
-    match store.ask(bucket, Op::TimeToLive(key.clone())).await? {
+    let ask = || store.ask(bucket, Op::TimeToLive(key.clone()));
+    // A store that tells whether the key exists, and fails this before and after, has no expiry that this node may use.
+    let reply = match ask().await {
+        Ok(reply) => reply,
+        Err(_) => {
+            let exists = store.ask(bucket, Op::Exists(key.clone())).await?;
+            ask().await.unwrap_or(exists)
+        }
+    };
+    match reply {
         KeyValueReply::TimeToLive(lifetime) => Ok(lifetime),
+        KeyValueReply::Exists(exists) => Ok(exists.then_some(None)),
         other => bail!("unexpected response from a store: {other:?}"),
     }
 }

@@ -118,6 +118,34 @@ async fn a_copy_sets_and_removes_the_expiry_of_a_key_whose_value_is_unchanged() 
     }
 }
 
+/// A store whose user may not read expiry times, as in Redis without `+pttl`.
+struct NoExpiry(Embedded);
+
+impl StoreEnd for NoExpiry {
+    fn ask(&self, bucket: &str, what: Op) -> BoxFuture<'_, Result<KeyValueReply>> {
+        match what {
+            Op::TimeToLive(_) => Box::pin(async { bail!("no permission") }),
+            what => self.0.ask(bucket, what),
+        }
+    }
+
+    fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage>> {
+        self.0.keys(from)
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_refuses_to_tell_expiry_times_is_copied_without_them() {
+    let folder = tempfile::tempdir().unwrap();
+    let tables = KeyValueTables::new(Database::open(&folder.path().join("db")).unwrap());
+    let [from, to] =
+        ["shop/carts", "shop/cache"].map(|id| Embedded(tables.clone(), id.parse().unwrap()));
+    from.set("b", "k", vec![1]).await;
+    let mut batches = Batches::new(Box::new(NoExpiry(from.clone())), Box::new(to.clone()));
+    batches.copy_page(None).await.unwrap();
+    assert_eq!(to.all().await, from.all().await);
+}
+
 /// A store that ignores the names of buckets.
 struct OneBucket(Embedded);
 
