@@ -10,6 +10,7 @@
 
 pub mod access;
 pub mod audit;
+pub mod blob_effect;
 #[path = "../change.rs"]
 mod change;
 pub mod control;
@@ -43,6 +44,7 @@ use wattle_contracts::trust::{Authority, UnixMillis};
 pub const TARGETS: &[Target] = &[
     Target { name: "access", holds: access::holds, seeds: access::seeds },
     Target { name: "audit", holds: audit::holds, seeds: audit::seeds },
+    Target { name: "blob_effect", holds: blob_effect::holds, seeds: blob_effect::seeds },
     Target { name: "control", holds: control::holds, seeds: control::seeds },
     Target { name: "frame", holds: frame::holds, seeds: frame::seeds },
     Target { name: "grant", holds: grant::holds, seeds: grant::seeds },

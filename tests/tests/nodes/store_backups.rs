@@ -11,7 +11,7 @@ use wattle_tests::{TestMesh, TestNode, Up};
 use crate::blobs::{get, put};
 
 /// More than one part of an upload.
-const PHOTO_BYTES: usize = 5_000_000;
+const PHOTO_BYTES: usize = 2_200_000;
 
 const STORES: [&str; 3] = ["carts", "orders", "photos"];
 

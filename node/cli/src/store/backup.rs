@@ -28,7 +28,7 @@ const MAGIC: &[u8] = b"{\"wattle-store-backup\":";
 const TRAILER_BYTES: usize = 73;
 
 /// The size of one part of an upload, in bytes.
-const PART_BYTES: u64 = 4 << 20;
+const PART_BYTES: u64 = 2 << 20;
 
 #[derive(Args)]
 pub(crate) struct Backup {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures::{FutureExt as _, TryStreamExt as _, future};
 use tokio::task::spawn_blocking;
 use wattle_contracts::provider::{
@@ -57,11 +57,8 @@ pub(super) async fn load(
     if matches!(contents, Contents::Databases(_)) {
         store.providers.forget_schema(&store.id);
     }
-    written.with_context(|| {
-        format!(
-            "`{}` may have only a part of the backup now; run the command again with --replace",
-            store.id
-        )
+    written.map_err(|error| {
+        anyhow!("{error:#}; `{}` may have only a part of the backup now: restore it again with --replace", store.id)
     })
 }
 

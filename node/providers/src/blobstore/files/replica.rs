@@ -30,6 +30,7 @@ use self::effect::Change;
 use self::leader::Leader;
 use self::pieces::Reader;
 use self::proposer::Proposer;
+use super::header::Header;
 use super::joined;
 use crate::backends::Service;
 use crate::error::BackendError;

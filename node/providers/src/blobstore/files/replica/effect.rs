@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 
-use crate::blobstore::files::header::Header;
+use super::Header;
 
 /// The length of a SHA-256 hash in hexadecimal digits.
 const HASH_DIGITS: usize = 64;
