@@ -50,7 +50,7 @@ fn mesh(scenario: &Scenario) -> SimulatedMesh {
     (0..mesh.len()).for_each(|node| mesh.start(node));
     passes(&mut mesh, 20);
     let app = scenario.apps[0].app.clone();
-    mesh.edit(0, RecordKey::App(app.name.clone()), RecordBody::App(Box::new(app)));
+    mesh.edit(0, RecordKey::App(app.name.clone()), RecordBody::of_app(app));
     passes(&mut mesh, 20);
     mesh
 }

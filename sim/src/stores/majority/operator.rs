@@ -11,7 +11,7 @@ use wattle_contracts::record::{
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::consensus::{KnownNode, Placement, Replica, Standing};
 
-use super::node::{Input, id_of, number_of};
+use super::node::{Input, Node, id_of, number_of};
 use super::{Checked, FIRST_TIEBREAKER, NODES, World};
 use crate::rng::Seeded;
 use crate::trace::micros;
@@ -66,7 +66,9 @@ impl World {
     ) -> Result<Option<&'static str>, String> {
         let Operator { shape: (replicas, _), is_reckless, is_settled, has_loss, .. } =
             self.operator;
-        let may_lose = is_reckless || (is_settled && replicas >= 2);
+        let is_sound = |node: &&Node| !node.is_off && node.saved.meta.standing == Standing::Member;
+        let has_spare = self.nodes.iter().filter(is_sound).count() >= 2;
+        let may_lose = (is_reckless && has_spare) || (is_settled && replicas >= 2);
         let copies = self.wanted(false) + self.wanted(true);
         let node = &mut self.nodes[victim];
         let name = match kind {
@@ -139,7 +141,7 @@ impl World {
         let holders: Vec<usize> = (0..NODES).filter(has_replica).collect();
         let may_found = number == 0 && self.operator.shape.0 > 0;
         let has_flip = self.nodes.iter().any(|node| node.data.has_flipped_bit());
-        let verifies = has_flip || self.rng.random_ratio(1, 20);
+        let verifies = has_flip || (self.conditions.kinds != 0 && self.rng.random_ratio(1, 20));
         let is_first = !self.counts.contains_key("tenures");
         self.with_replica(number, |replica| {
             replica.set_placement(now, Some(placement));
@@ -196,7 +198,7 @@ impl World {
     pub(super) fn settled_members(&self) -> Option<Vec<Member>> {
         let leader = self.nodes.iter().find(|node| node.is_serving())?.replica()?;
         let membership = leader.membership();
-        let is_settled = |(number, node): (usize, &super::Node)| {
+        let is_settled = |(number, node): (usize, &Node)| {
             let (meta, entries) = (&node.saved.meta, &node.saved.entries);
             let Some(member) = membership.on(node.id) else {
                 return self.operator.revoked.contains(&number) || !meta.standing.owns_data();

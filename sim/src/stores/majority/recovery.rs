@@ -36,6 +36,10 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.full_until = Time::ZERO);
         self.serve_with_a_majority()?;
         (0..NODES).try_for_each(|node| self.start(node))?;
+        // Repairs must not depend on requests.
+        if self.rng.random() {
+            self.clients.clear();
+        }
         let is_settled = |world: &mut Self| {
             world.spread_news();
             world.settled_members().is_some()
@@ -52,6 +56,7 @@ impl World {
                 return Err("the store does not recover after a take-over".into());
             }
         }
+        self.start_clients();
         self.await_write("after the faults")?;
         self.clients.clear();
         if !self.wait(|world| world.now.since(world.last_activity) >= SILENCE)? {
