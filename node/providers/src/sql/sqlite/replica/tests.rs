@@ -301,3 +301,24 @@ fn the_encoding_of_an_effect_is_stable() {
     let head = b"\x01\x02db\0\0\0\x03\0\0\0\x02\0\0\0\0\0\0\0\x07\0\x14\0\x10\0\x10";
     assert_eq!(encoder.finish(), [head, &page[16..32]].concat());
 }
+
+#[tokio::test]
+async fn a_database_that_shrinks_and_grows_again_before_a_commit_has_no_stale_bytes() {
+    let mut pair = Pair::new().await;
+    let fill = "INSERT INTO t (b) VALUES (printf('%.*c', 100000, 'x'))";
+    pair.execute(fill).await.unwrap();
+    let (mut replies, mut requests) = (Vec::new(), Vec::new());
+    for text in ["DELETE FROM t", "VACUUM", fill] {
+        let service = Arc::clone(&pair.service);
+        replies.push(tokio::spawn(async move { service.run(DEFAULT, execute(text, &[])).await }));
+        requests.push(pair.requests.recv().await.unwrap());
+    }
+    for request in requests {
+        pair.grant(request).await;
+    }
+    for reply in replies {
+        pair.commit(reply).await.unwrap().unwrap();
+    }
+    assert_eq!(damage(&pair.follower.store.folder).unwrap(), 0);
+    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 1);
+}
