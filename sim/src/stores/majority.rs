@@ -241,14 +241,14 @@ fn each_mutant_is_caught() {
     // The search begins at a seed that has caught it, and goes on if a change has given that another schedule.
     for (mutant, first) in [
         (AcknowledgeBeforeSync, 2),
-        (ReplyBeforeCommit, 4),
-        (ReadUnconfirmed, 27),
-        (RestoredKeepsVote, 97),
+        (ReplyBeforeCommit, 7),
+        (ReadUnconfirmed, 26),
+        (RestoredKeepsVote, 84),
         (RetryWithoutReceipt, 1),
         (SkipFlush, 1),
-        (CopyOverOldData, 19),
-        (ConstantChecksum, 6),
-        (SkipSetAside, 19),
+        (CopyOverOldData, 1),
+        (ConstantChecksum, 5),
+        (SkipSetAside, 18),
     ] {
         let violation = |seed| Some((seed, run(seed, Some(mutant)).violation?));
         let caught = (first..first + 3000).find_map(violation);
