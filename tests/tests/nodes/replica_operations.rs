@@ -30,12 +30,13 @@ async fn visit(node: &TestNode) -> u64 {
     .await
 }
 
-/// Waits until `node` reports exactly these working `members`, and returns the replicas.
+/// Waits until `node` reports exactly these `members`, all up to date, and returns the replicas.
 async fn complete(node: &TestNode, members: &[&TestNode]) -> Value {
     eventually("the store has all its replicas", PATIENCE, async || {
         let set = node.api("/v1/stores").await[0]["replication"].take();
         let all = set["members"].as_array().cloned().unwrap_or_default();
-        let is_member = |node: &&TestNode| all.iter().any(|one| one["node"] == node.id());
+        let is_member =
+            |node: &&TestNode| all.iter().any(|one| one["node"] == node.id() && one["lag"] == 0);
         let is_it = all.len() == members.len() && members.iter().all(is_member);
         if is_it && set["complete"] == true { Ok(set) } else { Err(set.to_string()) }
     })
@@ -80,7 +81,7 @@ async fn a_shop_replaces_its_founding_till_and_takes_over_when_it_also_loses_its
     let refused = other.verb(["store", "take-over", STORE, "--yes"]).await.refused();
     assert!(refused.contains("as its leader"), "{refused}");
     let (old, data) = (dead.id().to_owned(), office.data().display().to_string());
-    let replaces = ["--replaces", &old, "--data", &data];
+    let replaces = ["--replaces", &old, "--data", &data, "--labels", "name=till-3"];
     let key = mesh.key().to_str().unwrap();
     let refused =
         command::wattle([&["invite", "--key", key][..], &replaces].concat()).await.refused();
@@ -106,6 +107,7 @@ async fn a_shop_replaces_its_founding_till_and_takes_over_when_it_also_loses_its
     // The store's founder is revoked now.
     office.apply(&app).await.ok();
     let count = visit(&new).await;
+    complete(&new, &[&office, &other, &new]).await;
 
     office.kill();
     other.kill();

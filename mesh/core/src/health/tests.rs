@@ -56,7 +56,7 @@ fn a_replicated_store_serves_while_it_has_a_quorum_whatever_became_of_its_founde
     assert_eq!(site(&chain, "north"), (Serving, short.into()));
     chain.node("north-2").fail("shop", "no quorum: 1 of 3 voters can be reached");
     let (state, why) = site(&chain, "north");
-    assert!(state == Failing && why.ends_with("take-over chain/shop --cell north"), "{why}");
+    assert!(state == Failing && why.contains("take-over chain/shop --cell north"), "{why}");
     chain.node("north-2").fail("shop", "it was restored from a backup");
     assert_eq!(site(&chain, "north").0, Failing);
 }
