@@ -75,8 +75,9 @@ impl TakeOver {
         let lines = asker
             .ask::<AssignStatus, _>(chosen.node, store, TAKE_OVER_QUESTION, &instance.site)
             .await;
-        let lines =
-            lines.with_context(|| format!("can't ask node {name}; run this command there"))?;
+        let lines = lines.with_context(|| {
+            format!("can't ask node {name} (this command also works on that node)")
+        })?;
         match lines.try_collect::<Vec<_>>().await?.pop() {
             Some(AssignStatus::Done) => {}
             Some(AssignStatus::Failed { why }) => bail!("node {name}: {}", shown(&why)),
