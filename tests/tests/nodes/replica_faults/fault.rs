@@ -10,6 +10,7 @@ use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{Rng as _, SeedableRng as _};
 use wattle_tests::clock::{DAY, HOUR};
+use wattle_tests::wait::{eventually, holds};
 
 use super::cluster::Cluster;
 use super::load::{KEY_PREFIX, RECOVERY};
@@ -126,8 +127,12 @@ impl Fault {
             Self::FullDisk => cluster.disks[at].empty(),
             Self::FlippedBits => {
                 node.restart().await;
-                // Finds the damage now, so that the next fault does not damage a second replica. It fails if it does.
-                node.verb(["store", "check"]).await;
+                // The check finds the damage now, so that the next fault does not damage a second replica.
+                eventually("the damaged replicas are repaired", RECOVERY, async || {
+                    let answer = node.verb(["store", "check", "teller"]).await;
+                    holds(answer.code == Some(0), answer)
+                })
+                .await;
             }
             Self::Partition | Self::PartialPartition | Self::Mute | Self::Deaf => {
                 cluster.network.heal()
