@@ -209,7 +209,8 @@ impl State {
     /// Counts data that the host holds for the component towards its memory limit. Returns false if it does not fit.
     pub(crate) fn take_memory(&mut self, bytes: usize) -> bool {
         // Also from the component's total, to which a dropped instance returns all that it has taken.
-        let left = self.memory_left.checked_sub(bytes).filter(|_| self.call.actor.take_memory(bytes));
+        let left =
+            self.memory_left.checked_sub(bytes).filter(|_| self.call.actor.take_memory(bytes));
         left.map(|left| self.memory_left = left).is_some()
     }
 

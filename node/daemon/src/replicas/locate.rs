@@ -90,6 +90,12 @@ impl Locator {
         });
     }
 
+    /// Lets the waiting calls go to the home of a store that is no longer replicated.
+    fn note_home(&self, home: Option<NodeId>) {
+        let home = home.map(|node| Leader { node, lineage: Lineage::default(), term: 0 });
+        self.leader.send_if_modified(|known| std::mem::replace(known, home) != home);
+    }
+
     /// The time at which a call that begins to wait now gives up.
     fn patience(&self) -> Instant {
         let (now, mut outage) =
@@ -205,11 +211,21 @@ impl ReplicaHost {
                     asked.remove(&node);
                     let Ok(status) = status else { continue };
                     locator.note(node, status.as_ref());
+                    if status.is_none() && self.is_unreplicated_at(store, node) {
+                        locator.note_home(Some(node));
+                    }
                     let leader = status.and_then(|status| status.leader);
                     hints.extend(leader.zip(self.state.mesh()).map(|(node, mesh)| mesh.present(node)));
                 }
             }
         }
+    }
+
+    /// Whether `store` is declared without replicas, with the other node `node` as its home.
+    fn is_unreplicated_at(&self, store: &ComponentId, node: NodeId) -> bool {
+        let desired = self.state.published();
+        let is_home = matches!(desired.target(store), Ok(Target::Provider(spec)) if spec.replication.is_none() && spec.node == Some(node));
+        is_home && node != self.state.id()
     }
 
     /// This node's instance of `store`, and the nodes that may lead it.
@@ -223,8 +239,7 @@ impl ReplicaHost {
         let instance = StoreInstance::of(store.clone(), spec.per.as_deref(), desired.labels())?;
         if spec.replication.is_none() && !self.has(store) && !self.has_retired(store) {
             // The store has ceased to be replicated while a call waited.
-            let home = spec.node.map(|node| Leader { node, lineage: Lineage::default(), term: 0 });
-            locator.leader.send_if_modified(|known| std::mem::replace(known, home) != home);
+            locator.note_home(spec.node);
             return None;
         }
         let others = announcers(&view, &instance).map(|node| node.id);
