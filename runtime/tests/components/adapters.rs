@@ -156,6 +156,15 @@ async fn the_second_key_value_draft_is_served_with_compare_and_swap() {
 }
 
 #[tokio::test]
+async fn a_component_goes_on_after_an_instance_has_ended_with_an_open_swap() {
+    let (_, probe) = probe();
+    for _ in 0..3 {
+        let said = lines(ask(&probe, "draft-store", &["default"]).await);
+        assert_eq!(said.last().unwrap(), r#"get: Ok(Some("retried"))"#);
+    }
+}
+
+#[tokio::test]
 async fn configuration_has_its_older_name_too() {
     let (_, probe) = probe();
     let Val::Result(Ok(Some(found))) = ask(&probe, "old-config", &["greeting"]).await else {

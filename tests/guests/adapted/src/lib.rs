@@ -225,6 +225,8 @@ impl Guest for Probe {
             other => lines.push(report("stale swap", other)),
         }
         lines.push(report("get", text(bucket.get("n"))));
+        // The instance ends with an open swap, as after a timeout.
+        std::mem::forget(atomics::Cas::new(&bucket, "n"));
         lines
     }
 
