@@ -125,9 +125,10 @@ impl CallRouter {
                 leader => leader?,
             };
             self.check_replica(&link.options, store, leader.node)?;
-            if !attempt.is_retry {
-                attempt.tag.after = replicas.committed(store, 0);
-            }
+            // After a take-over, the leader's log may end before the index that the first attempt knew.
+            let committed = replicas.committed(store, 0);
+            let earlier = if attempt.is_retry { attempt.tag.after } else { u64::MAX };
+            attempt.tag.after = committed.min(earlier);
             let sent = self.attempt_on(leader.node, store, context, (attempt, request));
             let is_uncertain = match self
                 .while_leading(store, leader.node, Duration::ZERO, sent)
