@@ -188,7 +188,10 @@ impl Replica {
         let commit = self.raft.raft.raft_log.committed;
         let status = |member: &Member| MemberStatus {
             member: *member,
-            lag: self.is_leader().then(|| commit.saturating_sub(self.matched(member.id))),
+            // A leader knows nothing of a member that has not responded to it yet.
+            lag: Some(self.matched(member.id))
+                .filter(|matched| *matched > 0 && self.is_leader())
+                .map(|matched| commit.saturating_sub(matched)),
         };
         Some(ReplicaStatus {
             state,
