@@ -88,10 +88,15 @@ impl StoreAdmin {
     /// Whether `node` has data of `store`, or does not tell.
     pub(crate) async fn may_have_data(&self, node: NodeId, store: &ComponentId) -> bool {
         if node == self.state.id() {
-            return self.has_data(store).await.unwrap_or(true);
+            return self.has_data_or_log(store).await.unwrap_or(true);
         }
         let answer = ask_node(&self.state, node, store, &Transfer::HasData);
         !matches!(timeout(ANSWER_TIMEOUT, answer).await, Ok(Ok(Answer::Is(false))))
+    }
+
+    /// A replica of an empty store has only its log.
+    pub(super) async fn has_data_or_log(&self, store: &ComponentId) -> anyhow::Result<bool> {
+        Ok(self.providers.replicas().has(store) || self.has_data(store).await?)
     }
 
     pub(super) async fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {

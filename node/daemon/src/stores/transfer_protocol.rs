@@ -166,7 +166,7 @@ impl StoreAdmin {
             Transfer::Holds => {
                 return Ok(Answer::Is(desired.homes().held_by(self.state.id(), store).is_some()));
             }
-            Transfer::HasData => return Ok(Answer::Is(self.has_data(store).await?)),
+            Transfer::HasData => return Ok(Answer::Is(self.has_data_or_log(store).await?)),
             Transfer::Rows { attempt, rows } => {
                 tables.receive_rows(&name, sender(attempt), rows).await?;
             }
