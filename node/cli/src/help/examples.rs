@@ -103,6 +103,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("store rm", &["wattle store rm shop/carts"]),
     ("store check", &["wattle store check", "wattle store check shop"]),
     ("store repair", &["wattle store repair shop/carts"]),
+    ("store take-over", &["wattle store take-over chain/shop --cell north"]),
+    ("store conflicts", &["wattle store conflicts chain/prices"]),
+    ("store backup", &["wattle store backup shop/orders orders.bak"]),
+    ("store restore", &["wattle store restore shop/orders orders.bak"]),
     (
         "call",
         &[
