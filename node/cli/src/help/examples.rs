@@ -106,7 +106,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("store take-over", &["wattle store take-over chain/shop --cell north"]),
     ("store conflicts", &["wattle store conflicts chain/prices"]),
     ("store backup", &["wattle store backup shop/orders orders.bak"]),
-    ("store restore", &["wattle store restore shop/orders orders.bak"]),
+    ("store restore", &["wattle store restore orders.bak shop/orders"]),
     (
         "call",
         &[
