@@ -39,6 +39,8 @@ pub enum Reason<'a> {
     Damaged,
     /// A replica of a store reaches no majority.
     NoQuorum,
+    /// A replica has stopped leading, so the request can be sent to the next leader.
+    NotLeading,
     /// A replicated store serves, and needs an operator.
     Degraded,
     /// A provider is applying its migrations. The detail is the current step.
@@ -83,6 +85,9 @@ impl fmt::Display for Reason<'_> {
             Self::Outage => f.write_str("a dependency is unavailable: "),
             Self::Damaged => f.write_str("damaged: "),
             Self::NoQuorum => f.write_str("no quorum: "),
+            Self::NotLeading => f.write_str(
+                "the store's leader is changing, and the request was not executed: try again",
+            ),
             Self::Degraded => f.write_str("degraded: "),
             Self::Migrating => f.write_str("migrating: "),
             Self::MigrationFailed => f.write_str("migration failed: "),
@@ -108,7 +113,10 @@ impl Reason<'_> {
     pub fn matches(self, text: &str) -> bool {
         let fixed = self.to_string();
         match self {
-            Self::NotOfThisMesh | Self::NodeRevoked | Self::NotRunning { .. } => text == fixed,
+            Self::NotOfThisMesh
+            | Self::NodeRevoked
+            | Self::NotLeading
+            | Self::NotRunning { .. } => text == fixed,
             Self::Invitation | Self::NamesTarget(_) | Self::NoSuchPath => text.contains(&fixed),
             Self::Migrated => text.contains(&fixed),
             Self::NotRelayed(_) => text.contains(&fixed) && text.ends_with(NOT_BEGUN),

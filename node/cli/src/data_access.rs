@@ -2,14 +2,17 @@
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use futures::TryStreamExt as _;
 use serde::Serialize;
+use tokio::time::sleep;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::manifest::read_limited;
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{DataLine, MemberStatus, NodeInfo, NodesReply};
@@ -21,6 +24,15 @@ use crate::questions::Asker;
 use crate::site::{SiteArgs, declared_app};
 use crate::store::find_store;
 use crate::store::replicas::serving_replica;
+
+/// The time for which a request is repeated while the store's leader changes, and the pause between two attempts.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// The node has stopped serving the store, and has not begun the request.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", Reason::NotLeading)]
+struct NotBegun;
 
 /// The flags that select the instance of a store, and the node through which it is reached.
 #[derive(Args)]
@@ -35,6 +47,23 @@ impl StoreArgs {
     /// Sends a question about `store` to its node, and passes the response to `on_line` until that returns false. Fails
     /// unless the node confirms its success.
     pub(crate) async fn ask(
+        &self,
+        store: &ComponentId,
+        question: (&str, &impl Serialize),
+        on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
+    ) -> Result<()> {
+        let until = Instant::now() + HANDOVER_TIMEOUT;
+        loop {
+            match self.ask_once(store, question, on_line).await {
+                Err(error) if error.is::<NotBegun>() && Instant::now() < until => {
+                    sleep(RETRY_DELAY).await
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn ask_once(
         &self,
         store: &ComponentId,
         (question, arguments): (&str, &impl Serialize),
@@ -76,14 +105,24 @@ impl StoreArgs {
         let on_node = || format!("`{store}`{place} on {}", shown(&nodes.names().short(node.id)));
         let asker = Asker::new(&self.node, &nodes)?;
         let lines = asker.ask::<DataLine, _>(node.id, store, question, arguments).await;
-        let mut lines = Box::pin(lines.with_context(on_node)?);
+        let not_running = Reason::NotRunning { target: store, node: node.id }.to_string();
+        let has_moved = |why: &str| {
+            replicas.is_some() && (Reason::NotLeading.matches(why) || why.ends_with(&not_running))
+        };
+        let mut lines = match lines {
+            Err(error) if has_moved(&error.to_string()) => bail!(NotBegun),
+            lines => Box::pin(lines.with_context(on_node)?),
+        };
+        let mut has_begun = false;
         let interrupted =
             || format!("the response of {} was interrupted, so the outcome is unknown", on_node());
         loop {
             match lines.try_next().await.with_context(interrupted)?.with_context(interrupted)? {
                 DataLine::Done => return Ok(()),
+                DataLine::Failed(why) if !has_begun && has_moved(&why) => bail!(NotBegun),
                 DataLine::Failed(why) => return Err(anyhow!(why)),
                 line => {
+                    has_begun = true;
                     if !on_line(line)? {
                         return Ok(());
                     }

@@ -92,7 +92,7 @@ fn overview(reply: &NodesReply, names: &Names) -> String {
 }
 
 /// Lists the members that refuse the responding node, with their reasons.
-fn refusals(reply: &NodesReply) -> String {
+pub(crate) fn refusals(reply: &NodesReply) -> String {
     let members = reply.refused_by.iter().filter(|refusal| !refusal.other_mesh);
     let names = reply.names();
     let text = members.map(|RefusalInfo { node, reason, .. }| {

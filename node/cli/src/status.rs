@@ -23,7 +23,7 @@ use self::sites::SiteRows;
 pub(crate) use self::sites::{silence, site_notes};
 use super::call_stats::{self, Total};
 use super::deploy::{self, Url, urls};
-use super::nodes::Nodes;
+use super::nodes::{Nodes, refusals};
 use super::output::{print, print_json, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
 use super::site::{SiteArgs, SiteName};
@@ -112,6 +112,7 @@ impl Status {
             None => SiteRows::Folded,
         };
         let mut text = text(&status, &nodes.nodes, &names, rows, timestamp::now().0);
+        text.push_str(&refusals(&nodes));
         if status.app.may_ask && has_failures(&status.app, site.as_ref()) {
             let is_up = |node: &NodeInfo| node.status == MemberStatus::Alive;
             nodes.nodes.retain(|node| node.is_self || (is_up(node) && asker.is_in_range(node.id)));

@@ -116,6 +116,11 @@ impl EachSideHost {
             .map_err(protocol::failed)
     }
 
+    /// Whether this node's data of `store` is a replica, also if no app declares it.
+    pub(crate) fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
+        Ok(MergingStore::new(self.keyvalue.clone(), store.clone()).tables().head()?.is_some())
+    }
+
     /// Deletes the replica of an undeclared store, or an unused copy.
     pub(crate) async fn remove(&self, store: &ComponentId) -> anyhow::Result<()> {
         let open = self.replicas().get(store).map(|replica| Arc::clone(&replica.store));

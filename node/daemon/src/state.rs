@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{LabelSelector, Labels, NodeId};
 use wattle_contracts::wire;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::Candidate as Home;
 use wattle_mesh_core::routing::carries;
@@ -118,6 +119,13 @@ impl NodeState {
     /// Whether the home of a store was revoked, under the key that it has now.
     pub(crate) fn is_gone(&self, home: NodeId) -> bool {
         self.mesh().is_some_and(|mesh| mesh.rights().is_revoked(mesh.present(home)))
+    }
+
+    /// Whether the records or a member say that this node was revoked. A node that was away never gets the record.
+    pub(crate) fn is_told_revoked(&self) -> bool {
+        let refusals = self.mesh().map(Mesh::refusals).unwrap_or_default();
+        self.is_gone(self.id())
+            || refusals.iter().any(|one| one.knows_mesh && Reason::NodeRevoked.matches(&one.reason))
     }
 
     /// Whether `node` reads a newer protocol than version 0.1 does.

@@ -155,3 +155,55 @@ async fn a_restored_replica_is_repaired_and_a_take_over_fences_the_old_majority(
     let rows: Vec<Value> = c.verb(["store", "ls", "--json"]).await.json();
     assert_eq!(rows.iter().filter(|row| row["state"] == "fenced").count(), 2, "{rows:#?}");
 }
+
+#[tokio::test]
+async fn no_replica_is_deleted_while_another_is_away_and_a_revoked_node_takes_nothing_over() {
+    let mesh = TestMesh::new().await;
+    let [a, b, mut c] = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
+    meet(&[&a, &b, &c], PATIENCE).await;
+    let store = |name, mode| {
+        format!(
+            "[provider.{name}]\ncontract = \"wasi:keyvalue\"\nreplicas = 3\nduring_partition = \"{mode}\"\n"
+        )
+    };
+    let app =
+        format!("app = \"shop\"\n{}{}", store("stock", "majority"), store("prices", "each-side"));
+    a.apply(&mesh.write("app.toml", app)).await.ok();
+    let stores = ["shop/stock", "shop/prices"];
+    for store in stores {
+        a.verb(["kv", "put", store, "tea", "1"]).await.ok();
+    }
+    eventually("all nodes announce both stores", PATIENCE, async || {
+        let apps = a.api("/v1/apps").await["apps"][0]["providers"].take();
+        let has_all = |at: usize| apps[at]["replicas"].as_array().is_some_and(|all| all.len() == 3);
+        holds(has_all(0) && has_all(1), &apps)
+    })
+    .await;
+
+    c.kill();
+    a.verb(["rm", "shop"]).await.ok();
+    for store in stores {
+        eventually("the deletion is refused", PATIENCE, async || {
+            let refused = a.verb(["store", "rm", store, "--yes"]).await.refused();
+            holds(refused.contains("would bring the data back"), refused)
+        })
+        .await;
+    }
+    a.verb(["revoke", c.id(), "--key", mesh.key().to_str().unwrap()]).await.ok();
+    for store in stores {
+        eventually("the store is deleted", PATIENCE, async || {
+            let answer = a.verb(["store", "rm", store, "--yes"]).await;
+            holds(answer.code == Some(0) && answer.stdout.lines().count() == 2, answer)
+        })
+        .await;
+    }
+
+    c.restart().await;
+    eventually("it reports its revocation", PATIENCE, async || {
+        let status = c.verb(["status", "shop"]).await.ok();
+        holds(status.contains("the node was revoked"), status)
+    })
+    .await;
+    let refused = c.verb(["store", "take-over", "shop/stock", "--yes"]).await.refused();
+    assert!(refused.contains("this node was revoked"), "{refused}");
+}

@@ -68,6 +68,11 @@ async fn a_database_keeps_its_rows_from_one_replica_to_three_through_a_crash_and
 
     meet(&nodes.each_ref(), PATIENCE).await;
     declare(&mesh, &nodes[1], "").await;
+    let stores = nodes[1].api("/v1/stores").await;
+    assert!(
+        stores[0]["replication"].is_null(),
+        "`apply` waits for the return to the home: {stores}"
+    );
     eventually("one node has the data", PATIENCE, async || {
         let count = nodes.iter().filter_map(file).count();
         holds(count == 1, count)

@@ -39,6 +39,9 @@ pub struct StoreInfo {
     /// Whether this is a copy whose data was never handed to another home.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub only_copy: bool,
+    /// The other nodes that are known to have replicas of the data, if no app declares it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_replicas: Vec<NodeId>,
     /// The size of the data.
     #[serde(flatten)]
     pub size: StoreSize,

@@ -59,7 +59,7 @@ pub(crate) async fn revocations(
 ) -> Result<Vec<Record>> {
     let holdings = Holdings::of(client, node).await?;
     holdings.confirm_loss()?;
-    holdings.notes().iter().for_each(|note| eprintln!("wattle: note: {}", shown(note)));
+    holdings.forecast().iter().for_each(|note| eprintln!("wattle: note: {}", shown(note)));
     let former = prints(client, &node.to_string()).await?.former;
     let mut records = Vec::new();
     for key in former.into_iter().rev().chain([node]) {

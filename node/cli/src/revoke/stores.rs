@@ -84,7 +84,19 @@ impl Holdings {
                 format!("store `{store}`: {HOME_IS_GONE}")
             }
         });
-        let replicas = self.replicas.iter().map(|(instance, goes_on)| {
+        lost.chain(self.replica_notes()).collect()
+    }
+
+    /// The effect on each store of a replacement that has not happened yet.
+    pub(super) fn forecast(&self) -> Vec<String> {
+        let lost = (!self.only_copies.is_empty()).then(|| {
+            format!("{}, which is lost once the node is replaced; to keep it, restore the node's backup instead (wattle restore)", self.warning())
+        });
+        lost.into_iter().chain(self.replica_notes()).collect()
+    }
+
+    fn replica_notes(&self) -> impl Iterator<Item = String> {
+        self.replicas.iter().map(|(instance, goes_on)| {
             if *goes_on {
                 format!("store {instance} continues, and replaces this replica once a node with its labels is free")
             } else {
@@ -93,8 +105,7 @@ impl Holdings {
                     instance.take_over_command()
                 )
             }
-        });
-        lost.chain(replicas).collect()
+        })
     }
 
     fn warning(&self) -> String {

@@ -20,6 +20,7 @@ use super::bytes;
 use super::progress::Progress;
 use crate::data_access::StoreArgs;
 use crate::output::print_outcome;
+use crate::site::declared_app;
 
 /// The first bytes of a backup.
 const MAGIC: &[u8] = b"{\"wattle-store-backup\":";
@@ -70,6 +71,7 @@ impl Backup {
         let folder =
             self.file.parent().filter(|folder| *folder != Path::new("")).unwrap_or(Path::new("."));
         let mut draft = NamedTempFile::new_in(folder).with_context(failed)?;
+        let unit = unit(&self.at, store).await?;
         let (mut size, mut entries, mut progress) = (0, 0, Progress::new());
         let mut on_line = |line| {
             match line {
@@ -98,7 +100,7 @@ impl Backup {
         keep().with_context(failed)?;
         let outcome =
             json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
-        let text = format!("backed up {store} to {path}: {}\n", amount(entries, size));
+        let text = format!("backed up {store} to {path}: {}\n", amount(entries, unit, size));
         print_outcome(self.at.node.json, &outcome, &text)
     }
 }
@@ -117,6 +119,7 @@ impl Restore {
             format!("{path} is damaged or incomplete: it differs from its checksum, so nothing was restored")
         })?;
 
+        let unit = unit(&self.at, store).await?;
         let upload = self.step(RestoreStep::Begin { size, replace: self.replace }).await?;
         let (mut sent, mut progress) = (0, Progress::new());
         for part in parts(&file, size).with_context(failed)? {
@@ -132,7 +135,7 @@ impl Restore {
         let entries = self.step(RestoreStep::Finish { upload, digest }).await?;
         let outcome =
             json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
-        let text = format!("restored {store} from {path}: {}\n", amount(entries, size));
+        let text = format!("restored {store} from {path}: {}\n", amount(entries, unit, size));
         print_outcome(self.at.node.json, &outcome, &text)
     }
 
@@ -150,8 +153,18 @@ impl Restore {
     }
 }
 
-fn amount(entries: u64, size: u64) -> String {
-    format!("{entries} {} ({})", if entries == 1 { "entry" } else { "entries" }, bytes(size))
+/// The name of one entry in a backup of `store`.
+async fn unit(at: &StoreArgs, store: &ComponentId) -> Result<&'static str> {
+    let app = declared_app(&at.node.client()?, store).await?;
+    Ok(match app.as_ref().and_then(|app| app.providers.get(&store.name)) {
+        Some(spec) if spec.kind.is_sql() => "database",
+        Some(spec) if spec.kind.is_blob_store() => "object",
+        _ => "key",
+    })
+}
+
+fn amount(entries: u64, unit: &str, size: u64) -> String {
+    format!("{entries} {unit}{} ({})", if entries == 1 { "" } else { "s" }, bytes(size))
 }
 
 fn is_backup(file: &File) -> bool {

@@ -66,6 +66,9 @@ pub(super) struct Row {
     /// The name under which the node keeps the data, if that is not the store's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kept_as: Option<ComponentId>,
+    /// The other nodes with replicas of undeclared data.
+    #[serde(skip)]
+    pub(super) other_replicas: Vec<NodeId>,
     #[serde(flatten)]
     replica: Option<ReplicaRow>,
 }
@@ -198,6 +201,7 @@ pub(super) async fn stored(
                      only_copy,
                      size,
                      kept_as,
+                     other_replicas,
                  }| {
                     let (entries, bytes) =
                         ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
@@ -213,6 +217,7 @@ pub(super) async fn stored(
                         entries,
                         bytes,
                         kept_as,
+                        other_replicas,
                         replica: None,
                     }
                 },
@@ -268,6 +273,7 @@ impl Row {
             entries,
             bytes,
             kept_as,
+            other_replicas: Vec::new(),
             replica,
         }
     }
@@ -279,7 +285,7 @@ impl Row {
             (StoreState::Replica, _) => self
                 .replica
                 .as_ref()
-                .map_or("a replica that is being removed".into(), |one| one.text.clone()),
+                .map_or("a replica that is joining or leaving".into(), |one| one.text.clone()),
             (StoreState::Fenced, _) => {
                 "set aside by a take-over; may have writes that the store lacks".into()
             }

@@ -1,17 +1,18 @@
 //! `wattle store rm`.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, IsTerminal as _};
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use futures::TryStreamExt as _;
 use serde_json::json;
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_node_api::{DeleteStatus, DeleteStore, Names, NodesReply, StoreState};
 
-use super::ls::{Row, stored_in};
+use super::ls::{Row, stored, stored_in};
 use super::sites::StoreScope;
-use super::{bytes, name_unanswered};
+use super::{bytes, is_there, name_unanswered};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
 use crate::questions::Asker;
@@ -38,10 +39,7 @@ impl Rm {
     pub(super) async fn run(self) -> Result<()> {
         let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
         let scope = StoreScope::new(&self.site, &self.node.client()?, &nodes).await?;
-        let (rows, failed) = stored_in(&scope, &self.node, &nodes, Some(&self.store.app)).await?;
-        let names = nodes.names();
-        name_unanswered(&failed, &names);
-        let rows: Vec<Row> = rows.into_iter().filter(|row| row.store == self.store).collect();
+        let (rows, names) = (self.find(&scope, &nodes).await?, nodes.names());
         let is_declared = rows
             .iter()
             .any(|row| !matches!(row.state, StoreState::Undeclared | StoreState::Fenced));
@@ -92,6 +90,42 @@ impl Rm {
         } else {
             Ok(())
         }
+    }
+
+    /// The data of the store within `scope`. Fails unless all its replicas can be deleted.
+    async fn find(&self, scope: &StoreScope, nodes: &NodesReply) -> Result<Vec<Row>> {
+        let (app, names) = (Some(&self.store.app), nodes.names());
+        let (mut rows, mut failed) = stored_in(scope, &self.node, nodes, app).await?;
+        rows.retain(|row| row.store == self.store);
+        let others: BTreeSet<NodeId> =
+            rows.iter().flat_map(|row| &row.other_replicas).copied().collect();
+        // A site's tiebreaker is outside the site.
+        let is_outside = |node| others.contains(&node) && !scope.has_node(node);
+        let (mut outside, unanswered) = stored(&self.node, nodes, app, is_outside).await?;
+        outside.retain(|row| row.store == self.store && scope.has_data(row.site.as_ref(), None));
+        rows.extend(outside);
+        failed.extend(unanswered);
+        let is_away =
+            |node: &NodeId| !is_there(nodes, *node) || failed.iter().any(|(id, _)| id == node);
+        let away: Vec<NodeId> = others.into_iter().filter(is_away).collect();
+        ensure!(
+            away.is_empty(),
+            "`{}` also has replicas that can't be reached, on {}, so nothing was deleted: they would bring the data back. \
+             Start each of those nodes, or revoke it if it is gone for good (wattle revoke NODE)",
+            self.store,
+            shown(&names.all(&away))
+        );
+        name_unanswered(&failed, &names);
+        let absent = nodes.nodes.iter().map(|node| node.id);
+        let absent: Vec<NodeId> =
+            absent.filter(|node| scope.has_node(*node) && !is_there(nodes, *node)).collect();
+        if !absent.is_empty() {
+            eprintln!(
+                "left out: any data on {}, which can't be reached",
+                shown(&names.all(&absent))
+            );
+        }
+        Ok(rows)
     }
 
     /// Prompts for confirmation on a terminal; otherwise `--yes` is required.

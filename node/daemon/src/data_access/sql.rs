@@ -12,6 +12,7 @@ use wattle_contracts::provider::{
     ScriptStatement, SqlDialect, SqlErrorKind, SqlReply, SqlRequest, SqlRows,
 };
 use wattle_contracts::record::{Backend, LimitSpec};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{DataLine, SqlQuery};
@@ -103,6 +104,9 @@ async fn run(
     }
     let replies = run_script(&*databases, &query.database, &statements).await;
     let replies = replies.map_err(|ScriptFailure { line, error }| {
+        if Reason::NotLeading.matches(&error.why) {
+            return error.why;
+        }
         let line = line.filter(|_| statements.len() > 1).map(|line| format!("line {line}: "));
         let effect = if error.kind == SqlErrorKind::Unavailable {
             "the outcome is unknown"

@@ -58,7 +58,7 @@ impl ProviderHost {
             (_, Some(problem)) => Reason::Degraded.with(problem),
             _ => Reason::Degraded.with(match tiebreaker {
                 None if wants_tiebreaker => "it has no tiebreaker",
-                Some(one) if !self.works(instance, &one.member) => {
+                Some(one) if !self.works(instance, status, &one.member) => {
                     "its tiebreaker can't be reached"
                 }
                 _ => return None,
@@ -69,19 +69,21 @@ impl ProviderHost {
     /// The numbers of the voters that work, and of all voters.
     fn count_voters(&self, instance: &StoreInstance, status: &ReplicaStatus) -> (usize, usize) {
         let voters = || status.members.iter().map(|one| &one.member).filter(|one| one.is_voter);
-        (voters().filter(|one| self.works(instance, one)).count(), voters().count())
+        (voters().filter(|one| self.works(instance, status, one)).count(), voters().count())
     }
 
-    fn works(&self, instance: &StoreInstance, member: &Member) -> bool {
+    fn works(&self, instance: &StoreInstance, status: &ReplicaStatus, member: &Member) -> bool {
         let Some(mesh) = self.state.mesh() else { return false };
         let view = mesh.view();
         view.node(mesh.present(member.node)).is_some_and(|node| {
-            let failure = node
-                .runs
-                .failing
-                .get(&instance.store)
-                .filter(|_| !node.is_self && !member.is_tiebreaker);
+            let announces = !node.is_self && !member.is_tiebreaker;
+            let failure = node.runs.failing.get(&instance.store).filter(|_| announces);
+            // A new member votes before its announcement has arrived, but then there is a leader.
+            let has_lost_replica = announces
+                && status.leader.is_none()
+                && !node.runs.components.contains_key(&instance.store);
             node.status == NodeStatus::Alive
+                && !has_lost_replica
                 && failure.is_none_or(|failure| {
                     ReplicaTrouble::of(&failure.why) != ReplicaTrouble::Unusable
                 })

@@ -1,5 +1,7 @@
 //! Lists the stores on this node.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{HomeRole, StoreInstance, StoreSite};
@@ -65,6 +67,7 @@ impl StoreAdmin {
                 switched_to,
                 damaged,
                 only_copy: false,
+                other_replicas: Vec::new(),
                 size,
             });
         }
@@ -94,6 +97,7 @@ impl StoreAdmin {
                 switched_to: None,
                 damaged,
                 only_copy: false,
+                other_replicas: Vec::new(),
                 size,
             });
         }
@@ -111,11 +115,13 @@ impl StoreAdmin {
                     switched_to: None,
                     damaged: false,
                     only_copy: false,
+                    other_replicas: Vec::new(),
                     size,
                 });
             }
         }
         self.mark_replicas(&desired, &mut stores, wanted);
+        self.add_other_replicas(&mut stores)?;
         // Only a move or a switch hands over the data of an elected store, and both leave a record.
         for info in stores.iter_mut().filter(|info| info.state == StoreState::Copy) {
             let is_elected = desired.elected_store(&info.store).is_some()
@@ -155,6 +161,7 @@ impl StoreAdmin {
                 switched_to: None,
                 damaged: data.as_ref().is_some_and(|data| data.damaged),
                 only_copy: false,
+                other_replicas: Vec::new(),
                 size: data.map(|data| data.size).unwrap_or_default(),
             });
         }
@@ -169,6 +176,29 @@ impl StoreAdmin {
             }
             _ => true,
         });
+    }
+
+    /// Names the nodes that would bring undeclared data back, if it were deleted only here and declared again.
+    fn add_other_replicas(&self, stores: &mut [StoreInfo]) -> Result<()> {
+        let (mesh, statuses) = (self.state.mesh_started()?, self.providers.replicas().statuses());
+        let (view, statuses) =
+            (mesh.view(), statuses.iter().map(|one| (&one.storage, &one.status)));
+        let statuses: BTreeMap<_, _> = statuses.collect();
+        for info in stores.iter_mut().filter(|info| info.state == StoreState::Undeclared) {
+            if let Some(status) = statuses.get(info.kept_as.as_ref().unwrap_or(&info.store)) {
+                info.other_replicas
+                    .extend(status.members.iter().map(|one| mesh.present(one.member.node)));
+            } else if self.providers.each_side().has_data(&info.store)? {
+                let announcers = view.others().filter(|node| {
+                    node.runs.components.contains_key(&info.store)
+                        && info.site.as_ref().is_none_or(|site| site.contains(&node.about.labels))
+                });
+                info.other_replicas.extend(announcers.map(|node| node.id));
+            }
+            info.other_replicas
+                .retain(|node| *node != self.state.id() && !self.state.is_gone(*node));
+        }
+        Ok(())
     }
 
     /// The role of this node's data of `store`, unless that takes part in a move or a switch.

@@ -31,6 +31,10 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of nodes that are asked about one store, and of stores that are queried at once.
 const MAX_ASKED: usize = 64;
 
+/// The reason why a revoked node must not continue a store.
+pub(super) const REVOKED: &str =
+    "this node was revoked, so no other node would ever receive its writes; stop it (wattle leave)";
+
 /// The reports of the nodes that have responded; `None` from one that has no replica.
 pub(super) type Reports<T> = BTreeMap<NodeId, Option<T>>;
 
@@ -68,9 +72,20 @@ impl StoreAdmin {
         let (declared, view) = (self.declared_providers(), self.state.view().unwrap_or_default());
         let (mut all, mut groups) = (Vec::new(), Vec::new());
         for (store, spec) in &declared {
+            let first = all.len();
             if spec.replication.is_none() && spec.is_elected() {
                 all.extend(self.elected_homes(store, spec));
-            } else if spec.replication.is_some() && query.replicas != Some(false) {
+            }
+            if query.replicas == Some(false) || !spec.kind.is_stateful() {
+                continue;
+            }
+            // A store that has lost its `replicas` is replicated until only its home has it.
+            let homes = all.iter().skip(first).flat_map(|one: &DeclaredStore| &one.homes);
+            let homes: BTreeSet<NodeId> = homes.copied().chain(spec.node).collect();
+            let is_extra = |node: &NodeView| {
+                !homes.contains(&node.id) && node.runs.components.contains_key(store)
+            };
+            if spec.replication.is_some() || view.alive().any(is_extra) {
                 groups.extend(self.groups(store, spec, view.nodes.values()));
             }
         }
@@ -80,7 +95,17 @@ impl StoreAdmin {
                 && query.node.is_none_or(|id| group.nodes.iter().any(|node| node.id == id))
         });
         let described: Vec<_> = groups.iter().map(|group| self.describe(group)).collect();
-        all.extend(stream::iter(described).buffered(MAX_ASKED).collect::<Vec<_>>().await);
+        let described: Vec<_> = stream::iter(described).buffered(MAX_ASKED).collect().await;
+        for (group, mut one) in groups.iter().zip(described) {
+            if group.spec.replication.is_none() {
+                let Some(set) = one.replication.as_mut().filter(|set| set.quorum) else { continue };
+                (set.settled, set.complete) = (false, false);
+                one.problem =
+                    Some(format!("{} serves, and is returning to its home", one.instance));
+                all.retain(|other| other.instance != one.instance);
+            }
+            all.push(one);
+        }
         all
     }
 
@@ -149,7 +174,9 @@ impl StoreAdmin {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        let problem = if set.members.is_empty() {
+        let problem = if !set.quorum && self.state.is_told_revoked() {
+            Some(format!("{instance} does not serve here: {REVOKED}"))
+        } else if set.members.is_empty() {
             Some(self.why_unfounded(group))
         } else {
             judge.problem(&set)

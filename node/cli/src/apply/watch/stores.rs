@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::Result;
 use wattle_contracts::id::LabelSelector;
 use wattle_mesh_core::routing::carries;
-use wattle_node_api::{AppInfo, Client, DeclaredStore, NodeInfo, ReplicaRole};
+use wattle_node_api::{AppInfo, Client, DeclaredStore, NodeInfo, ProviderInfo, ReplicaRole};
 
 use super::{MAX_START_TIMEOUT, NotRunning, POLL_INTERVAL, START_TIMEOUT, is_alive};
 use crate::output::{selector, shown};
@@ -54,7 +54,7 @@ pub(super) async fn until_serving(
     let (begun, mut notes) = (Instant::now(), Vec::new());
     let mut all = declared_stores(client, &[("app", app.name.as_str())]).await?;
     all.retain(has_contact);
-    for mut store in all {
+    'stores: for mut store in all {
         while !serves(&store) {
             let mut members = store.replication.iter().flat_map(|set| &set.members);
             let is_copying = members.any(|one| one.reachable && one.role == ReplicaRole::Learner);
@@ -65,8 +65,16 @@ pub(super) async fn until_serving(
                 return Err(NotRunning::StoreNotReady { app: app.name.clone(), why }.into());
             }
             tokio::time::sleep(POLL_INTERVAL * 2).await;
-            let found = find_store(client, &store.instance).await?;
-            store = found.ok_or_else(|| NotRunning::Removed(app.name.clone()))?;
+            let is_replicated =
+                |one: &ProviderInfo| one.id == store.instance.store && one.replication.is_some();
+            store = match find_store(client, &store.instance).await? {
+                Some(found) => found,
+                // It has returned to its home.
+                None if store.replication.is_some() && !app.providers.iter().any(is_replicated) => {
+                    continue 'stores;
+                }
+                None => return Err(NotRunning::Removed(app.name.clone()).into()),
+            };
         }
         // The node's reply to the declaration has named the nodes that are missing.
         let mut members = store.replication.iter().flat_map(|set| &set.members);

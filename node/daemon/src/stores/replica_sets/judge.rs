@@ -131,8 +131,10 @@ impl Judge<'_> {
         let mut all = Vec::from_iter(
             named(&|one| !one.reachable).map(|names| format!("{names} can't be reached")),
         );
+        let learning =
+            if set.quorum { "the data is being copied to" } else { "the data is missing on" };
         for (role, state) in [
-            (ReplicaRole::Learner, "the data is being copied to"),
+            (ReplicaRole::Learner, learning),
             (ReplicaRole::Detached, "a restored or damaged replica is on"),
             (ReplicaRole::Fenced, "a fenced replica is on"),
         ] {

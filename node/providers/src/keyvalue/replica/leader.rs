@@ -9,6 +9,7 @@ use wattle_contracts::call::ErrorKind;
 use wattle_contracts::provider::{
     KeyValueOperation as Op, KeyValueReply, KeyValueRequest, StoredValue, ValueChange,
 };
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::consensus::Recalled;
 use wattle_mesh_net::WallClock;
 use wattle_node_storage::state::{Change, KeyOf, StoreReadError, note_damage};
@@ -210,6 +211,9 @@ impl Store for Leader {
         Box::pin(async move {
             match self.execute(request, None).await {
                 AttemptOutcome::Reply(reply, _) => reply,
+                AttemptOutcome::NotServed(_) => {
+                    KeyValueReply::Failed(Reason::NotLeading.to_string())
+                }
                 _ => KeyValueReply::Failed(format!("{}: {Deposed}", ErrorKind::Unreachable)),
             }
         })

@@ -7,6 +7,7 @@ use futures::FutureExt as _;
 use futures::future::Shared;
 use parking_lot::Mutex;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
+use wattle_contracts::wire::reasons::Reason;
 
 use super::Store;
 use super::recorder::Recorder;
@@ -83,6 +84,5 @@ impl Lead {
 
 /// The error of a request that has not begun.
 pub(super) fn not_leading() -> SqlError {
-    let why = "the store's leader is changing, and the request was not executed: try again";
-    SqlError::new(SqlErrorKind::Unavailable, why)
+    SqlError::new(SqlErrorKind::Unavailable, Reason::NotLeading.to_string())
 }
