@@ -89,7 +89,7 @@ impl ReplicaHost {
             groups.insert(&Group::new(name, meta.standing));
         }
         Ok(Self {
-            transport: Transport::new(Arc::clone(&state)),
+            transport: Transport::default(),
             state,
             refresher,
             backends,

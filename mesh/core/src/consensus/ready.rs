@@ -18,7 +18,10 @@ impl Replica {
     }
 
     pub(super) fn process_ready(&mut self, now: Time) {
-        self.propose_batch();
+        // They could not be written before the current write ends, so they gather into one message.
+        if self.is_saved() {
+            self.propose_batch();
+        }
         while self.is_active() && self.raft.has_ready() {
             let mut ready = self.raft.ready();
             let is_new_vote = ready

@@ -119,6 +119,9 @@ impl Replica {
         if is_current && matches!(kind, RaftKind::Append | RaftKind::Heartbeat) {
             self.floor = message.floor;
         }
+        if kind == RaftKind::HeartbeatResponse && !self.timing.is_asleep() {
+            self.note_responder(from);
+        }
         self.note_message(now, from, &message);
         if let Some(message) = convert::message_to_raft(message, from, self.meta.id) {
             // Raft refuses responses from replicas that are no members.

@@ -29,6 +29,8 @@ pub(super) struct Tenure {
     confirmations: VecDeque<(u64, u64, u64)>,
     last_round: u64,
     confirmed_round: u64,
+    /// The voters in the order of their responses, since the last periodic heartbeat.
+    responders: Vec<u64>,
     handover: Option<Handover>,
     next_handover: Time,
     is_stopping: bool,
@@ -142,8 +144,31 @@ impl Replica {
             tenure.last_round += 1;
             // The term keeps late responses from before a restart apart.
             let context = [tenure.term, tenure.last_round].map(u64::to_be_bytes).concat();
+            let sent = self.raft.raft.msgs.len();
             self.raft.read_index(context);
+            // Only the quickest majority is asked. If one of it fails, the next periodic heartbeat asks all.
+            if let Some(asked) = self.tenure.responders.get(..self.membership.voters().count() / 2)
+            {
+                self.raft
+                    .raft
+                    .msgs
+                    .extract_if(sent.., |message| !asked.contains(&message.to))
+                    .for_each(drop);
+            }
         }
+    }
+
+    /// Notes a response to a heartbeat.
+    pub(super) fn note_responder(&mut self, id: u64) {
+        if self.membership.get(id).is_some_and(|one| one.is_voter)
+            && !self.tenure.responders.contains(&id)
+        {
+            self.tenure.responders.push(id);
+        }
+    }
+
+    pub(super) fn forget_responders(&mut self) {
+        self.tenure.responders.clear();
     }
 
     pub(super) fn handle_confirmed(&mut self, context: &[u8]) {
@@ -206,6 +231,7 @@ impl Replica {
     pub(super) fn depose(&mut self) {
         let tenure = &mut self.tenure;
         tenure.handover = None;
+        tenure.responders.clear();
         if std::mem::take(&mut tenure.phase) != Phase::Following {
             tenure.batch.clear();
             tenure.proposals.clear();

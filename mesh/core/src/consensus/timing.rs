@@ -74,6 +74,10 @@ impl Timing {
         (self.last_led, self.doublings, self.is_needed) = (now, 0, false);
     }
 
+    pub(super) fn is_asleep(&self) -> bool {
+        self.is_asleep
+    }
+
     pub(super) fn deadline(&self) -> Time {
         self.next_tick
     }
@@ -212,9 +216,10 @@ impl Replica {
                 self.send((member.node, member.id), Body::Sleep { term, commit });
             }
             self.timing.is_asleep = true;
+            self.forget_responders();
             self.call_laggards(now);
-        } else {
-            self.raft.tick();
+        } else if self.raft.tick() {
+            self.forget_responders();
         }
     }
 

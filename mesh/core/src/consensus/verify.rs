@@ -90,7 +90,6 @@ impl Replica {
         if !self.is_leader() || self.raft.raft.has_pending_conf() {
             return;
         }
-        self.propose_batch();
         let Some(piece) = &self.verifier.piece else {
             if self.verifier.due.take_if(|due| *due <= now).is_some() {
                 self.verifier.has_tie = false;
@@ -121,6 +120,7 @@ impl Replica {
     }
 
     fn begin_piece(&mut self, now: Time, cursor: Vec<u8>) {
+        self.propose_batch();
         if self.append(vec![convert::new_entry(&EntryKind::Verify, cursor.into())]) {
             let (index, until) = (self.raft.raft.raft_log.last_index(), now.plus(TIMEOUT));
             self.verifier.piece = Some(Piece { index, until, sums: BTreeMap::new(), next: None });

@@ -72,6 +72,11 @@ impl Group {
         use_it(&mut self.shared.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Whether the node whose first key was `node` is a member.
+    pub(super) fn has_member(&self, node: NodeId) -> bool {
+        self.with(|it| it.status.iter().flat_map(|it| &it.members).any(|it| it.member.node == node))
+    }
+
     pub(super) fn take_inbox(&self) -> Option<mpsc::Receiver<Command>> {
         self.inbox.lock().unwrap_or_else(PoisonError::into_inner).take()
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use tokio::sync::Semaphore;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::consensus::{Body, Message, ReplicaStatus};
@@ -37,7 +38,7 @@ impl ReplicaHost {
         payload: Bytes,
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
-        let _permit = if body.is_some() { LARGE_REQUESTS.acquire().await.ok() } else { None };
+        let permit = if body.is_some() { LARGE_REQUESTS.acquire().await.ok() } else { None };
         let payload = match body {
             Some(body) => body.collect(MAX_REQUEST).await?,
             None => payload,
@@ -49,10 +50,27 @@ impl ReplicaHost {
             }
             Request::Messages(envelopes) => {
                 let mesh = self.state.mesh_started()?;
+                let is_expected = envelopes.iter().any(Envelope::expects_response);
+                let responses =
+                    is_expected.then(|| self.transport.collect_responses(mesh.first(caller)));
                 for Envelope { store, site, message } in envelopes {
                     self.receive(mesh, caller, StoreInstance { store, site }, message).await;
                 }
-                Ok(Reply::default())
+                drop(permit);
+                let responses = OptionFuture::from(responses).await.unwrap_or_default();
+                wire::encode(&responses).map(Reply::new).map_err(invalid)
+            }
+        }
+    }
+
+    /// Passes on the responses in a reply of `node`, for the stores of which it is a member.
+    pub(super) fn receive_responses(&self, node: NodeId, payload: &[u8]) {
+        for Envelope { store, site, message } in
+            wire::decode::<Vec<Envelope>>(payload).unwrap_or_default()
+        {
+            let group = self.group(&StoreInstance { store, site });
+            if let Some(group) = group.filter(|group| group.has_member(node)) {
+                group.offer(Command::Message(node, message));
             }
         }
     }
@@ -87,11 +105,7 @@ impl ReplicaHost {
         message: Message,
     ) {
         let (from, mut group) = (mesh.first(caller), self.group(&instance));
-        let is_member = group.as_ref().is_some_and(|group| {
-            group.with(|it| {
-                it.status.iter().flat_map(|it| &it.members).any(|it| it.member.node == from)
-            })
-        });
+        let is_member = group.as_ref().is_some_and(|group| group.has_member(from));
         if !is_member && self.role_of(mesh, caller, &instance).is_none() {
             // It may be a former member that has not heard of its removal.
             return group.iter().for_each(|group| group.offer(Command::Probe(from)));
@@ -103,7 +117,7 @@ impl ReplicaHost {
             let reply = Message { lineage, from: lost, to, body: Body::Lost };
             return name_of(&instance, "", false)
                 .into_iter()
-                .for_each(|name| self.transport.send(from, &name, reply.clone()));
+                .for_each(|name| self.send(from, &name, reply.clone()));
         }
         if let Some(group) = group {
             // One replica that is stuck must not hold back the messages of the others.

@@ -220,9 +220,7 @@ impl<'a> Task<'a> {
 
     fn execute(&mut self, output: Output) {
         match output {
-            Output::Send(node, message) => {
-                self.host.transport.send(node, &self.group.name, message)
-            }
+            Output::Send(node, message) => self.host.send(node, &self.group.name, message),
             Output::Write(write) => self.unwritten.push(*write),
             Output::Work(work) => {
                 if let Work::Lead(start) = work {

@@ -1,17 +1,18 @@
 //! Carries messages between replicas. All stores share one queue for each node, whose messages travel together as a call, so
-//! that they take the path of any call, also around a broken link.
+//! that they take the path of any call, also around a broken link. A follower's responses return in the reply to that call,
+//! which halves the number of packets.
 
 use std::collections::HashMap;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{self, error::TrySendError};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
-use wattle_contracts::consensus::{Body, Message};
+use wattle_contracts::consensus::{Body, Message, RaftKind};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
 use wattle_contracts::record::StoreSite;
 use wattle_contracts::wire;
@@ -20,6 +21,7 @@ use wattle_node_providers::keyvalue::in_parts;
 use wattle_node_storage::state::ReplicaName;
 use wattle_runtime::CallContext;
 
+use super::ReplicaHost;
 use crate::peers::call_header;
 use crate::state::NodeState;
 
@@ -43,12 +45,17 @@ const MAX_IN_FLIGHT: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const SLOWEST_LINE: u64 = 4000;
 
+/// The time for which a reply waits for a response to carry, and the maximum number of them in one reply.
+const RESPONSE_TIME: Duration = Duration::from_millis(50);
+const MAX_RESPONSES: usize = 256;
+
 /// The time without messages after which a node's queue is dropped.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 
 /// A request to the replicas of a node.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
+    /// The reply has the `Vec<Envelope>` of the responses that are ready.
     Messages(Vec<Envelope>),
     /// Wakes a replica, which responds with its `Option<ReplicaStatus>`.
     Status(ComponentId, Option<StoreSite>),
@@ -62,6 +69,23 @@ pub(super) struct Envelope {
 }
 
 impl Envelope {
+    /// Whether it is a leader's message that gets a response.
+    pub(super) fn expects_response(&self) -> bool {
+        matches!(self.kind(), Some(RaftKind::Append | RaftKind::Heartbeat))
+    }
+
+    /// Whether it is such a response. Only these may overtake other messages at no cost.
+    fn is_response(&self) -> bool {
+        matches!(self.kind(), Some(RaftKind::AppendResponse | RaftKind::HeartbeatResponse))
+    }
+
+    fn kind(&self) -> Option<RaftKind> {
+        match &self.message.body {
+            Body::Raft(message) => Some(message.kind),
+            _ => None,
+        }
+    }
+
     /// Its approximate size, in bytes.
     fn size(&self) -> usize {
         128 + match &self.message.body {
@@ -72,20 +96,44 @@ impl Envelope {
     }
 }
 
+#[derive(Default)]
 pub(super) struct Transport {
-    state: Arc<NodeState>,
     queues: Mutex<HashMap<NodeId, mpsc::Sender<Envelope>>>,
+    /// The reply to each node's last call, while it waits for responses.
+    replies: Mutex<HashMap<NodeId, mpsc::Sender<Envelope>>>,
 }
 
 impl Transport {
-    pub(super) fn new(state: Arc<NodeState>) -> Self {
-        Self { state, queues: Mutex::default() }
+    /// Collects the next responses to `node`. It ends without any if a newer call of that node takes its place.
+    pub(super) fn collect_responses(
+        &self,
+        node: NodeId,
+    ) -> impl Future<Output = Vec<Envelope>> + use<> {
+        let (reply, mut responses) = mpsc::channel(MAX_RESPONSES);
+        self.replies.lock().unwrap_or_else(PoisonError::into_inner).insert(node, reply);
+        async move {
+            let first = timeout(RESPONSE_TIME, responses.recv()).await.ok().flatten();
+            responses.close();
+            first.into_iter().chain(std::iter::from_fn(|| responses.try_recv().ok())).collect()
+        }
     }
 
+    /// Puts a response into a waiting reply. Returns any other message.
+    fn offer_to_reply(&self, node: NodeId, envelope: Envelope) -> Option<Envelope> {
+        let replies = self.replies.lock().unwrap_or_else(PoisonError::into_inner);
+        match replies.get(&node).filter(|_| envelope.is_response()) {
+            Some(reply) => reply.try_send(envelope).err().map(TrySendError::into_inner),
+            None => Some(envelope),
+        }
+    }
+}
+
+impl ReplicaHost {
     /// Queues a message for the node whose first key was `node`.
-    pub(super) fn send(&self, node: NodeId, name: &ReplicaName, message: Message) {
-        let mut envelope = Envelope { store: name.store.clone(), site: name.site.clone(), message };
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn send(self: &Arc<Self>, node: NodeId, name: &ReplicaName, message: Message) {
+        let envelope = Envelope { store: name.store.clone(), site: name.site.clone(), message };
+        let Some(mut envelope) = self.transport.offer_to_reply(node, envelope) else { return };
+        let mut queues = self.transport.queues.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(queue) = queues.get(&node) {
             let Err(TrySendError::Closed(back)) = queue.try_send(envelope) else { return };
             envelope = back;
@@ -94,17 +142,26 @@ impl Transport {
         _ = queue.try_send(envelope);
         queues.retain(|_, queue| !queue.is_closed());
         queues.insert(node, queue);
-        tokio::spawn(deliver(Arc::clone(&self.state), node, waiting));
+        tokio::spawn(deliver(Arc::downgrade(self), Arc::clone(&self.state), node, waiting));
     }
 }
 
-async fn deliver(state: Arc<NodeState>, node: NodeId, mut queue: mpsc::Receiver<Envelope>) {
+async fn deliver(
+    host: Weak<ReplicaHost>,
+    state: Arc<NodeState>,
+    node: NodeId,
+    mut queue: mpsc::Receiver<Envelope>,
+) {
     let (mut calls, mut idle) = (FuturesUnordered::new(), Box::pin(sleep(IDLE_TIME)));
     let mut was_used = false;
     loop {
         tokio::select! {
             biased;
-            Some(_) = calls.next() => {}
+            Some(reply) = calls.next() => {
+                if let (Ok(Reply { payload, .. }), Some(host)) = (reply, host.upgrade()) {
+                    host.receive_responses(node, &payload);
+                }
+            }
             first = queue.recv(), if calls.len() < MAX_IN_FLIGHT => {
                 let Some(first) = first else { return };
                 let (mut bytes, mut batch) = (first.size(), vec![first]);

@@ -4,12 +4,14 @@ mod leader;
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::timeout;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest, StoredValue};
 use wattle_contracts::wire;
@@ -21,11 +23,22 @@ use crate::backends::Service;
 use crate::error::BackendError;
 use crate::replication::{Machine, Piece, Tenure};
 
+/// Batches of fewer bytes are applied after this delay, so that most commits of the database write only the log.
+const SMALL_BYTES: usize = 128 << 10;
+const APPLY_DELAY: Duration = Duration::from_millis(20);
+
 /// The replica whose rows are those of the store `storage` in `tables`.
 pub fn replica(tables: KeyValueTables, storage: &ComponentId) -> Arc<dyn Machine> {
     let rows = ReplicaRows::new(tables.clone(), &storage.to_string());
     let (storage, state, applied) = (storage.clone(), Mutex::default(), watch::Sender::default());
-    Arc::new(Replica(Arc::new(Data { tables, storage, rows, state, applied })))
+    Arc::new(Replica(Arc::new(Data {
+        tables,
+        storage,
+        rows,
+        state,
+        applied,
+        wanted: watch::Sender::default(),
+    })))
 }
 
 struct Replica(Arc<Data>);
@@ -38,6 +51,8 @@ struct Data {
     state: Mutex<State>,
     /// The number of this tenure's effects that are applied.
     applied: watch::Sender<u64>,
+    /// The number of those that a read of the rows waits for.
+    wanted: watch::Sender<u64>,
 }
 
 #[derive(Default)]
@@ -81,11 +96,18 @@ impl Effect {
 
 impl Data {
     async fn apply(&self, effects: Vec<(u64, Bytes)>) -> Result<(), BackendError> {
+        let bytes: usize = effects.iter().map(|(_, effect)| effect.len()).sum();
+        let is_small = bytes < SMALL_BYTES && effects.iter().all(|(index, _)| *index > 0);
         let (mut changes, mut receipts) = (Vec::new(), Vec::with_capacity(effects.len()));
         for (index, effect) in effects {
             let effect = Effect::decode(&effect)?;
             changes.extend(effect.changes);
             receipts.extend((index > 0).then_some((index, effect.receipt)));
+        }
+        if is_small {
+            let mut wanted = self.wanted.subscribe();
+            _ = timeout(APPLY_DELAY, wanted.wait_for(|wanted| *wanted > *self.applied.borrow()))
+                .await;
         }
         self.rows.write(changes).await?;
         let (mut state, mut applied) = (self.state.lock(), *self.applied.borrow());
@@ -119,6 +141,7 @@ impl Data {
         let (receipts, committed) = (std::mem::take(&mut state.receipts), state.committed);
         *state = State { receipts, committed, ..State::default() };
         self.applied.send_replace(0);
+        self.wanted.send_replace(0);
     }
 }
 

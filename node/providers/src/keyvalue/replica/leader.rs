@@ -166,6 +166,7 @@ impl Leader {
     async fn scan<T>(&self, read: impl Future<Output = T>) -> Result<T, Deposed> {
         let (proposed, mut applied) =
             (self.data.state.lock().proposed, self.data.applied.subscribe());
+        self.data.wanted.send_modify(|wanted| *wanted = proposed.max(*wanted));
         tokio::select! {
             _ = applied.wait_for(|applied| *applied >= proposed) => {}
             () = self.tenure.ended() => return Err(Deposed),
