@@ -1,6 +1,6 @@
 //! The replies to recent writes, with which a leader answers a retry instead of executing it again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -33,12 +33,12 @@ pub struct Receipts<R> {
     /// The index after which all are known; `None` before the first entry.
     since: Option<u64>,
     order: VecDeque<(u64, u128)>,
-    replies: BTreeMap<u128, R>,
+    replies: HashMap<u128, R>,
 }
 
 impl<R> Default for Receipts<R> {
     fn default() -> Self {
-        Self { since: None, order: VecDeque::new(), replies: BTreeMap::new() }
+        Self { since: None, order: VecDeque::new(), replies: HashMap::new() }
     }
 }
 

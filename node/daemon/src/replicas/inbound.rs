@@ -51,27 +51,25 @@ impl ReplicaHost {
             Request::Messages(envelopes) => {
                 let mesh = self.state.mesh_started()?;
                 let is_expected = envelopes.iter().any(Envelope::expects_response);
-                let responses =
-                    is_expected.then(|| self.transport.collect_responses(mesh.first(caller)));
+                let response =
+                    is_expected.then(|| self.transport.next_response(mesh.first(caller)));
                 for Envelope { store, site, message } in envelopes {
                     self.receive(mesh, caller, StoreInstance { store, site }, message).await;
                 }
                 drop(permit);
-                let responses = OptionFuture::from(responses).await.unwrap_or_default();
-                wire::encode(&responses).map(Reply::new).map_err(invalid)
+                let response = OptionFuture::from(response).await.flatten();
+                wire::encode(&response).map(Reply::new).map_err(invalid)
             }
         }
     }
 
-    /// Passes on the responses in a reply of `node`, for the stores of which it is a member.
-    pub(super) fn receive_responses(&self, node: NodeId, payload: &[u8]) {
-        for Envelope { store, site, message } in
-            wire::decode::<Vec<Envelope>>(payload).unwrap_or_default()
+    /// Passes on the response in a reply of `node`, if that is a member of its store.
+    pub(super) fn receive_response(&self, node: NodeId, payload: &[u8]) {
+        if let Ok(Some(Envelope { store, site, message })) = wire::decode(payload)
+            && let Some(group) = self.group(&StoreInstance { store, site })
+            && group.has_member(node)
         {
-            let group = self.group(&StoreInstance { store, site });
-            if let Some(group) = group.filter(|group| group.has_member(node)) {
-                group.offer(Command::Message(node, message));
-            }
+            group.offer(Command::Message(node, message));
         }
     }
 

@@ -1,5 +1,5 @@
 //! Carries messages between replicas. All stores share one queue for each node, whose messages travel together as a call, so
-//! that they take the path of any call, also around a broken link. A follower's responses return in the reply to that call,
+//! that they take the path of any call, also around a broken link. A follower's response returns in the reply to that call,
 //! which halves the number of packets.
 
 use std::collections::HashMap;
@@ -10,6 +10,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
 use wattle_contracts::consensus::{Body, Message, RaftKind};
@@ -45,9 +46,8 @@ const MAX_IN_FLIGHT: usize = 16;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const SLOWEST_LINE: u64 = 4000;
 
-/// The time for which a reply waits for a response to carry, and the maximum number of them in one reply.
+/// The time for which a reply waits for a response to carry.
 const RESPONSE_TIME: Duration = Duration::from_millis(50);
-const MAX_RESPONSES: usize = 256;
 
 /// The time without messages after which a node's queue is dropped.
 const IDLE_TIME: Duration = Duration::from_secs(60);
@@ -55,7 +55,7 @@ const IDLE_TIME: Duration = Duration::from_secs(60);
 /// A request to the replicas of a node.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
-    /// The reply has the `Vec<Envelope>` of the responses that are ready.
+    /// The reply is an `Option<Envelope>` with the first response.
     Messages(Vec<Envelope>),
     /// Wakes a replica, which responds with its `Option<ReplicaStatus>`.
     Status(ComponentId, Option<StoreSite>),
@@ -99,30 +99,34 @@ impl Envelope {
 #[derive(Default)]
 pub(super) struct Transport {
     queues: Mutex<HashMap<NodeId, mpsc::Sender<Envelope>>>,
-    /// The reply to each node's last call, while it waits for responses.
-    replies: Mutex<HashMap<NodeId, mpsc::Sender<Envelope>>>,
+    /// The reply to each node's last call, while it waits for a response.
+    replies: Mutex<HashMap<NodeId, oneshot::Sender<Envelope>>>,
 }
 
 impl Transport {
-    /// Collects the next responses to `node`. It ends without any if a newer call of that node takes its place.
-    pub(super) fn collect_responses(
+    /// Takes the next response to `node`. It ends without one if a newer call of that node takes its place.
+    pub(super) fn next_response(
         &self,
         node: NodeId,
-    ) -> impl Future<Output = Vec<Envelope>> + use<> {
-        let (reply, mut responses) = mpsc::channel(MAX_RESPONSES);
+    ) -> impl Future<Output = Option<Envelope>> + use<> {
+        let (reply, mut response) = oneshot::channel();
         self.replies.lock().unwrap_or_else(PoisonError::into_inner).insert(node, reply);
         async move {
-            let first = timeout(RESPONSE_TIME, responses.recv()).await.ok().flatten();
-            responses.close();
-            first.into_iter().chain(std::iter::from_fn(|| responses.try_recv().ok())).collect()
+            match timeout(RESPONSE_TIME, &mut response).await {
+                Ok(response) => response.ok(),
+                Err(_) => {
+                    response.close();
+                    response.try_recv().ok()
+                }
+            }
         }
     }
 
     /// Puts a response into a waiting reply. Returns any other message.
     fn offer_to_reply(&self, node: NodeId, envelope: Envelope) -> Option<Envelope> {
-        let replies = self.replies.lock().unwrap_or_else(PoisonError::into_inner);
-        match replies.get(&node).filter(|_| envelope.is_response()) {
-            Some(reply) => reply.try_send(envelope).err().map(TrySendError::into_inner),
+        let take = || self.replies.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        match envelope.is_response().then(take).flatten() {
+            Some(reply) => reply.send(envelope).err(),
             None => Some(envelope),
         }
     }
@@ -159,7 +163,7 @@ async fn deliver(
             biased;
             Some(reply) = calls.next() => {
                 if let (Ok(Reply { payload, .. }), Some(host)) = (reply, host.upgrade()) {
-                    host.receive_responses(node, &payload);
+                    host.receive_response(node, &payload);
                 }
             }
             first = queue.recv(), if calls.len() < MAX_IN_FLIGHT => {

@@ -2,7 +2,7 @@
 
 mod leader;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -98,7 +98,8 @@ impl Data {
     async fn apply(&self, effects: Vec<(u64, Bytes)>) -> Result<(), BackendError> {
         let bytes: usize = effects.iter().map(|(_, effect)| effect.len()).sum();
         let is_small = bytes < SMALL_BYTES && effects.iter().all(|(index, _)| *index > 0);
-        let (mut changes, mut receipts) = (Vec::new(), Vec::with_capacity(effects.len()));
+        // Only the last change of each key is written.
+        let (mut changes, mut receipts) = (BTreeMap::new(), Vec::with_capacity(effects.len()));
         for (index, effect) in effects {
             let effect = Effect::decode(&effect)?;
             changes.extend(effect.changes);
@@ -109,7 +110,7 @@ impl Data {
             _ = timeout(APPLY_DELAY, wanted.wait_for(|wanted| *wanted > *self.applied.borrow()))
                 .await;
         }
-        self.rows.write(changes).await?;
+        self.rows.write(changes.into_iter().collect()).await?;
         let (mut state, mut applied) = (self.state.lock(), *self.applied.borrow());
         for (index, receipt) in receipts {
             state.receipts.record(index, receipt);
