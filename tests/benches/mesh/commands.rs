@@ -13,7 +13,7 @@ first-call first-steps idle.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they are the system's.
 WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with the benchmark.
-Only a full run, without --quick and without names, writes docs/performance.md.";
+A run without --quick writes each section of docs/performance.md of which it has measured all rows.";
 
 const ROWS: [&str; 21] = [
     "across",
@@ -89,6 +89,11 @@ impl Options {
     /// Whether the run produces all results of the performance page.
     pub(crate) fn is_complete(&self) -> bool {
         self.rows.is_empty() && !self.quick
+    }
+
+    /// Whether the run produces the results of all these `rows`.
+    pub(crate) fn measures_all(&self, rows: &[&str]) -> bool {
+        !self.quick && rows.iter().all(|row| self.wants(row))
     }
 
     /// Returns `full` in a full run, and `quick` in a quick one.

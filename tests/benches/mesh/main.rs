@@ -105,7 +105,8 @@ async fn measure(options: &Options) -> Result<()> {
     if options.wants("sql") {
         sql::measure(options, &mut report).await?;
     }
-    replicas::measure(options, &mut report).await?;
+    let mut replicated = Report::default();
+    replicas::measure(options, &mut replicated).await?;
     if options.wants("messages") {
         messages::measure(options, &mut report).await?;
     }
@@ -133,13 +134,16 @@ async fn measure(options: &Options) -> Result<()> {
     if options.wants("idle") {
         idle::measure(options, &mut report).await?;
     }
-    println!("\n{}", report.tables(true));
-    if options.is_complete() {
-        let path = places::root().join("docs/performance.md");
-        report.write(&path, &machine)?;
-        println!("written to docs/performance.md");
-    } else {
-        println!("docs/performance.md is left as it is: only a full run writes it");
+    let path = places::root().join("docs/performance.md");
+    for (section, report, is_complete) in [
+        ("Results", report, options.is_complete()),
+        ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
+    ] {
+        println!("\n{}", report.tables(true));
+        if is_complete {
+            report.write(&path, section, &machine)?;
+            println!("written to \"{section}\" in docs/performance.md");
+        }
     }
     Ok(())
 }

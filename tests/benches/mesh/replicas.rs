@@ -18,6 +18,8 @@ use crate::report::{Comparison, Report, Target};
 use crate::statistics::median;
 use crate::timed::{Timed, compared, in_turns};
 
+pub(crate) const ROWS: [&str; 4] = ["replicas", "merge", "idle-stores", "new-replica"];
+
 const NEWS: &str = "[provider.news]\ncontract = \"wattle:messaging\"\nsubjects = [\"bench.>\"]\n";
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {

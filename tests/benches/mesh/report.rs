@@ -136,17 +136,17 @@ impl Report {
         text
     }
 
-    /// Replaces the section "Results" of the page at `path`.
-    pub(crate) fn write(&self, path: &Path, machine: &Machine) -> Result<()> {
+    /// Replaces the `section` of the page at `path`.
+    pub(crate) fn write(&self, path: &Path, section: &str, machine: &Machine) -> Result<()> {
         let page =
             fs::read_to_string(path).with_context(|| format!("can't read {}", path.display()))?;
         let (before, after) = page
-            .split_once("\n## Results\n")
+            .split_once(&format!("\n## {section}\n"))
             .and_then(|(before, rest)| Some((before, rest.split_once("\n## ")?.1)))
-            .with_context(|| format!("{} has no section \"Results\"", path.display()))?;
+            .with_context(|| format!("{} has no section \"{section}\"", path.display()))?;
         let ended = machine::load_average().unwrap_or_else(|| "unknown".into());
         let text = format!(
-            "{before}\n## Results\n\nWattle {}, {}. {machine}, when it ended: {ended}.\n\n\
+            "{before}\n## {section}\n\nWattle {}, {}. {machine}, when it ended: {ended}.\n\n\
              {}\n## {after}",
             env!("CARGO_PKG_VERSION"),
             machine.date,

@@ -98,7 +98,7 @@ async fn each_kind_of_store_is_restored_under_another_name_into_replicas_of_anot
     }
     assert_eq!(a.verb(["kv", "ls", "new/carts"]).await.ok(), "carl\n");
 
-    assert!(restore("carts", "new/carts", &["--replace"]).await.ok().contains("2 entries"));
+    assert!(restore("carts", "new/carts", &["--replace"]).await.ok().contains("2 keys"));
     assert_eq!(a.verb(["kv", "ls", "new/carts"]).await.ok(), "ben\n");
     assert_eq!(a.verb(["kv", "get", "new/carts", "anna", "--bucket", "open"]).await.ok(), "tea");
     a.verb(["store", "backup", "new/carts", &file("again")]).await.ok();
@@ -121,6 +121,6 @@ async fn each_kind_of_store_is_restored_under_another_name_into_replicas_of_anot
     restore("photos", "new/photos", &["--replace"]).await.ok();
     assert_eq!((get(&a, "/large").await, get(&a, "/old").await), (PHOTO_BYTES, 10));
     assert!(
-        a.verb(["store", "backup", "new/photos", &file("again")]).await.ok().contains("2 entries")
+        a.verb(["store", "backup", "new/photos", &file("again")]).await.ok().contains("2 objects")
     );
 }

@@ -10,6 +10,10 @@ use wattle_node_local::store_report::{Damage, StoreSize};
 
 use crate::{Base64Wire, ReplicaSet};
 
+/// The reason why a revoked node must not continue a store.
+pub const NODE_IS_REVOKED: &str =
+    "this node was revoked, so no other node would ever receive its writes; stop it (wattle leave)";
+
 /// The explanation for a store whose home was revoked.
 pub const HOME_IS_GONE: &str = "its home was revoked, so its data is gone; to continue with an empty store: \
      wattle apply --new-stores app.toml (in a project: wattle deploy --new-stores)";

@@ -8,10 +8,11 @@ use futures::TryStreamExt as _;
 use serde_json::json;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
-    AssignStatus, Client, Names, NodesReply, ReplicaInfo, ReplicaRole, ReplicaSet,
+    AssignStatus, Client, NODE_IS_REVOKED, Names, NodesReply, ReplicaInfo, ReplicaRole, ReplicaSet,
     TAKE_OVER_QUESTION,
 };
 
@@ -53,6 +54,11 @@ impl TakeOver {
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let (instance, names) = (self.instance(&client, &nodes).await?, nodes.names());
         let found = find_store(&client, &instance).await?;
+        let is_revoked = nodes
+            .refused_by
+            .iter()
+            .any(|one| !one.other_mesh && Reason::NodeRevoked.matches(&one.reason));
+        ensure!(!is_revoked, "nothing was changed: {NODE_IS_REVOKED}");
         let set = found.and_then(|one| one.replication);
         let set =
             set.with_context(|| shown(&format!("this node knows no replica of {instance}")))?;

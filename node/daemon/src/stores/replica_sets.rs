@@ -15,7 +15,7 @@ use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::Placement;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{NodeStatus, NodeView};
-use wattle_node_api::{DeclaredStore, HOME_IS_GONE, ReplicaSet, StoresQuery};
+use wattle_node_api::{DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, ReplicaSet, StoresQuery};
 
 use self::judge::Judge;
 pub(super) use self::judge::has_majority;
@@ -30,10 +30,6 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum number of nodes that are asked about one store, and of stores that are queried at once.
 const MAX_ASKED: usize = 64;
-
-/// The reason why a revoked node must not continue a store.
-pub(super) const REVOKED: &str =
-    "this node was revoked, so no other node would ever receive its writes; stop it (wattle leave)";
 
 /// The reports of the nodes that have responded; `None` from one that has no replica.
 pub(super) type Reports<T> = BTreeMap<NodeId, Option<T>>;
@@ -175,7 +171,7 @@ impl StoreAdmin {
             }
         };
         let problem = if !set.quorum && self.state.is_told_revoked() {
-            Some(format!("{instance} does not serve here: {REVOKED}"))
+            Some(format!("{instance} does not serve here: {NODE_IS_REVOKED}"))
         } else if set.members.is_empty() {
             Some(self.why_unfounded(group))
         } else {

@@ -6,9 +6,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_node_api::NODE_IS_REVOKED;
 
 use super::StoreAdmin;
-use super::replica_sets::{POLL_INTERVAL, REVOKED};
+use super::replica_sets::POLL_INTERVAL;
 
 /// Time for replicas to notice that their leader has lost its majority, or is gone.
 const STEP_DOWN_TIME: Duration = Duration::from_secs(10);
@@ -16,7 +17,7 @@ const STEP_DOWN_TIME: Duration = Duration::from_secs(10);
 impl StoreAdmin {
     /// Makes this node's replica the only voter of `instance`, unless a leader serves it.
     pub(super) async fn take_over(&self, instance: &StoreInstance) -> Result<()> {
-        ensure!(!self.state.is_told_revoked(), "nothing was changed: {REVOKED}");
+        ensure!(!self.state.is_told_revoked(), "nothing was changed: {NODE_IS_REVOKED}");
         let until = Instant::now() + STEP_DOWN_TIME;
         loop {
             let set = self

@@ -44,11 +44,12 @@ pub(super) async fn measure(options: &Options, report: &mut Report) -> Result<()
 
     let memory = || anyhow::Ok((status(&a, "RssAnon")?, status(&b, "RssAnon")?));
     let before = memory()?;
-    let (mut peak, begun) = (before, Instant::now());
+    let (mut peak, mut peaks, begun) = (before, Vec::new(), Instant::now());
     site.declare(&a, &manifest(2))?;
     wait("the new replica", async || {
         let now = memory()?;
         peak = (peak.0.max(now.0), peak.1.max(now.1));
+        peaks.push(peak.1);
         has_voters(&a, "bench/store", 2).await.map(drop)
     })
     .await?;
@@ -61,9 +62,10 @@ pub(super) async fn measure(options: &Options, report: &mut Report) -> Result<()
         Target::Above(100.0, "MiB/s"),
     );
     let (sender, receiver) = ((peak.0 - before.0) / 1024, (peak.1 - before.1) / 1024);
+    let late = (peak.1 - peaks.get(peaks.len() / 2).unwrap_or(&before.1)) / 1024;
     report.print(
         "additional memory during that copy",
-        format!("{sender} MiB on the leader, {receiver} MiB on the new replica"),
+        format!("{sender} MiB on the leader, {receiver} MiB on the new replica ({late} MiB of it in the second half)"),
     );
     Ok(())
 }
