@@ -1,8 +1,8 @@
 //! Replicated stores in majority mode under load and faults, on three real nodes. `cargo xtask faults` runs many more
 //! faults than this test does by default.
 //!
-//! `porcupine-rs` checks the history of the key-value store for linearizability, and the SQL database holds a bank
-//! whose books must match the acknowledged transfers.
+//! `porcupine-rs` checks the histories of the key-value store and of the blob store for linearizability, and the SQL
+//! database holds a bank whose books must match the acknowledged transfers.
 
 mod bank;
 mod cluster;

@@ -36,6 +36,23 @@ pub fn may_retry(error: &CallError) -> bool {
     error.is_unprocessed() && error.kind == ErrorKind::Unreachable
 }
 
+/// Whether a `function` of an SQL database or a blob store changes nothing or may run twice, so that it can be sent to the
+/// store's next leader.
+pub fn is_repeatable(function: &str) -> bool {
+    matches!(
+        function,
+        "begin"
+            | "container-exists"
+            | "get-container"
+            | "get-data"
+            | "has-object"
+            | "info"
+            | "list-objects"
+            | "migrate"
+            | "object-info"
+    )
+}
+
 /// Interprets the `error` of an attempt to call `target` on `node`. Returns the caller's error, and the outcome for
 /// [`Router::ended`](routing::Router::ended).
 ///

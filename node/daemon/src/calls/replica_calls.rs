@@ -13,7 +13,7 @@ use wattle_contracts::record::{LinkOptions, ReplicationMode, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::consensus::RequestTag;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::invoke::retry::may_retry;
+use wattle_mesh_core::invoke::retry::{self, may_retry};
 use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::{KnownNode as _, carries};
 use wattle_mesh_net::{BodyStream, NodeView, Reply};
@@ -29,19 +29,6 @@ use crate::peers::call_header;
 
 /// The function under which an [`Attempt`] at a key-value request travels.
 pub(super) const ATTEMPT: &str = "attempt";
-
-/// The functions of other contracts that change nothing, or may run twice.
-const REPEATABLE: [&str; 9] = [
-    "begin",
-    "container-exists",
-    "get-container",
-    "get-data",
-    "has-object",
-    "info",
-    "list-objects",
-    "migrate",
-    "object-info",
-];
 
 /// The time that the response of a former leader may still take.
 pub(super) const GRACE: Duration = Duration::from_millis(500);
@@ -68,7 +55,7 @@ impl CallRouter {
         if mode == ReplicationMode::EachSide {
             return self.send_to_any_replica(options, &call).await;
         }
-        let is_repeatable = REPEATABLE.contains(&call.header.route.function.as_str());
+        let is_repeatable = retry::is_repeatable(call.header.route.function.as_str());
         loop {
             let leader = replicas.leader(store, call.deadline()).await?;
             self.check_replica(options, store, leader.node)?;

@@ -1,10 +1,11 @@
-//! Calls of replicated stores, which follow the replica that serves them. Mirrors the daemon's `calls::replicated`.
+//! Calls of replicated stores, which follow the replica that serves them. Mirrors the daemon's `calls::replica_calls`.
 
 use std::time::Duration;
 
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::ReplicationMode;
+use wattle_mesh_core::invoke::retry;
 use wattle_mesh_core::time::Time;
 
 use super::{CallPhase, Outgoing};
@@ -16,19 +17,6 @@ const OVERDUE: Duration = Duration::from_millis(150);
 
 /// The time that the response of a former leader may still take.
 const GRACE: Duration = Duration::from_millis(500);
-
-/// The functions of SQL databases and blob stores that change nothing, or may run twice.
-const REPEATABLE: [&str; 9] = [
-    "begin",
-    "container-exists",
-    "get-container",
-    "get-data",
-    "has-object",
-    "info",
-    "list-objects",
-    "migrate",
-    "object-info",
-];
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Following {
@@ -98,7 +86,7 @@ impl Machine {
     fn may_repeat_at_replica(&self, Outgoing { route, .. }: &Outgoing) -> bool {
         self.replication_of(&route.target) == Some(ReplicationMode::Majority)
             && (route.contract.package() == "keyvalue"
-                || REPEATABLE.contains(&route.function.as_str()))
+                || retry::is_repeatable(route.function.as_str()))
     }
 
     fn follow(&mut self, id: u64, state: Following, wakes: Time, cx: &mut Cx<'_>) {

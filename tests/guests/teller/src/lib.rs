@@ -1,4 +1,4 @@
-//! The workloads of the fault tests: numbers in a key-value store, and a bank in an SQL database.
+//! The workloads of the fault tests: numbers in a key-value store and in a blob store, and a bank in an SQL database.
 //!
 //! | request | response |
 //! | --- | --- |
@@ -6,6 +6,9 @@
 //! | `/set/KEY/NUMBER` | nothing |
 //! | `/add/KEY/DELTA` | the sum, from `increment` |
 //! | `/swap/KEY/DELTA` | the sum, from one compare-and-swap; or `conflict` and the number that the key has instead |
+//! | `/prepare` | nothing; creates the container |
+//! | `/download/NAME` | the number in an object, or 0 if there is none |
+//! | `/upload/NAME/NUMBER` | nothing |
 //! | `/open/ACCOUNTS/BALANCE` | nothing; replaces the bank with a new one |
 //! | `/transfer/ID/FROM/TO/AMOUNT` | nothing |
 //! | `/audit` | the sum of the balances and the number of transfers |
@@ -20,6 +23,7 @@ mod bindings {
     wit_bindgen::generate!({ path: "../wit/http", world: "teller", generate_all });
 }
 mod bank;
+mod files;
 mod numbers;
 
 use alloc::format;
@@ -55,6 +59,9 @@ fn route(segments: &[&str]) -> Result<String, String> {
         ["set", key, value] => numbers::set(key, value),
         ["add", key, delta] => numbers::add(key, number(delta)?),
         ["swap", key, delta] => numbers::swap(key, number(delta)?),
+        ["prepare"] => files::prepare(),
+        ["download", name] => files::download(name),
+        ["upload", name, value] => files::upload(name, number(value)?),
         ["open", accounts, balance] => bank::open(number(accounts)?, number(balance)?),
         ["transfer", id, from, to, amount] => {
             bank::transfer(number(id)?, number(from)?, number(to)?, number(amount)?)

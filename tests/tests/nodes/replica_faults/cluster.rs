@@ -1,4 +1,4 @@
-//! Three machines, each with its own network namespace, disk and clock, that hold the replicas of two stores.
+//! Three machines, each with its own network namespace, disk and clock, that hold the replicas of three stores.
 
 use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -19,7 +19,7 @@ use wattle_tests::{TestMesh, TestNode, Up, requirement};
 use super::gateway::Gateway;
 use super::load::RECOVERY;
 
-pub(super) const STORES: [&str; 2] = ["teller/keys", "teller/bank"];
+pub(super) const STORES: [&str; 3] = ["teller/keys", "teller/bank", "teller/files"];
 
 const HTTP: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 8080);
 
@@ -89,16 +89,12 @@ impl Cluster {
 
     /// Chooses a node, mostly the leader of a store, and describes it.
     pub(super) async fn choose_target(&self, rng: &mut SmallRng) -> (usize, String) {
-        let (choice, any) = (rng.random_range(0..3), rng.random_range(0..3));
+        let (choice, any) = (rng.random_range(0..=STORES.len()), rng.random_range(0..3));
         let leaders = leaders(&self.nodes[0], &self.nodes).await;
         let target = leaders.get(choice).copied().unwrap_or(any);
-        let role = match leaders.map(|leader| leader == target) {
-            [true, true] => "the leader of both stores",
-            [true, false] => "the key-value leader",
-            [false, true] => "the SQL leader",
-            [false, false] => "a follower",
-        };
-        (target, format!("{}, {role}", self.nodes[target].name()))
+        let led = STORES.into_iter().zip(leaders).filter(|(_, leader)| *leader == target);
+        let led: Vec<&str> = led.map(|(store, _)| store).collect();
+        (target, format!("{}, which leads {led:?}", self.nodes[target].name()))
     }
 
     /// Waits until each store has three sound voters. Fails if a node has exited.
@@ -114,27 +110,27 @@ impl Cluster {
     }
 }
 
-/// The app, with `replication` as the settings of both stores.
+/// The app, with `replication` as the settings of all stores.
 pub(super) async fn manifest(mesh: &TestMesh, replication: &str, timeout: &str) -> PathBuf {
     let text = format!(
         "app = \"teller\"\n\
-         [component.teller]\nwasm = \"teller.wasm\"\nreplicas = \"all\"\nuses = [\"keys\", \"bank\"]\n\
+         [component.teller]\nwasm = \"teller.wasm\"\nreplicas = \"all\"\nuses = [\"keys\", \"bank\", \"files\"]\n\
          limits = {{ time = \"{timeout}\" }}\n\
          [provider.keys]\ncontract = \"wasi:keyvalue\"\n{replication}\n\
          [provider.bank]\ncontract = \"wattle:sql\"\n{replication}\n\
+         [provider.files]\ncontract = \"wasi:blobstore\"\n{replication}\n\
          [[http]]\ncomponent = \"teller\"\n"
     );
     ManifestText::new(text).write(mesh, "teller.toml").await
 }
 
 /// The indices of the nodes that lead [`STORES`], as `asked` reports them.
-pub(super) async fn leaders(asked: &TestNode, nodes: &[TestNode]) -> [usize; 2] {
-    eventually("both stores have a leader", RECOVERY, async || {
+pub(super) async fn leaders(asked: &TestNode, nodes: &[TestNode]) -> [usize; 3] {
+    eventually("each store has a leader", RECOVERY, async || {
         let sets = replica_sets(asked).await;
-        match sets.each_ref().map(|set| nodes.iter().position(|node| set["leader"] == node.id())) {
-            [Some(keys), Some(bank)] => Ok([keys, bank]),
-            _ => Err(format!("{sets:#?}")),
-        }
+        let found =
+            sets.each_ref().map(|set| nodes.iter().position(|node| set["leader"] == node.id()));
+        holds(!found.contains(&None), &sets).map(|()| found.map(Option::unwrap))
     })
     .await
 }
@@ -158,7 +154,7 @@ pub(super) async fn has_voters(asked: &TestNode, count: usize) -> Result<(), Str
 }
 
 /// The replicas of [`STORES`]; null for a store that is not replicated.
-pub(super) async fn replica_sets(asked: &TestNode) -> [Value; 2] {
+pub(super) async fn replica_sets(asked: &TestNode) -> [Value; 3] {
     let stores = asked.api("/v1/stores").await;
     STORES.map(|name| {
         let store = stores.as_array().unwrap().iter().find(|store| store["store"] == name);

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
@@ -28,7 +28,7 @@ pub(super) enum Fault {
     PowerCut,
     PowerCutOfAll,
     FullDisk,
-    /// Bits flip in both stores while the node is down.
+    /// Bits flip in all stores while the node is down.
     FlippedBits,
     Partition,
     /// A partition from one of the two other nodes.
@@ -96,6 +96,10 @@ impl Fault {
                 flip_bits(&node.data().join("state.redb"), KEY_PREFIX, &mut rng);
                 let database = node.data().join("providers/teller/bank/default/data.sqlite");
                 flip_bits(&database, "", &mut rng);
+                if let Some((_, object)) = largest_file(&node.data().join("providers/teller/files"))
+                {
+                    flip_bits(&object, "", &mut rng);
+                }
             }
             Self::Partition => others.iter().for_each(|other| network.cut_between(here, other)),
             Self::PartialPartition => network.cut_between(here, others.choose(&mut rng).unwrap()),
@@ -154,6 +158,14 @@ fn cut_power(cluster: &mut Cluster, machines: &[usize]) {
     for at in machines {
         cluster.nodes[*at].kill();
         cluster.disks[*at].power_on();
+    }
+}
+
+/// The size and the path of the largest file at or below `path`.
+fn largest_file(path: &Path) -> Option<(u64, PathBuf)> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.filter_map(|entry| largest_file(&entry.unwrap().path())).max(),
+        Err(_) => Some((path.metadata().ok()?.len(), path.to_owned())),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The history of the key-value store, and its model for the linearizability checker.
+//! The history of a store of numbers, and its model for the linearizability checker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -31,6 +31,8 @@ pub(super) enum Step {
 
 /// The operations on each key.
 pub(super) struct History {
+    /// The word for a key, in reports.
+    noun: &'static str,
     keys: BTreeMap<usize, Vec<Operation<Number>>>,
     /// The keys that are written now.
     current: [usize; SLOTS],
@@ -59,9 +61,9 @@ impl Model for Number {
 }
 
 impl History {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(noun: &'static str) -> Self {
         let current = std::array::from_fn(|slot| slot);
-        Self { keys: (0..=WITNESS).map(|key| (key, Vec::new())).collect(), current }
+        Self { noun, keys: (0..=WITNESS).map(|key| (key, Vec::new())).collect(), current }
     }
 
     /// The key that is written in `slot`.
@@ -108,9 +110,9 @@ impl History {
             CHECK_TIMEOUT,
         ) {
             CheckResult::Ok => None,
-            CheckResult::Unknown => Some(format!("the check of key {key} timed out")),
+            CheckResult::Unknown => Some(format!("the check of {} {key} timed out", self.noun)),
             CheckResult::Illegal => {
-                Some(format!("key {key} is not linearizable: {}", excerpt(operations)))
+                Some(format!("{} {key} is not linearizable: {}", self.noun, excerpt(operations)))
             }
         };
         self.keys.iter().filter_map(check).collect()

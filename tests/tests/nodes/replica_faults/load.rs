@@ -20,13 +20,13 @@ pub(super) const KEY_PREFIX: &str = "teller-key-";
 /// Timeout of a recovery, on a busy machine.
 pub(super) const RECOVERY: Duration = Duration::from_secs(90);
 
-/// The longest pause of a client of the key-value store and of the bank, in milliseconds.
-const PAUSES: [u64; 2] = [80, 300];
+/// The longest pause of a client of the key-value store, the bank and the blob store, in milliseconds.
+const PAUSES: [u64; 3] = [80, 300, 400];
 
 /// The pause after a failure.
 const BACKOFF: Duration = Duration::from_millis(150);
 
-/// Two clients at each gateway, one for each store.
+/// A client for each store at each gateway.
 pub(super) struct Load {
     shared: Arc<Shared>,
     clients: JoinSet<()>,
@@ -35,11 +35,12 @@ pub(super) struct Load {
 /// The observations of all clients.
 pub(super) struct Record {
     history: History,
+    objects: History,
     bank: Bank,
     /// The reason of each failed request.
     pub(super) failures: Vec<String>,
     /// For each gateway and store, the time at which the last acknowledged write began.
-    written: Vec<[i64; 2]>,
+    written: Vec<[i64; 3]>,
 }
 
 struct Shared {
@@ -58,12 +59,14 @@ impl Load {
         // One attempt at a time: one that was given up could replace the bank later.
         let patient = Gateway { timeout: RECOVERY, ..gateways[0].clone() };
         insist(&patient, &format!("/open/{ACCOUNTS}/{BALANCE}")).await;
+        insist(&patient, "/prepare").await;
         for gateway in &gateways {
             insist(gateway, "/get/none").await;
         }
-        let written = vec![[0; 2]; gateways.len()];
+        let written = vec![[0; 3]; gateways.len()];
         let record = Record {
-            history: History::new(),
+            history: History::new("key"),
+            objects: History::new("object"),
             bank: Bank::default(),
             failures: Vec::new(),
             written,
@@ -77,7 +80,7 @@ impl Load {
         });
         let (mut clients, mut rng) = (JoinSet::new(), SmallRng::seed_from_u64(seed));
         for at in 0..shared.gateways.len() {
-            for store in 0..2 {
+            for store in 0..PAUSES.len() {
                 clients.spawn(Arc::clone(&shared).client(at, store, SmallRng::from_rng(&mut rng)));
             }
         }
@@ -86,15 +89,15 @@ impl Load {
 
     /// Waits until each store has acknowledged a write that begins from now on, through any gateway.
     pub(super) async fn is_served(&self, during: &str) {
-        self.wait(&format!("both stores are written during {during}"), |written, now| {
-            (0..2).all(|store| written.iter().any(|times| times[store] > now))
+        self.wait(&format!("all stores are written during {during}"), |written, now| {
+            (0..PAUSES.len()).all(|store| written.iter().any(|times| times[store] > now))
         })
         .await;
     }
 
     /// Like [`Self::is_served`], through each gateway.
     pub(super) async fn is_served_by_all(&self) {
-        self.wait("both stores are written through each gateway", |written, now| {
+        self.wait("all stores are written through each gateway", |written, now| {
             written.iter().flatten().all(|time| *time > now)
         })
         .await;
@@ -140,13 +143,17 @@ impl Load {
         let shared = self.shared;
         shared.is_over.store(true, Ordering::Relaxed);
         self.clients.join_all().await;
-        let keys = shared.record().history.key_count();
+        let histories: [(_, fn(&mut Record) -> &mut History); 2] =
+            [("get", |it| &mut it.history), ("download", |it| &mut it.objects)];
         for gateway in &shared.gateways {
-            for key in 0..keys {
-                let called = shared.now();
-                let value = insist(gateway, &format!("/get/{}", shared.key(key))).await;
-                let step = Step::Get(value.parse().unwrap());
-                shared.record().history.add(key, step, called, Some(shared.now()));
+            for (verb, history) in histories {
+                let keys = history(&mut shared.record()).key_count();
+                for key in 0..keys {
+                    let called = shared.now();
+                    let value = insist(gateway, &format!("/{verb}/{}", shared.key(key))).await;
+                    let step = Step::Get(value.parse().unwrap());
+                    history(&mut shared.record()).add(key, step, called, Some(shared.now()));
+                }
             }
             let books = insist(gateway, "/books").await;
             shared.record().bank.close(&books);
@@ -154,7 +161,7 @@ impl Load {
         Arc::into_inner(shared).unwrap().record.into_inner().unwrap()
     }
 
-    async fn wait(&self, what: &str, is_done: impl Fn(&[[i64; 2]], i64) -> bool) {
+    async fn wait(&self, what: &str, is_done: impl Fn(&[[i64; 3]], i64) -> bool) {
         let now = self.shared.now();
         eventually(what, RECOVERY, async || {
             let record = self.shared.record();
@@ -171,7 +178,8 @@ impl Shared {
             let (gateway, called) = (&self.gateways[at], self.now());
             let wrote = match store {
                 0 => self.use_key(gateway, &mut rng).await,
-                _ => self.use_bank(gateway, &mut rng).await,
+                1 => self.use_bank(gateway, &mut rng).await,
+                _ => self.use_object(gateway, &mut rng).await,
             };
             let mut pause = Duration::from_millis(rng.random_range(0..PAUSES[store]));
             match wrote {
@@ -230,6 +238,28 @@ impl Shared {
         Ok(true)
     }
 
+    /// Makes one request, and returns whether it wrote.
+    async fn use_object(&self, gateway: &Gateway, rng: &mut SmallRng) -> Result<bool, Failure> {
+        let (key, called) = (self.record().objects.current(rng.random_range(0..SLOTS)), self.now());
+        if rng.random_bool(0.4) {
+            let value = gateway.get(&format!("/download/{}", self.key(key))).await?;
+            self.record().objects.add(
+                key,
+                Step::Get(value.parse().unwrap()),
+                called,
+                Some(self.now()),
+            );
+            return Ok(false);
+        }
+        let number = rng.random_range(1..1_000_000_000);
+        let response = gateway.get(&format!("/upload/{}/{number}", self.key(key))).await;
+        if !matches!(response, Err(Failure::NotSent)) {
+            let returned = response.is_ok().then(|| self.now());
+            self.record().objects.add(key, Step::Set(number), called, returned);
+        }
+        response.map(|_| true)
+    }
+
     fn key(&self, key: usize) -> String {
         format!("{KEY_PREFIX}{}-{key}", self.run)
     }
@@ -249,7 +279,7 @@ impl Record {
     pub(super) fn violations(&self) -> Vec<String> {
         // The guest's mark for data that no client has written.
         let corrupt = self.failures.iter().filter(|failure| failure.contains("CORRUPT"));
-        let mut all = self.history.violations();
+        let mut all = [self.history.violations(), self.objects.violations()].concat();
         all.extend(self.bank.violations().iter().chain(corrupt).cloned());
         all
     }
@@ -260,6 +290,8 @@ impl fmt::Display for Record {
         let ((known, unknown), (transfers, failed, audits)) =
             (self.history.counts(), self.bank.counts());
         write!(f, "{known} key-value operations and {unknown} with an unknown outcome; ")?;
+        let (known, unknown) = self.objects.counts();
+        write!(f, "{known} blob operations and {unknown} with an unknown outcome; ")?;
         write!(f, "{transfers} transfers, {failed} failed ones and {audits} audits")
     }
 }

@@ -4,7 +4,7 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-use super::cluster::{has_voters, leaders, manifest, replica_sets};
+use super::cluster::{STORES, has_voters, leaders, manifest, replica_sets};
 use super::gateway::Gateway;
 use super::load::{Load, RECOVERY};
 
@@ -41,7 +41,7 @@ async fn a_graceful_stop_of_the_leader_fails_no_request() {
     let mesh = TestMesh::new().await;
     let mut nodes = start(&mesh).await;
     nodes[0].apply(&manifest(&mesh, "replicas = 3", "30s").await).await.ok();
-    for store in 0..2 {
+    for store in 0..STORES.len() {
         gets_voters(&nodes[0], 3).await;
         let leader = leaders(&nodes[0], &nodes).await[store];
         let load = load([1, 2].into_iter().map(|step| &nodes[(leader + step) % 3])).await;

@@ -68,11 +68,11 @@ async fn split_the_brain(cluster: &mut Cluster) {
     is_caught("both sides of a partition serve", load, "transfers are lost").await;
 }
 
-/// Asserts that the checks of both stores fail, the bank's with `part`.
+/// Asserts that the checks of the key-value store and of the bank fail, the latter with `part`.
 async fn is_caught(planted: &str, load: Load, part: &str) {
     let violations = load.stop().await.violations();
-    for part in ["is not linearizable", part] {
-        let found = violations.iter().find(|violation| violation.contains(part));
+    for (start, part) in [("key ", "is not linearizable"), ("", part)] {
+        let found = violations.iter().find(|it| it.starts_with(start) && it.contains(part));
         println!("{planted}: {}", found.unwrap_or_else(|| panic!("{planted}: {violations:#?}")));
     }
 }
