@@ -107,7 +107,8 @@ impl StoreArgs {
         let lines = asker.ask::<DataLine, _>(node.id, store, question, arguments).await;
         let not_running = Reason::NotRunning { target: store, node: node.id }.to_string();
         let has_moved = |why: &str| {
-            replicas.is_some() && (Reason::NotLeading.matches(why) || why.ends_with(&not_running))
+            replicas.is_some()
+                && (why.ends_with(&Reason::NotLeading.to_string()) || why.ends_with(&not_running))
         };
         let mut lines = match lines {
             Err(error) if has_moved(&error.to_string()) => bail!(NotBegun),
@@ -119,7 +120,9 @@ impl StoreArgs {
         loop {
             match lines.try_next().await.with_context(interrupted)?.with_context(interrupted)? {
                 DataLine::Done => return Ok(()),
-                DataLine::Failed(why) if !has_begun && has_moved(&why) => bail!(NotBegun),
+                DataLine::Failed(why) if !has_begun && Reason::NotLeading.matches(&why) => {
+                    bail!(NotBegun)
+                }
                 DataLine::Failed(why) => return Err(anyhow!(why)),
                 line => {
                     has_begun = true;

@@ -48,6 +48,9 @@ static LARGE_QUESTIONS: Semaphore = Semaphore::const_new(2);
 /// Delay before an undelivered question is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
+/// The time for which a stopping node still answers about a store's data, so that an operator learns the outcome of a write.
+const WRITE_GRACE: Duration = Duration::from_secs(5);
+
 /// Maximum number of concurrent questions from other nodes. Some responses stream until the client disconnects.
 const MAX_ANSWERS: usize = 256;
 
@@ -185,7 +188,7 @@ impl QuestionService {
             let _held = &place;
             part
         });
-        Ok(Reply::streaming(Bytes::new(), self.until_stopping(answer)))
+        Ok(Reply::streaming(Bytes::new(), self.until_stopping(&question.name, answer)))
     }
 
     /// Queries the node `to`, which may be this one. In a mesh with operators, another node only answers a question
@@ -197,7 +200,7 @@ impl QuestionService {
         signed: Option<OperatorCallProof>,
     ) -> Result<BodyStream, CallError> {
         if to == self.state.id() {
-            return Ok(self.until_stopping(self.answer(&question).await?));
+            return Ok(self.until_stopping(&question.name, self.answer(&question).await?));
         }
         self.check_answers(to)?;
         let (encoding, payload) = match (self.state.has_operators(), signed) {
@@ -234,7 +237,7 @@ impl QuestionService {
             _ => error,
         })?;
         let answer = reply.body.unwrap_or_else(|| BodyStream::from_bytes(reply.payload));
-        Ok(self.until_stopping(answer))
+        Ok(self.until_stopping(&question.name, answer))
     }
 
     /// Checks that `to` is reachable and supports questions.
@@ -258,9 +261,17 @@ impl QuestionService {
     /// An answer that may go on for long must not keep this node from stopping.
     fn until_stopping(
         &self,
+        name: &str,
         answer: impl Stream<Item = Result<Bytes, CallError>> + Send + 'static,
     ) -> BodyStream {
-        BodyStream::new(answer.take_until(self.state.stopping().clone().cancelled_owned()))
+        let stopping = self.state.stopping().clone().cancelled_owned();
+        let may_write = matches!(name, SQL_QUESTION | KEY_VALUE_QUESTION);
+        BodyStream::new(answer.take_until(async move {
+            stopping.await;
+            if may_write {
+                tokio::time::sleep(WRITE_GRACE).await;
+            }
+        }))
     }
 }
 

@@ -169,6 +169,14 @@ async fn blobs_reach_a_new_node_lost_bytes_are_fetched_and_a_surplus_replica_is_
     replicas_are(&[&b, &a]).await;
     assert_eq!(blobs::get(&b, "/old").await, SIZE);
 
+    let rows: Vec<Value> = a.verb(["store", "ls", "--json"]).await.json();
+    let is_whole = |row: &Value| {
+        row["state"] == "replica"
+            && row["entries"] == 1
+            && row["bytes"].as_u64() >= Some(SIZE as u64)
+    };
+    assert!(rows.len() == 2 && rows.iter().all(is_whole), "{rows:#?}");
+
     let files = |node: &TestNode| large_files(&node.data().join("providers"), SIZE);
     std::fs::remove_file(&files(&b)[0]).unwrap();
     served(b.http().await, "a", "/old").await;

@@ -27,6 +27,13 @@ pub struct ReplicaSet {
     pub members: Vec<ReplicaInfo>,
 }
 
+impl ReplicaSet {
+    /// Whether any replica that could serve has responded. Otherwise the store may be serving beyond a broken line.
+    pub fn has_contact(&self) -> bool {
+        self.members.iter().any(|one| one.reachable && one.role != ReplicaRole::Tiebreaker)
+    }
+}
+
 /// One replica of a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaInfo {

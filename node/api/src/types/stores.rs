@@ -101,6 +101,9 @@ pub struct Findings {
     pub damaged: Vec<Damage>,
     /// The stores that could not be checked, each with the reason.
     pub unchecked: Vec<(String, String)>,
+    /// The stores that this node leads, each with a node whose replica differed from the others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differing: Vec<(String, NodeId)>,
 }
 
 impl Findings {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead as _, IsTerminal as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -11,13 +12,15 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_node_api::{
-    AppInfo, AppsReply, CheckStatus, Findings, MemberStatus, Names, NodesReply, STORES_OF_ALL,
+    AppInfo, AppsReply, CheckStatus, Client, Findings, MemberStatus, Names, NodesReply,
+    STORES_OF_ALL,
 };
 use wattle_node_daemon::backup::with_stopped;
 use wattle_node_daemon::check_folder;
 use wattle_node_storage::state::IsCancelled;
 
-use super::sites::{StoreScope, named};
+use super::sites::{StoreScope, declared_stores, named};
+use super::take_over::{COPY_TIMEOUT, POLL_INTERVAL};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
 use crate::questions::Asker;
@@ -90,11 +93,23 @@ impl Repair {
         let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
         let (asker, names, store) =
             (Asker::new(&self.node, &nodes)?, nodes.names(), self.store.to_string());
+        let mut copying = self.nodes_being_copied_to(asker.client()).await?;
         let mut reports = check_all(&asker, &nodes, Some(&self.store.app), &self.site).await?;
         for report in &mut reports {
             report.findings.damaged.retain(|damage| damage.store == store);
+            copying.extend(
+                report
+                    .findings
+                    .differing
+                    .iter()
+                    .filter(|(of, _)| *of == store)
+                    .map(|(_, node)| *node),
+            );
         }
         reports.retain(|report| !report.findings.damaged.is_empty());
+        if reports.is_empty() && !copying.is_empty() {
+            return self.wait_for_copies(asker.client(), copying, &names).await;
+        }
         ensure!(
             !reports.is_empty(),
             "no reachable node has found damage in `{store}`; see: wattle store check"
@@ -104,9 +119,55 @@ impl Repair {
         for report in reports {
             repaired.push(ask(&asker, report.node, &self.store, "repair-store").await);
         }
-        conclude(&repaired, &names, self.node.json)?;
+        self.report(&repaired, &names)
+    }
+
+    /// The nodes whose replica is being replaced by a new copy.
+    async fn nodes_being_copied_to(&self, client: &Client) -> Result<BTreeSet<NodeId>> {
+        let (store, site) =
+            (self.store.to_string(), named(&self.site).map(|site| site.to_string()));
+        let mut query = vec![("store", store.as_str())];
+        query.extend(site.as_deref().map(|site| ("site", site)));
+        let mut nodes = BTreeSet::new();
+        for one in declared_stores(client, &query).await? {
+            let Some(set) = one.replication else { continue };
+            let waiting =
+                set.members.iter().filter(|member| member.reachable && !member.role.works());
+            let waiting: Vec<NodeId> = waiting.map(|member| member.node).collect();
+            ensure!(
+                set.quorum || waiting.is_empty(),
+                "{}",
+                shown(&one.problem.unwrap_or_default())
+            );
+            nodes.extend(waiting);
+        }
+        Ok(nodes)
+    }
+
+    /// Waits for the repair that the replicas on `nodes` have begun by themselves.
+    async fn wait_for_copies(
+        &self,
+        client: &Client,
+        nodes: BTreeSet<NodeId>,
+        names: &Names,
+    ) -> Result<()> {
+        let until = Instant::now() + COPY_TIMEOUT;
+        while !self.nodes_being_copied_to(client).await?.is_empty() {
+            ensure!(
+                Instant::now() < until,
+                "`{}` is still being copied; see: wattle store ls",
+                self.store
+            );
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        let report = |node| NodeReport { node, findings: Findings::default(), failed: None };
+        self.report(&nodes.into_iter().map(report).collect::<Vec<_>>(), names)
+    }
+
+    fn report(&self, repaired: &[NodeReport], names: &Names) -> Result<()> {
+        conclude(repaired, names, self.node.json)?;
         for report in repaired.iter().filter(|_| !self.node.json) {
-            print(&format!("repaired {store} on {}\n", shown(&names.short(report.node))))?;
+            print(&format!("repaired {} on {}\n", self.store, shown(&names.short(report.node))))?;
         }
         Ok(())
     }
@@ -223,6 +284,14 @@ fn conclude(reports: &[NodeReport], names: &Names, json: bool) -> Result<()> {
             lines.push(format!("{} on {node} is damaged: {}", damage.store, damage.problem));
             lines.push(format!("  {}", damage.remedy));
             damaged.push(damage.store.as_str());
+        }
+        for (store, other) in &findings.differing {
+            lines.push(format!(
+                "{store} on {} differed from the other replicas",
+                names.short(*other)
+            ));
+            lines.push("  it gets a new copy by itself; check its disk".into());
+            damaged.push(store);
         }
         let unchecked = findings.unchecked.iter();
         lines.extend(

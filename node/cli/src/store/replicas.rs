@@ -20,7 +20,7 @@ pub(super) struct ReplicaRow {
 impl ReplicaRow {
     pub(super) fn new(set: &ReplicaSet, member: &ReplicaInfo) -> Self {
         let members = set.members.iter().take(MAX_LISTED).cloned().collect();
-        let text = format!("{}{}", state(member), if set.quorum { "" } else { ", no quorum" });
+        let text = [state(member)].into_iter().chain(outage(set)).collect::<Vec<_>>().join(", ");
         Self {
             role: member.role,
             lag: member.lag,
@@ -45,7 +45,7 @@ pub(crate) fn summary(set: &ReplicaSet, names: &Names) -> String {
             .filter(|more| *more > 0)
             .map(|more| format!("and {more} more")),
     );
-    all.extend((!set.quorum).then(|| "no quorum".into()));
+    all.extend(outage(set));
     all.join("; ")
 }
 
@@ -58,6 +58,10 @@ pub(crate) fn serving_replica<'n>(set: &ReplicaSet, nodes: &'n NodesReply) -> Op
     let serving = serving
         .filter_map(|one| Some((nodes.nodes.iter().find(|node| node.id == one.node)?, one.lag)));
     serving.min_by_key(|(node, lag)| (!node.is_self, lag.unwrap_or(u64::MAX))).map(|(node, _)| node)
+}
+
+fn outage(set: &ReplicaSet) -> Option<String> {
+    (!set.quorum).then(|| if set.has_contact() { "no quorum" } else { "no contact" }.into())
 }
 
 fn state(member: &ReplicaInfo) -> String {

@@ -26,10 +26,10 @@ use crate::site::{SiteArgs, declared_app};
 
 /// Timeout for the store to serve afterwards, without and with the time for copying a tiebreaker's data.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
-const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(super) const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Interval between two queries of the replicas.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(crate) struct TakeOver {

@@ -131,7 +131,9 @@ impl Replacement<'_> {
             Joining::Refused(why) => bail!(why),
             Joining::Interrupted => bail!("interrupted: nothing was replaced"),
         }
-        let (id, identity) = self.wait_until_dead(&client).await?;
+        let (id, identity) = self.wait_until_dead(&client).await.map_err(|error| {
+            anyhow!("{error:#}. This machine has joined the mesh, and its node is stopped: repeat this command to go on")
+        })?;
         let records = match &self.signer {
             Some(signer) => revocations(&client, signer, id).await?,
             None => self.token.revocations.clone(),

@@ -120,7 +120,7 @@ impl StoreAdmin {
             // Its connections may lead to a database that was set aside.
             stores.providers.backends().retain(|provider| *provider != store);
             repaired?;
-            tracing::warn!(%store, "repaired at an operator's request");
+            tracing::warn!(%store, "discarded the damaged data");
             // A rebuild affects the other stores in the database too.
             let mut findings = stores.check_now(None, is_cancelled)?;
             database.delete_damaged_copy()?;

@@ -74,10 +74,11 @@ impl StoreAdmin {
         let files = &self.provider_files;
         for store in files.providers()?.into_iter().filter(&wanted) {
             let (state, site) = (self.state_of(&desired, &store), self.site_of(&desired, &store));
-            // The state of its move was listed above.
-            let earlier = stores
-                .iter()
-                .position(|listed: &StoreInfo| listed.store == store && listed.size.bytes == 0);
+            // The state of its move, or the names of its each-side objects, were listed above.
+            let has_names = self.providers.each_side().has_data(&store).unwrap_or(false);
+            let earlier = stores.iter().position(|listed: &StoreInfo| {
+                listed.store == store && (has_names || listed.size.bytes == 0)
+            });
             let earlier = earlier.map(|at| stores.remove(at).state);
             let state = earlier.unwrap_or(state);
             let (mut size, folder) = (files.size(&store)?, files.of(&store));

@@ -8,6 +8,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec, ReplicationMode};
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::routing::ProviderCall;
 use wattle_node_storage::state::{Handoff, KeyValueTables, Outside, StoreAway};
@@ -110,7 +111,7 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         let is_served = match self.access(store, backend) {
             ReplicaAccess::Unreplicated => self.0.accepts(backend.call(spec)),
             ReplicaAccess::Here(_) => true,
-            ReplicaAccess::Elsewhere => false,
+            ReplicaAccess::Elsewhere => return Err(unreachable(Reason::NotLeading.to_string())),
         };
         if is_served {
             return Ok(backend);

@@ -1,5 +1,7 @@
 //! Planned changes under load, during which no request may fail.
 
+use std::cell::Cell;
+
 use wattle_tests::node::meet;
 use wattle_tests::wait::{eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
@@ -45,7 +47,19 @@ async fn a_graceful_stop_of_the_leader_fails_no_request() {
         gets_voters(&nodes[0], 3).await;
         let leader = leaders(&nodes[0], &nodes).await[store];
         let load = load([1, 2].into_iter().map(|step| &nodes[(leader + step) % 3])).await;
-        assert!(nodes[leader].stop(RECOVERY).await.success());
+        let [leading, other] = nodes.get_disjoint_mut([leader, (leader + 1) % 3]).unwrap();
+        let has_stopped = Cell::new(false);
+        let operate = async |arguments: &[&str]| {
+            while !has_stopped.get() {
+                other.verb(arguments).await.ok();
+            }
+        };
+        let stop = async {
+            assert!(leading.stop(RECOVERY).await.success());
+            has_stopped.set(true);
+        };
+        let (put, query) = (["kv", "put", STORES[0], "note", "1"], ["sql", STORES[1], "SELECT 1"]);
+        tokio::join!(operate(&put), operate(&query), stop);
         fails_no_request(load).await;
         nodes[leader].restart().await;
     }

@@ -51,6 +51,17 @@ impl StoreAdmin {
                 findings.damaged.iter_mut().filter(|one| one.store == name && one.is_lossy);
             damaged.for_each(|damage| damage.remedy = REMEDY.into());
         }
+        for (StoreInstance { store, .. }, status) in self.providers.each_side().statuses() {
+            let name = store.to_string();
+            let damaged =
+                findings.damaged.iter_mut().filter(|one| one.store == name && one.is_lossy);
+            for damage in damaged.filter(|_| !status.peers.is_empty()) {
+                damage.remedy = format!(
+                    "the node gets the data from another replica once it reaches one; if none is left, {}",
+                    damage.remedy
+                );
+            }
+        }
     }
 
     /// The replicas that have lost data according to `findings`.
@@ -129,7 +140,9 @@ impl StoreAdmin {
         for LocalReplica { instance, status, .. } in self.replaceable_replicas() {
             let name = instance.store.to_string();
             if status.state == ReplicaState::Leader && is_of(&name, app) {
-                findings.add(&name, self.compare_members(&instance, &status).await);
+                let outcome =
+                    self.compare_members(&instance, &status, &mut findings.differing).await;
+                findings.add(&name, outcome);
             }
         }
         for (StoreInstance { store, .. }, status) in self.providers.each_side().statuses() {
@@ -144,6 +157,7 @@ impl StoreAdmin {
         &self,
         instance: &StoreInstance,
         before: &ReplicaStatus,
+        differing: &mut Vec<(String, NodeId)>,
     ) -> Result<Vec<Damage>> {
         let (host, until) = (self.providers.replicas(), Instant::now() + COMPARISON_TIMEOUT);
         host.verify(instance).await;
@@ -170,12 +184,8 @@ impl StoreAdmin {
             now.iter().flatten().all(|one| one.member.id != member.id)
                 || set.members.iter().any(|one| one.node == member.node && !one.role.works())
         });
-        let problem = differs.map(|member| {
-            format!("the replica on node {} differed from the others", member.node.short())
-        });
-        Ok(Vec::from_iter(problem.map(|problem| {
-            difference(&instance.store, problem, "it gets a new copy by itself; check its disk")
-        })))
+        differing.extend(differs.map(|member| (instance.store.to_string(), member.node)));
+        Ok(Vec::new())
     }
 
     async fn compare_peers(&self, store: &ComponentId, mut peers: Vec<NodeId>) -> Option<Damage> {

@@ -146,8 +146,17 @@ impl Judge<'_> {
         let reported = set.members.iter().find_map(|one| Some((one.node, one.problem.as_ref()?)));
         all.extend(reported.map(|(node, why)| format!("on {}, {why}", self.name(node))));
         if !set.quorum {
-            if set.mode == ReplicationMode::EachSide || set.members.iter().all(|one| !one.reachable)
-            {
+            if !set.has_contact() && set.members.iter().any(|one| !one.reachable) {
+                let has_tiebreaker = set.members.iter().any(|one| one.reachable);
+                all.extend(has_tiebreaker.then(|| {
+                    format!(
+                        "if its site has lost these nodes for good: {}",
+                        instance.take_over_command()
+                    )
+                }));
+                return Some(format!("there is no contact with {instance}: {}", all.join("; ")));
+            }
+            if set.mode == ReplicationMode::EachSide {
                 return Some(format!("{instance} has no replica that serves: {}", all.join("; ")));
             }
             if has_majority(set) {

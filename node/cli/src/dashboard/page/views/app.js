@@ -130,13 +130,13 @@ function replicas({ summary, place, ask, isStale }, name) {
   const heads = ["Store", "Quorum", "Leader", "Replicas", "Note"];
   const rows = table(place, "Replicas", heads, all, ({ store, site, problem, replication: { mode, leader, quorum, members } }) => [
     site ? `${store} at ${site.value}` : store,
-    isStale || !members.some((member) => member.reachable)
+    isStale || !members.some((member) => member.reachable && member.role !== "tiebreaker")
       ? badge({ state: "no-contact" })
       : badge({ state: quorum ? "serving" : "failing", attention: Boolean(problem) }, quorum ? "yes" : "no"),
     leader ? node(summary, leader) : mode === "each-side" ? "each side" : "–",
     members.slice(0, MOST_REPLICAS).map((member) => h("div", {}, node(summary, member.node),
       ` ${member.role}`, member.reachable ? (member.lag ? `, ${count(member.lag)} behind` : null) : ", unreachable")),
-    problem,
+    problem?.replaceAll("`", ""),
   ]);
   return [h("h2", {}, "Replicas"), rows];
 }
