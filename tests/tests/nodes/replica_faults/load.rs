@@ -43,6 +43,8 @@ pub(super) struct Record {
     written: Vec<[i64; 3]>,
 }
 
+type HistoryOf = fn(&mut Record) -> &mut History;
+
 struct Shared {
     gateways: Vec<Gateway>,
     /// Keeps the keys apart from those of earlier loads.
@@ -143,7 +145,7 @@ impl Load {
         let shared = self.shared;
         shared.is_over.store(true, Ordering::Relaxed);
         self.clients.join_all().await;
-        let histories: [(_, fn(&mut Record) -> &mut History); 2] =
+        let histories: [(_, HistoryOf); 2] =
             [("get", |it| &mut it.history), ("download", |it| &mut it.objects)];
         for gateway in &shared.gateways {
             for (verb, history) in histories {
