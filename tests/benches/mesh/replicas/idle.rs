@@ -17,8 +17,8 @@ use crate::report::{Report, Target};
 const SHOPS: usize = 2;
 const STORES_PER_APP: usize = 100;
 
-/// The time within which the stores go to sleep.
-const REST: Duration = Duration::from_secs(6);
+/// The time within which the stores go to sleep, and the nodes make the last writes that follow a declaration.
+const REST: Duration = Duration::from_secs(12);
 
 /// Rates per second.
 struct Cost {
@@ -52,7 +52,7 @@ pub(super) async fn measure(options: &Options, report: &mut Report) -> Result<()
     })
     .await?;
     let time = Duration::from_secs(options.pick(10, 2));
-    tokio::time::sleep(REST / 2).await;
+    tokio::time::sleep(REST).await;
     let without = cost(&nodes, (&wires, &line), time).await?;
 
     let apps = options.pick(10, 1);
