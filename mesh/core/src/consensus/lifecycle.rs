@@ -74,10 +74,16 @@ impl Replica {
         Ok(())
     }
 
-    /// Reports that the data is damaged. The replica gives up its vote, and gets a new copy. The only one keeps its data.
+    /// Reports that the data is damaged. The replica gives up its vote, and gets a new copy. The only voter keeps its data.
     pub fn detach(&mut self) {
-        let is_only_replica = self.meta.standing == Standing::Member && self.others().is_empty();
-        if !is_only_replica {
+        // A replica whose data can't be opened has not read the changes of members in its log.
+        let latest = self.log().after(0).rev().find_map(|entry| match convert::kind(entry) {
+            EntryKind::Members(members) => Some(members),
+            _ => None,
+        });
+        let members = latest.as_ref().unwrap_or(&self.membership.members);
+        let is_only_voter = members.iter().all(|one| one.is_voter == (one.id == self.meta.id));
+        if self.meta.standing != Standing::Member || !is_only_voter {
             self.give_up(false);
         }
     }

@@ -205,7 +205,10 @@ impl World {
             };
             let mut later = entries.iter().filter(|it| it.position.index > membership.index);
             (meta.id, &meta.standing) == (member.id, &Standing::Member)
-                && node.replica().is_none_or(|replica| replica.meta().standing == meta.standing)
+                && node
+                    .replica()
+                    .map(Replica::meta)
+                    .is_none_or(|now| (now.id, &now.standing) == (meta.id, &meta.standing))
                 && meta.applied >= membership.index.max(meta.whole_from)
                 && !later.any(|entry| matches!(entry.kind, EntryKind::Members(_)))
                 && !(node.is_off || node.data.is_damaged || node.data.has_flipped_bit())
