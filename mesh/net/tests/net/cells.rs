@@ -76,6 +76,13 @@ impl Cells {
         }
         // A new node may consider itself a bridge until it has learned of all the others and checks again.
         tokio::time::sleep(Duration::from_secs(1)).await;
+        // The connections that it then drains would refuse calls.
+        for meshes in [&cells.north, &cells.south] {
+            for (mesh, links) in meshes.iter().zip([1, 1, 0]) {
+                until(mesh, "only bridges are joined", |view| remote_cells(view).len() == links)
+                    .await;
+            }
+        }
         cells
     }
 
