@@ -227,6 +227,12 @@ fn a_store_stays_linearizable_and_recovers_from_any_faults() {
     counts.iter().for_each(|(what, count)| println!("{count:>9} {what}"));
 }
 
+/// With this seed, a replica is damaged while its log still begins with the founder as the only member.
+#[test]
+fn a_damaged_founder_gets_a_new_copy() {
+    assert_eq!(run(1342, None).violation, None);
+}
+
 #[test]
 fn a_seed_gives_the_same_run_on_another_thread() {
     let outcomes = || [1, 2, 3].map(|seed| run(seed, None));
@@ -241,14 +247,14 @@ fn each_mutant_is_caught() {
     // The search begins at a seed that has caught it, and goes on if a change has given that another schedule.
     for (mutant, first) in [
         (AcknowledgeBeforeSync, 2),
-        (ReplyBeforeCommit, 7),
-        (ReadUnconfirmed, 26),
-        (RestoredKeepsVote, 84),
-        (RetryWithoutReceipt, 1),
+        (ReplyBeforeCommit, 2),
+        (ReadUnconfirmed, 2),
+        (RestoredKeepsVote, 26),
+        (RetryWithoutReceipt, 2),
         (SkipFlush, 1),
-        (CopyOverOldData, 1),
-        (ConstantChecksum, 5),
-        (SkipSetAside, 18),
+        (CopyOverOldData, 5),
+        (ConstantChecksum, 6),
+        (SkipSetAside, 27),
     ] {
         let violation = |seed| Some((seed, run(seed, Some(mutant)).violation?));
         let caught = (first..first + 3000).find_map(violation);
