@@ -238,6 +238,10 @@ impl Replica {
     }
 
     fn send_after(&mut self, write: u64, (node, to): (NodeId, u64), body: Body) {
+        // A founder's lineage is not saved yet. After a crash, it would fence the one that the founder draws next.
+        if self.data.is_new() {
+            return;
+        }
         let lineage = self.meta.fenced_by.unwrap_or(self.meta.lineage);
         let message = Message { lineage, from: self.meta.id, to, body };
         if write <= self.disk.written {

@@ -227,10 +227,15 @@ fn a_store_stays_linearizable_and_recovers_from_any_faults() {
     counts.iter().for_each(|(what, count)| println!("{count:>9} {what}"));
 }
 
-/// With this seed, a replica is damaged while its log still begins with the founder as the only member.
 #[test]
-fn a_damaged_founder_gets_a_new_copy() {
-    assert_eq!(run(1342, None).violation, None);
+fn a_store_recovers_from_rare_sequences() {
+    for (seed, sequence) in [
+        (1342, "the founder is damaged while its log begins with it as the only member"),
+        (19_511, "a replica is fenced while it joins"),
+        (21_192, "the founder fails to save its lineage"),
+    ] {
+        assert_eq!(run(seed, None).violation, None, "{sequence}");
+    }
 }
 
 #[test]
@@ -248,7 +253,7 @@ fn each_mutant_is_caught() {
     for (mutant, first) in [
         (AcknowledgeBeforeSync, 2),
         (ReplyBeforeCommit, 2),
-        (ReadUnconfirmed, 2),
+        (ReadUnconfirmed, 8),
         (RestoredKeepsVote, 26),
         (RetryWithoutReceipt, 2),
         (SkipFlush, 1),

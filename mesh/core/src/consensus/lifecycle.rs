@@ -118,6 +118,10 @@ impl Replica {
     /// Notes a lineage that fences this replica's.
     pub(super) fn fence(&mut self, by: Lineage) {
         self.meta.fenced_by = Some(by);
+        // It has nothing to keep, and knows no member that could tell it to leave.
+        if self.meta.standing == Standing::Joining {
+            return self.leave();
+        }
         self.give_up(true);
         self.save();
     }

@@ -122,6 +122,11 @@ impl Data {
         self.is_open
     }
 
+    /// Whether it has no log yet, and is still to be opened.
+    pub(super) fn is_new(&self) -> bool {
+        self.is_new
+    }
+
     pub(super) fn applied(&self) -> u64 {
         self.applied
     }
