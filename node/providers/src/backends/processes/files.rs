@@ -1,12 +1,12 @@
 //! The files of a provider's process: its program, and a data folder that outlives the process.
 
-use std::fs::{self, DirBuilder, Permissions};
-use std::io;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 
+use tempfile::NamedTempFile;
 use wattle_contracts::id::{ComponentId, Digest};
-use wattle_node_local::data_dir::replace_file;
 
 use super::{Program, as_own_users};
 
@@ -67,8 +67,14 @@ fn make_folder(path: &Path, mode: u32) -> io::Result<()> {
 }
 
 fn write(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    replace_file(path, content).map_err(|error| io::Error::other(format!("{error:#}")))?;
-    fs::set_permissions(path, Permissions::from_mode(mode))
+    let mut file = NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+    file.as_file().lock()?;
+    file.write_all(content)?;
+    file.as_file().set_permissions(Permissions::from_mode(mode))?;
+    drop(file.persist(path)?);
+    // A child that another thread has forked meanwhile holds the file open for writing, and its lock, until that child
+    // executes. Until then, Linux refuses to run the file (ETXTBSY).
+    File::open(path)?.lock_shared()
 }
 
 /// The user id of a provider. It is stable, and rarely collides with that of another provider.
