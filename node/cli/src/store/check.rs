@@ -93,7 +93,7 @@ impl Repair {
         let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
         let (asker, names, store) =
             (Asker::new(&self.node, &nodes)?, nodes.names(), self.store.to_string());
-        let mut copying = self.nodes_being_copied_to(asker.client()).await?;
+        let mut copying = self.nodes_being_copied_to(asker.client(), &BTreeSet::new()).await?;
         let mut reports = check_all(&asker, &nodes, Some(&self.store.app), &self.site).await?;
         for report in &mut reports {
             report.findings.damaged.retain(|damage| damage.store == store);
@@ -122,8 +122,12 @@ impl Repair {
         self.report(&repaired, &names)
     }
 
-    /// The nodes whose replica is being replaced by a new copy.
-    async fn nodes_being_copied_to(&self, client: &Client) -> Result<BTreeSet<NodeId>> {
+    /// The nodes whose replica is being replaced by a new copy. Fails if an `awaited` one can't be reached.
+    async fn nodes_being_copied_to(
+        &self,
+        client: &Client,
+        awaited: &BTreeSet<NodeId>,
+    ) -> Result<BTreeSet<NodeId>> {
         let (store, site) =
             (self.store.to_string(), named(&self.site).map(|site| site.to_string()));
         let mut query = vec![("store", store.as_str())];
@@ -134,8 +138,10 @@ impl Repair {
             let waiting =
                 set.members.iter().filter(|member| member.reachable && !member.role.works());
             let waiting: Vec<NodeId> = waiting.map(|member| member.node).collect();
+            let is_away =
+                set.members.iter().any(|one| !one.reachable && awaited.contains(&one.node));
             ensure!(
-                set.quorum || waiting.is_empty(),
+                !is_away && (set.quorum || waiting.is_empty()),
                 "{}",
                 shown(&one.problem.unwrap_or_default())
             );
@@ -152,7 +158,7 @@ impl Repair {
         names: &Names,
     ) -> Result<()> {
         let until = Instant::now() + COPY_TIMEOUT;
-        while !self.nodes_being_copied_to(client).await?.is_empty() {
+        while !self.nodes_being_copied_to(client, &nodes).await?.is_empty() {
             ensure!(
                 Instant::now() < until,
                 "`{}` is still being copied; see: wattle store ls",
