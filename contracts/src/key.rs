@@ -43,6 +43,8 @@ pub enum Purpose {
     KeyRotation,
     /// A node's or operator's acceptance of an invitation, signed with its own key.
     Acceptance,
+    /// The index of a bundle, signed by the node that has packed it.
+    Bundle,
 }
 
 impl Purpose {
@@ -63,6 +65,7 @@ impl Purpose {
             Purpose::NodeKeyRotation => b"wattle succession v1\0",
             Purpose::KeyRotation => b"wattle handover v1\0",
             Purpose::Acceptance => b"wattle acceptance v1\0",
+            Purpose::Bundle => b"wattle bundle v1\0",
         }
     }
 

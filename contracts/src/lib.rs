@@ -6,6 +6,7 @@
 
 pub mod artifact;
 pub mod audit;
+pub mod bundle;
 pub mod call;
 pub mod consensus;
 pub mod control;

@@ -20,6 +20,7 @@ mod key_rotation;
 mod link;
 mod migrations;
 mod node_key_rotation;
+mod offline_site;
 mod open;
 mod open_app;
 mod operator;
@@ -61,6 +62,7 @@ pub use key_rotation::KeyRotationRecord;
 pub use link::{Link, LinkKey, LinkOptions};
 pub use migrations::{Migration, MigrationConflict, Migrations};
 pub use node_key_rotation::NodeKeyRotationRecord;
+pub use offline_site::OfflineSite;
 pub use open::{Kept, Open, OtherKey, Right};
 pub use operator::{Accepted, Admin, MembershipRecord, Operator, OperatorsOnlyPolicy};
 pub use publisher::{Publisher, PublisherRule, SignedComponent};
@@ -391,6 +393,7 @@ impl Record {
             (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_3) => {
                 wire::RELEASE_0_3
             }
+            (key, _) if OfflineSite::cell_of(key).is_some() => wire::RELEASE_0_3,
             (RecordKey::Other(_), _) | (_, RecordBody::Open(_)) => wire::OPEN_RECORDS,
             _ => wire::VERSION,
         }

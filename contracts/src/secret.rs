@@ -24,6 +24,7 @@ use crate::record::{ConfigKey, SealedKey, Secret};
 type Kem = X25519HkdfSha256;
 
 const INFO: &[u8] = b"wattle secret v1";
+const BUNDLE_INFO: &[u8] = b"wattle bundle key v1";
 
 /// An error from sealing or opening a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -84,24 +85,48 @@ fn seal_key(
         return Err(SecretError::Nodes { nodes: nodes.len(), limit: Secret::MAX_NODES });
     }
     let name = about.to_string();
-    let seal_to = |node: &NodeId| {
-        let bad = |_| SecretError::BadNode(*node);
-        let point = CompressedEdwardsY(*node.as_bytes()).decompress();
-        let montgomery = point.ok_or(SecretError::BadNode(*node))?.to_montgomery();
-        let public =
-            <Kem as KemTrait>::PublicKey::from_bytes(montgomery.as_bytes()).map_err(bad)?;
-        let (encapped, ciphertext) = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, Kem>(
-            &OpModeS::Base,
-            &public,
-            INFO,
-            key.as_ref(),
-            name.as_bytes(),
-        )
-        .map_err(bad)?;
-        let sealed = [encapped.to_bytes().as_slice(), &ciphertext].concat();
-        Ok(SealedKey { node: *node, sealed })
-    };
-    nodes.iter().map(seal_to).collect()
+    nodes.iter().map(|node| seal_to(INFO, &name, key, *node)).collect()
+}
+
+/// Seals the key of a bundle's encrypted sections to `node`. `context` is [`Index::key_context`].
+///
+/// [`Index::key_context`]: crate::bundle::Index::key_context
+pub fn seal_bundle_key(
+    context: &str,
+    key: &[u8; 32],
+    node: NodeId,
+) -> Result<SealedKey, SecretError> {
+    seal_to(BUNDLE_INFO, context, key, node)
+}
+
+/// Opens that key with a node's key.
+pub fn open_bundle_key(
+    context: &str,
+    sealed: &[SealedKey],
+    key: &SigningKey,
+) -> Result<Zeroizing<[u8; 32]>, SecretError> {
+    unseal(BUNDLE_INFO, context, sealed, key)
+}
+
+fn seal_to(
+    info: &[u8],
+    name: &str,
+    key: &[u8; 32],
+    node: NodeId,
+) -> Result<SealedKey, SecretError> {
+    let bad = |_| SecretError::BadNode(node);
+    let point = CompressedEdwardsY(*node.as_bytes()).decompress();
+    let montgomery = point.ok_or(SecretError::BadNode(node))?.to_montgomery();
+    let public = <Kem as KemTrait>::PublicKey::from_bytes(montgomery.as_bytes()).map_err(bad)?;
+    let (encapped, ciphertext) = hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, Kem>(
+        &OpModeS::Base,
+        &public,
+        info,
+        key.as_ref(),
+        name.as_bytes(),
+    )
+    .map_err(bad)?;
+    Ok(SealedKey { node, sealed: [encapped.to_bytes().as_slice(), &ciphertext].concat() })
 }
 
 /// Opens the secret that `about` names with a node's key.
@@ -150,9 +175,17 @@ fn content_key(
     secret: &Secret,
     key: &SigningKey,
 ) -> Result<Zeroizing<[u8; 32]>, SecretError> {
+    unseal(INFO, &about.to_string(), &secret.keys, key)
+}
+
+fn unseal(
+    info: &[u8],
+    name: &str,
+    sealed: &[SealedKey],
+    key: &SigningKey,
+) -> Result<Zeroizing<[u8; 32]>, SecretError> {
     let me = NodeId::from_bytes(key.public());
-    let ours = secret.keys.iter().find(|sealed| sealed.node == me).ok_or(SecretError::NotForUs)?;
-    let name = about.to_string();
+    let ours = sealed.iter().find(|sealed| sealed.node == me).ok_or(SecretError::NotForUs)?;
     let damaged = |_| SecretError::Damaged;
     let private = private(key)?;
     let (encapped, ciphertext) = ours.sealed.split_at_checked(32).ok_or(SecretError::Damaged)?;
@@ -161,7 +194,7 @@ fn content_key(
         &OpModeR::Base,
         &private,
         &encapped,
-        INFO,
+        info,
         ciphertext,
         name.as_bytes(),
     );

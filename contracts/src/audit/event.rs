@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ComponentId, Digest, MeshId, NodeId, OperatorKey, PublisherKey};
+use crate::id::{CellName, ComponentId, Digest, MeshId, NodeId, OperatorKey, PublisherKey};
 use crate::key::Signature;
 
 /// An event on a node. In a log, the field `what` holds its kind.
@@ -191,6 +191,33 @@ pub enum AuditEvent {
         #[serde(skip_serializing_if = "Option::is_none")]
         from: Option<NodeId>,
     },
+    /// This node packed a bundle.
+    BundlePacked {
+        /// The cell that it is for.
+        to: CellName,
+        /// The digest of its index.
+        index: Digest,
+        /// Its size, in bytes.
+        bytes: u64,
+        /// Whether its data is not encrypted.
+        clear: bool,
+    },
+    /// This node took a bundle.
+    BundleTaken {
+        /// The cell that has packed it.
+        from: CellName,
+        /// The digest of its index.
+        index: Digest,
+        /// Its signer.
+        signer: NodeId,
+    },
+    /// This node refused a bundle.
+    BundleRefused {
+        /// The digest of its index.
+        index: Digest,
+        /// The reason.
+        why: String,
+    },
     /// This node witnessed the head of another node's log.
     Witnessed {
         /// The node that owns the log.
@@ -268,6 +295,7 @@ impl AuditEvent {
             Self::SecretUsed { component, name, .. } => {
                 Some(format!("secret-used {component} {name}"))
             }
+            Self::BundleRefused { index, .. } => Some(format!("bundle-refused {index}")),
             Self::Admitted { node, .. } => Some(format!("admitted {node}")),
             Self::ComponentFailed { component, .. } => {
                 Some(format!("component-failed {component}"))

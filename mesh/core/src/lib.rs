@@ -12,6 +12,7 @@ pub mod admission;
 pub mod app_versions;
 pub mod authorization;
 pub mod backlog;
+pub mod bundles;
 pub mod cells;
 pub mod clock;
 pub mod consensus;

@@ -47,6 +47,7 @@ mod accept;
 mod batch;
 mod disseminate;
 mod future;
+mod import;
 mod leaf_mark;
 mod leaves;
 mod limits;

@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng;
+use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
@@ -31,7 +32,7 @@ use wattle_contracts::record::{CausalContext, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 
-use super::records::{self, RecordScope, Records, Write};
+use super::records::{self, RecordRefusal, RecordScope, Records, Write};
 use super::time::Time;
 pub use error::{PutError, StoreError};
 
@@ -51,10 +52,10 @@ pub const MAX_POSTPONED_PUTS: usize = 64;
 /// keep a full disk busy as well.
 pub const DISK_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// A local request to the records. `P` receives the result of a declaration, and `C` a causal
-/// context.
+/// A local request to the records. `P` receives the result of a declaration, `C` a causal context, and `I` the result of
+/// an import.
 #[derive(Debug)]
-pub enum Put<P, C> {
+pub enum Put<P, C, I = ()> {
     /// Sign this record with the node's key, and insert it.
     Sign {
         /// The key of the record.
@@ -71,6 +72,13 @@ pub enum Put<P, C> {
         /// The receiver of the result.
         answer: P,
     },
+    /// Insert the records of a bundle, in one write.
+    Import {
+        /// The records.
+        records: RecordBatch,
+        /// The receiver of the result.
+        answer: I,
+    },
     /// Return the causal context for the next record of this key.
     CausalContext {
         /// The key.
@@ -82,7 +90,7 @@ pub enum Put<P, C> {
 
 /// An action for the driver.
 #[derive(Debug)]
-pub enum Output<P, C> {
+pub enum Output<P, C, I = ()> {
     /// Read the records from the disk, and report that with [`Replicator::handle_loaded`].
     Load,
     /// Make these durable, all or none, and report that with [`Replicator::handle_written`].
@@ -95,6 +103,13 @@ pub enum Output<P, C> {
         to: P,
         /// The reason.
         why: PutError,
+    },
+    /// Report the end of an import.
+    Imported {
+        /// The receiver of the result.
+        to: I,
+        /// The reasons for the refused records, once the others are on disk.
+        outcome: Result<Vec<RecordRefusal>, PutError>,
     },
     /// Return the causal context for the next record of a key.
     CausalContext {
@@ -135,14 +150,14 @@ pub trait Host {
 }
 
 #[derive(Debug)]
-enum Input<P, C> {
+enum Input<P, C, I> {
     Message(NodeId, RecordMessage),
-    Put(Put<P, C>),
+    Put(Put<P, C, I>),
 }
 
 /// The state machine. It has no records until they are loaded.
 #[derive(Debug)]
-pub struct Replicator<P, C> {
+pub struct Replicator<P, C, I = ()> {
     signer: Arc<SigningKey>,
     /// `None` from a disk failure until the records are reloaded.
     set: Option<Records>,
@@ -154,13 +169,15 @@ pub struct Replicator<P, C> {
     up: BTreeSet<(NodeId, bool)>,
     /// The new set of peers, if it has changed.
     connected: Option<BTreeSet<(NodeId, bool)>>,
-    waiting: VecDeque<Input<P, C>>,
+    waiting: VecDeque<Input<P, C, I>>,
     /// The batch whose write is in progress.
     writing: Option<Batch<P>>,
-    out: VecDeque<Output<P, C>>,
+    /// The imports of that batch.
+    importing: Vec<(I, Vec<RecordRefusal>)>,
+    out: VecDeque<Output<P, C, I>>,
 }
 
-impl<P, C> Replicator<P, C> {
+impl<P, C, I> Replicator<P, C, I> {
     /// A replicator without records, which asks for them at once. `signer` is the node's key.
     pub fn new(signer: Arc<SigningKey>) -> Self {
         Self {
@@ -172,12 +189,13 @@ impl<P, C> Replicator<P, C> {
             connected: None,
             waiting: VecDeque::new(),
             writing: None,
+            importing: Vec::new(),
             out: VecDeque::new(),
         }
     }
 
     /// Returns the next action, if there is one.
-    pub fn poll_output(&mut self) -> Option<Output<P, C>> {
+    pub fn poll_output(&mut self) -> Option<Output<P, C, I>> {
         self.out.pop_front()
     }
 
@@ -189,7 +207,7 @@ impl<P, C> Replicator<P, C> {
     }
 
     /// Queues a local request.
-    pub fn handle_put(&mut self, put: Put<P, C>) {
+    pub fn handle_put(&mut self, put: Put<P, C, I>) {
         match self.waiting.len() {
             count if self.set.is_none() && count >= MAX_POSTPONED_PUTS => {
                 self.refuse(put, unavailable());
@@ -232,6 +250,9 @@ impl<P, C> Replicator<P, C> {
         self.retry_at = now.plus(DISK_RETRY_DELAY);
         for (to, _) in batch.taken {
             self.out.push_back(Output::Refuse { to, why: error.clone().into() });
+        }
+        for (to, _) in self.importing.drain(..) {
+            self.out.push_back(Output::Imported { to, outcome: Err(error.clone().into()) });
         }
         for put in self.take_puts() {
             self.handle_put(put);
@@ -279,6 +300,10 @@ impl<P, C> Replicator<P, C> {
                 Input::Put(Put::CausalContext { key, answer: to }) => {
                     let context = set.causal_context(wall, &key);
                     self.out.push_back(Output::CausalContext { to, context });
+                    continue;
+                }
+                Input::Put(Put::Import { records, answer }) => {
+                    self.importing.push((answer, set.import(now, wall, records, rng, &mut out)));
                     continue;
                 }
                 Input::Put(Put::Sign { key, body, answer }) => {
@@ -396,10 +421,13 @@ impl<P, C> Replicator<P, C> {
             self.needs = newest(self.needs, records);
         }
         self.out.push_back(Output::Publish(batch));
+        let imported = self.importing.drain(..);
+        self.out
+            .extend(imported.map(|(to, refused)| Output::Imported { to, outcome: Ok(refused) }));
     }
 
     /// Empties the queue: declarations go on waiting or are refused, messages are dropped.
-    fn take_puts(&mut self) -> Vec<Put<P, C>> {
+    fn take_puts(&mut self) -> Vec<Put<P, C, I>> {
         let puts = self.waiting.drain(..).filter_map(|input| match input {
             Input::Put(put) => Some(put),
             Input::Message(..) => None,
@@ -408,10 +436,14 @@ impl<P, C> Replicator<P, C> {
     }
 
     /// Refuses a request. For a causal context, the receiver just sees its channel close.
-    fn refuse(&mut self, put: Put<P, C>, why: PutError) {
-        if let Put::Sign { answer: to, .. } | Put::Take { answer: to, .. } = put {
-            self.out.push_back(Output::Refuse { to, why });
-        }
+    fn refuse(&mut self, put: Put<P, C, I>, why: PutError) {
+        self.out.push_back(match put {
+            Put::Sign { answer: to, .. } | Put::Take { answer: to, .. } => {
+                Output::Refuse { to, why }
+            }
+            Put::Import { answer: to, .. } => Output::Imported { to, outcome: Err(why) },
+            Put::CausalContext { .. } => return,
+        });
     }
 }
 

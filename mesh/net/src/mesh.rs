@@ -8,6 +8,7 @@ use bytes::Bytes;
 use libp2p::Multiaddr;
 use tokio::sync::{mpsc, oneshot, watch};
 use wattle_contracts::audit::Head;
+use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
 use wattle_contracts::id::{Digest, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
@@ -18,6 +19,7 @@ use wattle_mesh_core::backlog::Backlogs;
 use wattle_mesh_core::clock::WrongClock;
 use wattle_mesh_core::drain::{Drain, DrainStep};
 use wattle_mesh_core::node::SplitCell;
+use wattle_mesh_core::records::RecordRefusal;
 use wattle_mesh_core::replicator::Host as _;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::routing::relay::from_relay;
@@ -305,6 +307,20 @@ impl Mesh {
         let (answer, done) = oneshot::channel();
         let put = Put::Take { record: Box::new(record), answer };
         self.inner.puts.send(put).await.map_err(|_| PutError::Stopped)?;
+        done.await.map_err(|_| PutError::Stopped)?
+    }
+
+    /// Accepts the records of a bundle in one write, and returns the reasons for the refused ones.
+    pub async fn import_records(
+        &self,
+        records: RecordBatch,
+    ) -> Result<Vec<RecordRefusal>, PutError> {
+        let (answer, done) = oneshot::channel();
+        self.inner
+            .puts
+            .send(Put::Import { records, answer })
+            .await
+            .map_err(|_| PutError::Stopped)?;
         done.await.map_err(|_| PutError::Stopped)?
     }
 

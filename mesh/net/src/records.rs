@@ -18,7 +18,7 @@ use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::control::{Control, RecordMessage};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{CausalContext, Record, RecordKey};
-use wattle_mesh_core::records::{Limits, Output as SetOutput, Records, Write};
+use wattle_mesh_core::records::{Limits, Output as SetOutput, RecordRefusal, Records, Write};
 use wattle_mesh_core::replicator::{self, Batch, MAX_BATCH, Output, Replicator};
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::time::Time;
@@ -43,9 +43,10 @@ const MAX_WARNINGS: usize = 10;
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
 /// A local request to the replicator.
-pub(super) type Put = replicator::Put<Answer, oneshot::Sender<CausalContext>>;
+pub(super) type Put = replicator::Put<Answer, oneshot::Sender<CausalContext>, ImportAnswer>;
 
 type Answer = oneshot::Sender<Result<Record, PutError>>;
+type ImportAnswer = oneshot::Sender<Result<Vec<RecordRefusal>, PutError>>;
 
 /// Loads the records from disk, and starts the task.
 pub(super) async fn start(
@@ -90,7 +91,7 @@ struct Driver {
     peers: Arc<Peers>,
     metrics: Arc<Metrics>,
     audit: Arc<dyn AuditSink>,
-    replicator: Replicator<Answer, oneshot::Sender<CausalContext>>,
+    replicator: Replicator<Answer, oneshot::Sender<CausalContext>, ImportAnswer>,
     shown: watch::Sender<Arc<RecordSnapshot>>,
     /// The change count of the peer table when the replicator last got it.
     peer_changes: Option<u64>,
@@ -163,6 +164,7 @@ impl Driver {
                 }
                 Output::Publish(batch) => self.publish(batch),
                 Output::Refuse { to, why } => _ = to.send(Err(why)),
+                Output::Imported { to, outcome } => _ = to.send(outcome),
                 Output::CausalContext { to, context } => _ = to.send(context),
             }
         }

@@ -193,7 +193,7 @@ impl Machine {
                     let by_disk = matches!(why, PutError::Store(_));
                     cx.happens(SimEvent::EditRefused { why: reason(why), by_disk });
                 }
-                Output::CausalContext { .. } => {}
+                Output::CausalContext { .. } | Output::Imported { .. } => {}
             }
         }
     }

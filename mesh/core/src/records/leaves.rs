@@ -17,7 +17,7 @@ use std::time::Duration;
 use wattle_contracts::control::{ElementId, RecordMessage};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Hlc, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{Hlc, OfflineSite, Record, RecordBody, RecordKey};
 
 use super::leaf_mark::{is_scoped, leaf_of, set_mark};
 use super::scopes::{self, RecordScope};
@@ -158,6 +158,11 @@ impl Records {
         };
         let is_leaf = self.own_role().map_or_else(may_become_leaf, CellRole::is_leaf);
         set_mark(open, is_leaf.then_some(&self.leaves.cell));
+    }
+
+    /// Whether this node's cell is an offline site, whose records leave it in bundles.
+    pub(super) fn is_offline(&self) -> bool {
+        self.set.get(&OfflineSite::key(&self.leaves.cell)).is_some_and(|one| !one.is_tombstone())
     }
 
     fn own_role(&self) -> Option<CellRole> {

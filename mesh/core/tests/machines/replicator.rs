@@ -145,7 +145,7 @@ impl Driver {
                 }
                 Output::Publish(batch) => self.publish(batch),
                 Output::Refuse { to, why } => self.answer(to, Err(why)),
-                Output::CausalContext { .. } => {}
+                Output::CausalContext { .. } | Output::Imported { .. } => {}
             }
         }
     }

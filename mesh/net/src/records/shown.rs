@@ -71,6 +71,11 @@ impl RecordSnapshot {
         self.lost.get(key).into_iter().flatten().map(Arc::as_ref)
     }
 
+    /// The superseded writes of all keys.
+    pub fn all_lost(&self) -> impl Iterator<Item = &Record> {
+        self.lost.values().flatten().map(Arc::as_ref)
+    }
+
     /// The current and earlier versions of `app`.
     pub fn versions(&self, app: &AppName) -> VersionHistory {
         VersionHistory::read(app, |key| self.get(key), self.lost(&RecordKey::App(app.clone())))

@@ -1,0 +1,12 @@
+//! The exchange of bundles between an offline site and the cell that serves it.
+//!
+//! Each bundle has its sender's inventory, and everything that the receiver's last inventory lacks. What was sent never
+//! counts as arrived, so bundles may be lost, repeated or late, and the newest one is enough.
+
+mod exchange;
+mod review;
+mod selection;
+
+pub use exchange::{Arrival, Exchange, Tags, Trip};
+pub use review::{BundleRefusal, EARLIEST_TIME, Receiver, Review};
+pub use selection::{Lacking, Route, files_of, recipients, record_tags};

@@ -1,0 +1,148 @@
+//! The records and files that belong into a bundle, and the nodes that may read it.
+
+use std::collections::BTreeSet;
+
+use wattle_contracts::bundle::Tag;
+use wattle_contracts::id::{CellName, Digest, LabelSelector, NodeId};
+use wattle_contracts::record::{App, OfflineSite, Record, RecordBody, RecordKey};
+
+use super::Tags;
+use crate::desired_state::artifacts_of;
+use crate::records::leaf_of;
+use crate::rights::Rights;
+
+/// The two ends of an exchange, as one of them sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Route {
+    /// The offline cell.
+    pub site: CellName,
+    /// Its declaration, which names the other end.
+    pub declared: OfflineSite,
+    /// Whether this node belongs to the offline cell.
+    pub is_at_site: bool,
+}
+
+impl Route {
+    /// The route between the cells `own` and `peer`, if one is declared. `record` returns the current record of a key.
+    pub fn between<'a>(
+        own: &CellName,
+        peer: &CellName,
+        record: impl Fn(&RecordKey) -> Option<&'a Record>,
+    ) -> Option<Self> {
+        let route = |site: &CellName, via: &CellName| {
+            let (site, declared) = OfflineSite::of(record(&OfflineSite::key(site))?)?;
+            (declared.via == *via).then(|| Self { is_at_site: site == *own, site, declared })
+        };
+        route(own, peer).or_else(|| route(peer, own))
+    }
+
+    /// The end on this node's side of the gap.
+    pub fn near(&self) -> &CellName {
+        if self.is_at_site { &self.site } else { &self.declared.via }
+    }
+
+    /// The end on the other side.
+    pub fn peer(&self) -> &CellName {
+        if self.is_at_site { &self.declared.via } else { &self.site }
+    }
+
+    /// Whether both ends need `record`. The site needs no reports of other leaves.
+    fn carries(&self, record: &Record) -> bool {
+        leaf_of(record).is_none_or(|leaf| leaf == self.site)
+    }
+}
+
+/// The tags of those `records` that travel on `route`.
+pub fn record_tags<'a>(route: &Route, records: impl Iterator<Item = &'a Record>) -> Tags {
+    records.filter(|record| route.carries(record)).filter_map(tag_of).collect()
+}
+
+pub(super) fn tag_of(record: &Record) -> Option<Tag> {
+    record.digest().ok().map(|digest| Tag::of(&digest))
+}
+
+/// A record that the peer lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lacking<'a> {
+    /// The record.
+    pub record: &'a Record,
+    /// Whether it is a superseded write.
+    pub is_lost: bool,
+    /// The files that the peer needs for it, and lacks.
+    pub files: Vec<Digest>,
+}
+
+impl<'a> Lacking<'a> {
+    /// The records that a peer with `theirs` lacks, the most important first: rights, then those without files.
+    pub fn list(
+        route: &Route,
+        theirs: &Tags,
+        current: impl Iterator<Item = &'a Record>,
+        lost: impl Iterator<Item = &'a Record>,
+    ) -> Vec<Self> {
+        let all = current.map(|record| (record, false)).chain(lost.map(|record| (record, true)));
+        let is_lacking = |record: &Record| {
+            route.carries(record) && tag_of(record).is_some_and(|tag| !theirs.contains(&tag))
+        };
+        let lacking = all.filter(|(record, _)| is_lacking(record)).map(|(record, is_lost)| {
+            let mut files = if is_lost { Vec::new() } else { files_of(route, record) };
+            files.retain(|file| !theirs.contains(&Tag::of(file)));
+            Self { record, is_lost, files }
+        });
+        let mut lacking: Vec<Self> = lacking.collect();
+        lacking.sort_by_key(|one| (one.is_lost, !one.is_essential(), !one.files.is_empty()));
+        lacking
+    }
+
+    /// Whether the peer needs it in order to judge the bundle, so that no size limit leaves it out.
+    pub fn is_essential(&self) -> bool {
+        let key = &self.record.key;
+        !self.is_lost && (Rights::is_about_rights(key) || OfflineSite::cell_of(key).is_some())
+    }
+}
+
+/// The files that the peer needs for `record`. An update includes the version that a site takes if it is held back.
+pub fn files_of(route: &Route, record: &Record) -> Vec<Digest> {
+    let Some(app) = record.app() else { return Vec::new() };
+    let previous = app.update.as_ref().map(|update| &*update.previous);
+    let may_run = |on: &LabelSelector| {
+        let cells = on.values(CellName::LABEL);
+        route.is_at_site || cells.is_none_or(|cells| cells.contains(route.site.as_str()))
+    };
+    let files = |app: &App| {
+        let mut app = app.alone();
+        app.components.retain(|_, spec| may_run(&spec.on));
+        app.providers.retain(|_, spec| may_run(&spec.on));
+        artifacts_of(&app).collect::<Vec<Digest>>()
+    };
+    let mut seen = BTreeSet::new();
+    let all = [app].into_iter().chain(previous).flat_map(files);
+    all.filter(|file| seen.insert(*file)).collect()
+}
+
+/// The members of `cell`: those in its `summary`, those that an invitation binds to it, and `known` ones.
+pub fn recipients(
+    cell: &CellName,
+    summary: Option<&Record>,
+    known: impl IntoIterator<Item = NodeId>,
+    rights: &Rights,
+) -> BTreeSet<NodeId> {
+    let listed = match summary.map(|record| &record.body) {
+        Some(RecordBody::Cell(summary)) => summary.members.as_slice(),
+        _ => &[],
+    };
+    let invited = rights.recorded().filter(|node| bound_cell(rights, *node) == Some(cell.as_str()));
+    let all = listed.iter().map(|member| member.node).chain(invited).chain(known);
+    let belongs = |node: &NodeId| {
+        rights.is_recorded(*node)
+            && !rights.is_revoked(*node)
+            && bound_cell(rights, *node).is_none_or(|bound| bound == cell.as_str())
+    };
+    all.map(|node| rights.present(node)).filter(belongs).collect()
+}
+
+/// The cell to which the invitation of `node` binds it.
+pub(super) fn bound_cell(rights: &Rights, node: NodeId) -> Option<&str> {
+    let invitation = rights.admitted(rights.first(node))?.first_certificate.invitation.as_ref()?;
+    invitation.body.labels.get(CellName::LABEL).map(String::as_str)
+}
