@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right};
-use crate::id::{CellName, LocalName};
+use crate::id::{CellName, InviteKey, Labels, LocalName, NodeId};
+use crate::trust::{InvitationBody, UnixMillis};
 
 /// The name of this kind of record.
 const KIND: &str = "offline-site";
@@ -16,12 +17,41 @@ pub struct OfflineSite {
     /// The expected maximum time between two bundles, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expect_seconds: Option<u64>,
+    /// The invitations with which machines are set up there, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub invitations: Vec<SiteInvitation>,
+}
+
+/// The public part of an invitation to an offline site. Its key stands in for nodes that the office doesn't know yet.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteInvitation {
+    /// Its key.
+    pub key: InviteKey,
+    /// The labels that it binds, including `cell`.
+    pub labels: Labels,
+    /// The number of nodes that may join with it.
+    pub uses: u32,
+    /// The time after which no node can join with it.
+    pub expires: UnixMillis,
+}
+
+impl SiteInvitation {
+    /// The public part of `invitation`.
+    pub fn of(invitation: &InvitationBody) -> Self {
+        let InvitationBody { key, uses, expires, .. } = *invitation;
+        Self { key, labels: invitation.labels.clone(), uses, expires }
+    }
+
+    /// Its key, in the form to which bundles and secrets are sealed.
+    pub fn recipient(&self) -> NodeId {
+        NodeId::from_bytes(*self.key.as_bytes())
+    }
 }
 
 impl OfflineSite {
     /// A site that exchanges bundles with the cell `via`, at no particular interval.
     pub fn new(via: CellName) -> Self {
-        Self { via, expect_seconds: None }
+        Self { via, expect_seconds: None, invitations: Vec::new() }
     }
 
     /// The key of the record about `cell`.

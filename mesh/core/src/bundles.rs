@@ -4,9 +4,11 @@
 //! counts as arrived, so bundles may be lost, repeated or late, and the newest one is enough.
 
 mod exchange;
+mod invitations;
 mod review;
 mod selection;
 
 pub use exchange::{Arrival, Exchange, Tags, Trip};
+pub use invitations::open_invitations;
 pub use review::{BundleRefusal, EARLIEST_TIME, Receiver, Review};
 pub use selection::{Lacking, Route, files_of, recipients, record_tags};

@@ -274,6 +274,11 @@ impl Rights {
         self.admitted.get(&node)
     }
 
+    /// The recorded nodes that joined with an invitation, by their original ids.
+    pub fn invited_by(&self, invitation: InviteKey) -> impl Iterator<Item = NodeId> + '_ {
+        self.by_invitation.get(&invitation).into_iter().flatten().map(|(_, node)| *node)
+    }
+
     /// Whether only operators declare.
     pub fn has_operators(&self) -> bool {
         self.operators_only.is_some()

@@ -127,7 +127,7 @@ impl Node {
         } = settings;
         let database = Database::open(&data_dir.database())?;
         // For secrets that were sealed to this node's previous keys.
-        let former = data_dir.former_node_keys()?.into_iter().map(Arc::new);
+        let former = data_dir.other_opening_keys()?.into_iter().map(Arc::new);
         let keys = [Arc::clone(key)].into_iter().chain(former).collect();
         let cache = CacheConfig {
             directory: data_dir.code_cache(),

@@ -126,6 +126,22 @@ impl DataDir {
         entries.map(|entry| read_key(&entry?.path().join(NODE_KEY))).collect()
     }
 
+    /// Keeps the key of the invitation to an offline site, to which the site's first bundles and secrets are sealed.
+    pub fn keep_invitation_key(&self, key: &SigningKey) -> Result<()> {
+        replace_file(&self.root.join(INVITATION_KEY), key.to_text().as_bytes())
+    }
+
+    /// The keys beside its current one to which data for this node may be sealed: its previous keys, and that of its
+    /// invitation to an offline site.
+    pub fn other_opening_keys(&self) -> Result<Vec<SigningKey>> {
+        let mut keys = self.former_node_keys()?;
+        match read_key(&self.root.join(INVITATION_KEY)) {
+            Err(error) if is_missing(&error) => {}
+            key => keys.push(key?),
+        }
+        Ok(keys)
+    }
+
     /// The node's certificate, if one was kept.
     pub fn certificate(&self) -> Result<Option<NodeCertificate>> {
         let path = self.root.join(CERTIFICATE);
@@ -231,6 +247,9 @@ impl DataDir {
 pub const NODE_KEY: &str = "node.key";
 const NEXT_NODE_KEY: &str = "node.key.next";
 const FORMER: &str = "former";
+
+/// The file with the key of the invitation to an offline site.
+const INVITATION_KEY: &str = "invitation.key";
 
 /// The folder in a data folder for the files of backends.
 pub const PROVIDERS: &str = "providers";
