@@ -22,6 +22,7 @@ use wattle_contracts::record::{
 
 use crate::homes::{ElectedStore, HomeDirectory, HomeDirectoryBuilder};
 use crate::links::{Import, ImportTarget, Links};
+use crate::offline::OfflineSites;
 use crate::publishers::Publishers;
 use crate::rollout::InForce;
 use crate::routes::Routes;
@@ -46,6 +47,7 @@ pub struct DesiredState {
     links: Links,
     settings: ConfigOverrides,
     publishers: Publishers,
+    offline_sites: OfflineSites,
     routes: Routes,
     /// The apps whose record also holds a previous version.
     updates: BTreeMap<AppName, Arc<AppUpdate>>,
@@ -128,6 +130,7 @@ impl DesiredState {
         let mut updates: BTreeMap<AppName, AppUpdate> = BTreeMap::new();
         let mut settings = ConfigOverrides::default();
         let mut publishers = Vec::new();
+        let mut offline_sites = OfflineSites::default();
         let mut followed = BTreeMap::new();
         let mut unlocalized = BTreeMap::new();
         for record in records {
@@ -149,6 +152,7 @@ impl DesiredState {
                 continue;
             }
             claims.add(record);
+            offline_sites.add(record);
             match (&record.key, &record.body) {
                 (RecordKey::Link(key), RecordBody::Link(link)) => {
                     links.push((&**key, &**link, version))
@@ -203,6 +207,7 @@ impl DesiredState {
             links,
             settings,
             publishers,
+            offline_sites,
             routes,
             updates,
             other_versions,
@@ -333,6 +338,11 @@ impl DesiredState {
     /// The publishers whose components may run.
     pub fn publishers(&self) -> &Publishers {
         &self.publishers
+    }
+
+    /// The cells that are declared offline.
+    pub fn offline_sites(&self) -> &OfflineSites {
+        &self.offline_sites
     }
 
     /// The configuration overrides.

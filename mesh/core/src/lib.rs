@@ -34,6 +34,7 @@ pub mod migrations;
 pub mod mux;
 pub mod names;
 pub mod node;
+pub mod offline;
 pub mod outbox;
 pub mod placement;
 pub mod publishers;

@@ -6,6 +6,7 @@ mod drafts;
 mod elected_stores;
 mod hubs;
 mod migrations;
+mod offline_sites;
 mod overrides;
 mod provider_settings;
 mod publishers;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
+use wattle_contracts::record::OfflineSite;
 
 use crate::{MemberStatus, Names, Reachability};
 
@@ -30,6 +31,9 @@ pub struct NodesReply {
     /// The other cells that consist of two parts which don't reach each other, with a node of each part.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub split_cells: BTreeMap<CellName, [NodeId; 2]>,
+    /// The cells that are declared offline.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub offline_sites: BTreeMap<CellName, OfflineSite>,
 }
 
 impl NodesReply {

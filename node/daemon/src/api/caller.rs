@@ -117,6 +117,7 @@ impl<'a> Needs<'a> {
                 Some(("parked" | "waiting", rest)) => of(rest),
                 _ => Self::Owner,
             },
+            "offline-sites" => Self::Admin,
             // A subject belongs to no app.
             "messages" | "leave" => Self::Admin,
             _ => Self::Owner,
@@ -189,6 +190,7 @@ mod tests {
         let ruling = [
             ("POST", "/v1/leave"),
             ("POST", "/v1/messages"),
+            ("PUT", "/v1/offline-sites/ship"),
             ("GET", "/v1/calls/bank/vault"),
             ("POST", "/v1/outbox/parked/bank/books/retry"),
             ("DELETE", "/v1/outbox/waiting/bank/books"),

@@ -50,6 +50,7 @@ mod history;
 mod links;
 mod messages;
 mod notice;
+mod offline_sites;
 mod publishers;
 mod questions;
 mod secrets;
@@ -124,6 +125,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .route("/v1/config/{app}/{component}", patch(config::change))
         .route("/v1/publishers", get(publishers::list))
         .route("/v1/publishers/{key}", put(publishers::put).delete(publishers::remove))
+        .route("/v1/offline-sites/{cell}", put(offline_sites::put).delete(offline_sites::remove))
         .route("/v1/artifacts/{digest}", put(artifact))
         .route("/v1/calls", post(call))
         .route("/v1/calls/{app}/{component}", get(call_way))

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{App, TimerSpec};
+use wattle_contracts::record::{App, OfflineSite, TimerSpec};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
@@ -38,6 +38,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
         clock_off: mesh.wrong_clock().map(|off| off.to_string()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
         split_cells: mesh.split_cells().into_iter().map(|one| (one.cell, one.writers)).collect(),
+        offline_sites: mesh.records().iter().filter_map(OfflineSite::of).collect(),
         ..MeshSnapshot::describe_nodes(&mesh.view(), state.id(), &certificate)
     })
 }
@@ -60,6 +61,7 @@ impl MeshSnapshot<'_> {
             clock_off: None,
             refused_by: Vec::new(),
             split_cells: BTreeMap::new(),
+            offline_sites: BTreeMap::new(),
         }
     }
 }

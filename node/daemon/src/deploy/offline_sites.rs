@@ -1,0 +1,61 @@
+//! Declares cells as offline sites, and as connected again.
+
+use wattle_contracts::id::CellName;
+use wattle_contracts::record::{OfflineSite, RecordBody};
+use wattle_contracts::wire::RELEASE_0_3;
+
+use super::Deployer;
+use super::versions::members_behind;
+use crate::apps::ChangeError;
+
+impl Deployer {
+    /// Declares `cell` offline, or changes its settings. It need not exist yet.
+    pub(crate) async fn put_offline_site(
+        &self,
+        cell: &CellName,
+        site: &OfflineSite,
+    ) -> Result<Vec<String>, ChangeError> {
+        let _one_by_one = self.declaring.lock().await;
+        let mesh = self.state.mesh_started().map_err(|error| ChangeError::Node(error.message))?;
+        let desired = self.refresher.fresh_desired_state();
+        let checked = desired.offline_sites().check(cell, site);
+        checked.map_err(|why| ChangeError::Invalid(why.to_string()))?;
+        let view = mesh.view();
+        if !view.nodes.values().any(|node| node.cell == site.via) {
+            return Err(ChangeError::Unknown(format!(
+                "no node of the cell {} is known, so nothing could exchange bundles with {cell}; \
+                 see: wattle nodes",
+                site.via
+            )));
+        }
+        let behind = members_behind(mesh, RELEASE_0_3).await;
+        if let Some(node) = behind.first() {
+            return Err(ChangeError::Unknown(format!(
+                "offline sites need Wattle 0.3 on every node of the mesh, and {} of them, such as \
+                 {}, are not known to have it: update them, or revoke those that are gone for good \
+                 (wattle revoke NODE)",
+                behind.len(),
+                node.short()
+            )));
+        }
+        self.change(OfflineSite::key(cell), site.to_body()).await?;
+        Ok(Vec::new())
+    }
+
+    /// Ends the declaration, so that `cell` is dialled again.
+    pub(crate) async fn remove_offline_site(
+        &self,
+        cell: &CellName,
+    ) -> Result<Vec<String>, ChangeError> {
+        if !self.refresher.fresh_desired_state().offline_sites().contains(cell) {
+            let why = format!("{cell} is not an offline site; see: wattle bundle status");
+            return Err(ChangeError::NotThere(why));
+        }
+        self.change(OfflineSite::key(cell), RecordBody::Tombstone).await?;
+        Ok(vec![
+            "the other side learns of this when this side reaches it; if only the other side can \
+             dial, run this command there too"
+                .into(),
+        ])
+    }
+}
