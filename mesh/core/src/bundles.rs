@@ -3,11 +3,13 @@
 //! Each bundle has its sender's inventory, and everything that the receiver's last inventory lacks. What was sent never
 //! counts as arrived, so bundles may be lost, repeated or late, and the newest one is enough.
 
+mod certificates;
 mod exchange;
 mod invitations;
 mod review;
 mod selection;
 
+pub use certificates::{EarlyRenewal, Ending, renewal_lead};
 pub use exchange::{Arrival, Exchange, Tags, Trip};
 pub use invitations::open_invitations;
 pub use review::{BundleRefusal, EARLIEST_TIME, Receiver, Review};

@@ -8,7 +8,8 @@
 //! renewers compute the same one.
 //!
 //! Only live members are renewed. A node that was not seen by the end of its [`GRACE_PERIOD`] is no
-//! longer a member, and needs the authority to rejoin.
+//! longer a member, and needs the authority to rejoin. The nodes of offline sites count as live, and
+//! are due earlier ([`EarlyRenewal`](crate::bundles::EarlyRenewal)).
 //!
 //! Bounds: [`MAX_AT_ONCE`] certificates at a time, and as many remembered as were issued within
 //! [`RETRY_INTERVAL`].
@@ -33,6 +34,9 @@ pub const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// Number of renewers that get a turn of their own. All others share the last turn.
 const MAX_STAGGERED_RENEWERS: u32 = 5;
 
+/// Maximum number of early renewals of one certificate within its lifetime.
+const MAX_RENEWALS_PER_LIFETIME: u32 = 10;
+
 /// A member whose certificate expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExpiringMember {
@@ -40,6 +44,8 @@ pub struct ExpiringMember {
     pub node: NodeId,
     /// The validity period of its certificate.
     pub validity: ValidityPeriod,
+    /// The time that a renewal may need to reach the nodes that check it; zero over a network.
+    pub lead: Duration,
 }
 
 /// The recent renewals of one renewer.
@@ -71,11 +77,11 @@ impl Renewals {
         let is_due = |member: &ExpiringMember| {
             let part = last_part(member.validity, delegation.certificate_lifetime);
             let turn = turn(self.me, member.node, renewers);
-            let from = member
-                .validity
-                .until
-                .0
-                .saturating_sub(millis(part - part * turn / (2 * MAX_STAGGERED_RENEWERS)));
+            // A lead that exceeds the lifetime must not make each renewal due at once.
+            let lifetime = delegation.certificate_lifetime;
+            let start = part.max(member.lead.min(lifetime - lifetime / MAX_RENEWALS_PER_LIFETIME));
+            let left = start - part * turn / (2 * MAX_STAGGERED_RENEWERS);
+            let from = member.validity.until.0.saturating_sub(millis(left));
             let until = member.validity.until.plus(GRACE_PERIOD);
             let pause = millis(part / MAX_STAGGERED_RENEWERS);
             let is_given =

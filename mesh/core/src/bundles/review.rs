@@ -128,6 +128,9 @@ impl Receiver<'_> {
         let route = Route::between(self.cell, &index.from, newest).ok_or_else(|| {
             BundleRefusal::Undeclared { from: index.from.clone(), to: index.to.clone() }
         })?;
+        if !route.is_at_site {
+            self.check_newcomer(index)?;
+        }
         let dropped = own.values().filter(|record| rights.check(record).is_err());
         let dropped = dropped.filter(|record| !record.is_node_report());
         let is_outdated = |record: &&Record| {
@@ -140,6 +143,19 @@ impl Receiver<'_> {
             declined: carried.current.iter().filter(is_outdated).filter_map(tag_of).collect(),
             rights,
         })
+    }
+
+    /// Checks a signer that only its own bundle records. It chooses the date of its certificate, so an invitation that has
+    /// expired meanwhile counts only if it was made for that site.
+    fn check_newcomer(&self, index: &Index) -> Result<(), BundleRefusal> {
+        let (signer, shown) = (index.signer(), &index.certificate);
+        let invited = shown.invitation.as_ref().and_then(|by| by.body.labels.get(CellName::LABEL));
+        match self.rights.belongs(signer, shown, self.now, 0) {
+            Err(why @ NotAMember::InvitationExpired) if invited.is_none() => {
+                Err(BundleRefusal::NotAMember(signer, why))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn check_signer(&self, index: &Index, rights: &Rights) -> Result<(), BundleRefusal> {

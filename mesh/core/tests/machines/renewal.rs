@@ -35,6 +35,7 @@ fn member(number: u8, from: u32, until: u32) -> ExpiringMember {
     ExpiringMember {
         node: node(number),
         validity: ValidityPeriod { from: at(from), until: at(until) },
+        lead: Duration::ZERO,
     }
 }
 
@@ -51,6 +52,17 @@ fn a_certificate_is_renewed_when_a_third_of_its_time_is_left_and_once() {
     // A long certificate is renewed only when the new one is the longer one by far.
     assert!(due(8000, 9000).is_empty());
     assert_eq!(due(8700, 9000), [node(2)]);
+}
+
+#[test]
+fn a_lead_makes_a_certificate_due_earlier_but_never_at_once() {
+    let (by, alone) = (delegation(node(1), 900 * SECOND), [node(1)].into());
+    let first_due = |lead: u32| {
+        let member = ExpiringMember { lead: lead * SECOND, ..member(2, 0, 900) };
+        let mut renewals = Renewals::new(node(1));
+        (0..900).find(|second| !renewals.due(at(*second), &by, &alone, [member]).is_empty())
+    };
+    assert_eq!([100, 700, 5000].map(first_due), [Some(600), Some(200), Some(90)]);
 }
 
 #[test]

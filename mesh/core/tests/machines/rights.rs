@@ -4,6 +4,7 @@ mod authority;
 mod grace;
 mod invitations;
 mod node_key_rotation;
+mod offline_sites;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

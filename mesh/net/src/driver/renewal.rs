@@ -1,13 +1,15 @@
 //! Renews other nodes' certificates if this node is a renewer, and warns when its own is about to expire.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{RecordBody, RecordKey};
+use wattle_contracts::record::{OfflineSite, RecordBody, RecordKey};
 use wattle_contracts::trust::NodeCertificate;
+use wattle_mesh_core::bundles::EarlyRenewal;
 use wattle_mesh_core::renewal::{ExpiringMember, Renewals};
+use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
@@ -54,10 +56,13 @@ impl Driver {
         // With a clock that is ahead, certificates would be renewed too early and for too long.
         let delegation = rights.renewer(self.node).filter(|_| !self.is_clock_ahead());
         let Some(delegation) = delegation.cloned() else { return };
-        let alive: BTreeSet<NodeId> = alive().collect();
+        let early = self.early_renewals(&rights);
+        let offline = early.iter().filter(|(_, early)| early.is_offline).map(|(node, _)| *node);
+        let alive: BTreeSet<NodeId> = alive().chain(offline).collect();
         let belongs = |node: NodeId| {
             let certificate = self.registry.certificate(node)?;
-            let member = ExpiringMember { node, validity: certificate.validity()? };
+            let lead = early.get(&node).map_or(Duration::ZERO, |early| early.lead);
+            let member = ExpiringMember { node, validity: certificate.validity()?, lead };
             rights.belongs(node, &certificate, wall, 0).ok().map(|()| member)
         };
         let members: Vec<ExpiringMember> = alive.into_iter().filter_map(belongs).collect();
@@ -69,6 +74,16 @@ impl Driver {
                 Err(error) => tracing::error!(%node, %error, "can't renew a certificate"),
             }
         }
+    }
+
+    /// The nodes of offline sites, and of the cells that serve them.
+    fn early_renewals(&self, rights: &Rights) -> BTreeMap<NodeId, EarlyRenewal> {
+        let (Some(records), Ok(cell)) = (&self.records, self.config.cell()) else {
+            return BTreeMap::new();
+        };
+        let records = records.borrow().clone();
+        let sites: Vec<_> = records.iter().filter_map(OfflineSite::of).collect();
+        EarlyRenewal::all(&cell, &sites, |key| records.get(key), rights)
     }
 
     fn publish_renewal(&self, node: NodeId, certificate: NodeCertificate) {
