@@ -11,6 +11,7 @@
 pub mod access;
 pub mod audit;
 pub mod blob_effect;
+pub mod bundle;
 #[path = "../change.rs"]
 mod change;
 pub mod control;
@@ -45,6 +46,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "access", holds: access::holds, seeds: access::seeds },
     Target { name: "audit", holds: audit::holds, seeds: audit::seeds },
     Target { name: "blob_effect", holds: blob_effect::holds, seeds: blob_effect::seeds },
+    Target { name: "bundle", holds: bundle::holds, seeds: bundle::seeds },
     Target { name: "control", holds: control::holds, seeds: control::seeds },
     Target { name: "frame", holds: frame::holds, seeds: frame::seeds },
     Target { name: "grant", holds: grant::holds, seeds: grant::seeds },

@@ -14,6 +14,7 @@ mod change;
 pub mod consensus;
 pub mod exchange;
 pub mod gossip;
+pub mod inventory;
 pub mod mux;
 pub mod signed_statement;
 #[path = "../target.rs"]
@@ -32,6 +33,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "exchange", holds: exchange::holds, seeds: exchange::seeds },
     Target { name: "fact", holds: signed_statement::holds, seeds: signed_statement::seeds },
     Target { name: "gossip", holds: gossip::holds, seeds: gossip::seeds },
+    Target { name: "inventory", holds: inventory::holds, seeds: inventory::seeds },
     Target { name: "mux", holds: mux::holds, seeds: mux::seeds },
 ];
 
