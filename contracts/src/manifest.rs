@@ -122,6 +122,8 @@ pub struct ManifestProvider {
     pub outbox: Option<LocalName>,
     /// The replicas of an embedded store.
     pub replication: Option<Box<crate::record::Replication>>,
+    /// Whether bundles carry a read-only copy of an embedded store from an offline site to its office.
+    pub office_copy: bool,
 }
 
 impl ManifestProvider {
@@ -136,6 +138,7 @@ impl ManifestProvider {
             queue: Default::default(),
             outbox: None,
             replication: None,
+            office_copy: false,
         }
     }
 }

@@ -208,6 +208,10 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
         raw.migrations.as_ref().map(|raw| super::migrations::parse(at, raw, &kind)).transpose()?;
     let replication = super::replication::parse(at, raw, &kind)?;
     let outbox = raw.outbox.as_ref().map(|name| parsed(at, name)).transpose()?;
+    if let Some(copy) = raw.office_copy.as_ref().filter(|_| !kind.is_stateful()) {
+        let why = "only embedded key-value, SQL and blob stores have `office_copy`";
+        return Err(at.error(copy.span(), why));
+    }
     Ok(ManifestProvider {
         kind,
         position,
@@ -217,6 +221,7 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
         queue,
         outbox,
         replication,
+        office_copy: raw.office_copy.as_ref().is_some_and(|copy| *copy.get_ref()),
     })
 }
 

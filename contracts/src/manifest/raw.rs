@@ -97,6 +97,7 @@ pub(super) struct RawProvider {
     pub(super) during_partition: Option<Text>,
     pub(super) spread: Option<Text>,
     pub(super) tiebreaker: Option<Spanned<RawSelector>>,
+    pub(super) office_copy: Option<Spanned<bool>>,
 }
 
 #[derive(Deserialize)]

@@ -136,6 +136,13 @@ mod tests {
     }
 
     #[test]
+    fn an_office_copy_is_written_as_it_was_read() {
+        let text = parse("wattle:sql", "office_copy = true").unwrap().to_string();
+        let read = Manifest::parse("app.toml", &text).unwrap();
+        assert!(read.providers.into_values().next().unwrap().office_copy);
+    }
+
+    #[test]
     fn settings_that_can_not_work_are_refused_with_the_reason() {
         for (contract, settings, part) in [
             ("wattle:sql", "replicas = 2", "wattle store take-over"),
@@ -144,6 +151,7 @@ mod tests {
             ("wasi:keyvalue", "replicas = 8", "from 1 to 7"),
             ("wasi:keyvalue", "replicas = 3\ntiebreaker = { a = \"b\" }", "even number"),
             ("wasi:keyvalue", "replicas = 2\ntiebreaker = {}", "expected the labels"),
+            ("wasi:keyvalue", "backend = \"redis\"\noffice_copy = true", "only embedded"),
             ("wasi:keyvalue", "spread = \"rack\"", "requires `replicas`"),
             ("wasi:keyvalue", "backend = \"redis\"\nreplicas = 3", "only embedded"),
         ] {

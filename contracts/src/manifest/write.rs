@@ -102,6 +102,9 @@ impl Manifest {
             }
             super::queue_limits::write(out, &provider.queue)?;
             provider.replication.iter().try_for_each(|one| super::replication::write(out, one))?;
+            if provider.office_copy {
+                writeln!(out, "office_copy = true")?;
+            }
             selector(out, "on", &provider.on)?;
             per(out, provider.per.as_deref())?;
         }

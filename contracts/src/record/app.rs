@@ -140,6 +140,9 @@ pub struct ProviderSpec {
     /// The replicas of an embedded store. Its home then only creates the first one. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub replication: Option<Box<super::Replication>>,
+    /// Whether bundles carry a read-only copy of an embedded store from an offline site to its office. Needs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", with = "super::in_text")]
+    pub office_copy: bool,
 }
 
 impl ProviderSpec {
@@ -154,6 +157,7 @@ impl ProviderSpec {
             queue: Default::default(),
             outbox: None,
             replication: None,
+            office_copy: false,
         }
     }
 }

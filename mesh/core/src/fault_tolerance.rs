@@ -208,6 +208,7 @@ pub(crate) mod tests {
             queue: Default::default(),
             outbox: None,
             replication: None,
+            office_copy: false,
         };
         app.providers.insert("carts".parse().unwrap(), carts);
         app.http.push(HttpRoute {

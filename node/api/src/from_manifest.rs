@@ -64,6 +64,7 @@ pub fn app(
                 queue: declared.queue,
                 outbox: declared.outbox.clone(),
                 replication: declared.replication.clone(),
+                office_copy: declared.office_copy,
             },
         )
     });

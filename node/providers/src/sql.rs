@@ -80,6 +80,18 @@ pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
     }
 }
 
+/// The database that [`Databases::export`] has written to `file`; `None` in a build without SQLite. Statements that write
+/// fail with `refusal`.
+pub fn read_only(file: PathBuf, refusal: String) -> Option<Arc<dyn Databases>> {
+    #[cfg(feature = "sqlite")]
+    return Some(Arc::new(sqlite::ReadOnlyFile::new(file, refusal)));
+    #[cfg(not(feature = "sqlite"))]
+    {
+        drop((file, refusal));
+        None
+    }
+}
+
 /// The databases of one provider. Dropping a pending future cancels its work.
 pub trait Databases: Send + Sync {
     /// Runs a single statement atomically: after an error, it has had no effect.

@@ -123,6 +123,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
                 queue: provider.queue,
                 outbox: provider.outbox,
                 replication: provider.replication.clone(),
+                office_copy: provider.office_copy,
             },
         );
     }

@@ -31,11 +31,23 @@ pub(super) struct OpenProvider {
     outbox: Option<LocalName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replication: Option<Box<Replication>>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    office_copy: bool,
 }
 
 impl From<ProviderSpec> for OpenProvider {
     fn from(spec: ProviderSpec) -> Self {
-        let ProviderSpec { kind, node, on, per, migrations, queue, outbox, replication } = spec;
+        let ProviderSpec {
+            kind,
+            node,
+            on,
+            per,
+            migrations,
+            queue,
+            outbox,
+            replication,
+            office_copy,
+        } = spec;
         let contract = kind.contract().to_owned();
         let (mut hosts, mut subjects) = (Vec::new(), Vec::new());
         let (backend, settings, secrets) = match kind {
@@ -63,6 +75,7 @@ impl From<ProviderSpec> for OpenProvider {
             queue,
             outbox,
             replication,
+            office_copy,
         }
     }
 }
@@ -83,6 +96,7 @@ impl From<OpenProvider> for ProviderSpec {
             queue,
             outbox,
             replication,
+            office_copy,
         } = provider;
         let own = ProviderKind::embedded(&contract).filter(|_| backend == Backend::EMBEDDED);
         let kind = match own {
@@ -96,6 +110,6 @@ impl From<OpenProvider> for ProviderSpec {
                 secrets,
             })),
         };
-        Self { kind, node, on, per, migrations, queue, outbox, replication }
+        Self { kind, node, on, per, migrations, queue, outbox, replication, office_copy }
     }
 }

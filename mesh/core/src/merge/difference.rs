@@ -146,6 +146,11 @@ impl<T: Table> Replica<'_, T> {
         Ok(Part { from: from.into(), next, rows: rows.into() })
     }
 
+    /// The id of the difference of which parts are missing, and the cursor of the first of them.
+    pub fn receiving(&self) -> Result<Option<(u64, String)>, T::Error> {
+        Ok(self.incoming()?.and_then(|known| Some((known.difference.id, known.next?))))
+    }
+
     /// Accepts a part. Afterwards, call [`Self::merge`] in further steps while the head says that it is merging.
     ///
     /// A first part abandons the difference that was being received, unless it is also the last of a partial one.

@@ -35,6 +35,8 @@ pub struct Eligible<'a> {
 pub struct Layout {
     /// Whether it is to have a replica.
     pub is_chosen: bool,
+    /// All nodes that are to have one.
+    pub chosen: Vec<NodeId>,
     /// Whether it is not chosen, and all chosen nodes are alive and serve.
     pub is_surplus: bool,
     /// Whether it is the chosen node that creates a new store.
@@ -73,6 +75,7 @@ impl Layout {
 
         let mut layout = Self {
             is_chosen,
+            chosen: chosen.iter().map(|one| one.node).collect(),
             is_surplus: !is_chosen && chosen.iter().all(|one| one.is_alive && one.serves),
             is_first: chosen.iter().min_by_key(|one| one.is_leaf).is_some_and(|one| one.node == me),
             has_holder: eligible.iter().any(|one| one.serves && one.node != me),

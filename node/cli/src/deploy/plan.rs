@@ -149,6 +149,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
                 queue: spec.queue,
                 outbox: spec.outbox.clone(),
                 replication: spec.replication.clone(),
+                office_copy: spec.office_copy,
             },
         )
     });

@@ -178,6 +178,7 @@ mod tests {
             queue: Default::default(),
             outbox: None,
             replication: None,
+            office_copy: false,
         };
         app.providers.insert("db".parse().unwrap(), db);
         app

@@ -101,6 +101,7 @@ mod tests {
             queue: Default::default(),
             outbox: None,
             replication: None,
+            office_copy: false,
         };
         app.providers.insert(store.name.clone(), spec);
         let key = RecordKey::App(app.name.clone());

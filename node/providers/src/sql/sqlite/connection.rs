@@ -11,7 +11,7 @@ use std::time::Duration;
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::{Connection, InterruptHandle};
+use rusqlite::{Connection, InterruptHandle, OpenFlags};
 use wattle_contracts::provider::{SqlRows, SqlStatement};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
 use wattle_node_storage::state::Reserve;
@@ -102,6 +102,14 @@ impl Guarded {
         connection
             .execute_batch(&format!("{SETTINGS}; PRAGMA journal_size_limit = {MAX_IDLE_WAL}"))?;
         Ok(Self::restrict(connection, Reserve::of(folder))?)
+    }
+
+    /// Opens an exported file, which has no checksums beside it.
+    pub(super) fn open_read_only(path: &Path) -> anyhow::Result<Self> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let connection = Connection::open_with_flags(path, flags)?;
+        super::math::register(&connection)?;
+        Ok(Self::restrict(connection, Reserve::of(path.parent().unwrap_or(path)))?)
     }
 
     /// Applies the restrictions on components to an open connection.

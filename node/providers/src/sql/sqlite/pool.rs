@@ -40,6 +40,7 @@ pub(super) struct Pool {
     written: Arc<Notify>,
     /// Held while a connection is opened: the first one sets up the file.
     opening: Mutex<()>,
+    is_read_only: bool,
 }
 
 /// A connection for one statement or transaction. Dropping it rolls back, which may take a moment.
@@ -53,7 +54,29 @@ pub(super) struct InUse {
 
 impl Pool {
     pub(super) fn new(path: PathBuf, view: Option<Arc<View>>, gate: Arc<StoreGate>) -> Arc<Self> {
-        let pool = Arc::new(Self {
+        let pool = Self::unopened(path, view, gate, false);
+        if let Ok(runtime) = Handle::try_current() {
+            // An earlier run may have left free space.
+            pool.written.notify_one();
+            let (written, app) = (Arc::clone(&pool.written), Arc::clone(&pool.quota.app));
+            runtime.spawn(reclaim::run(Arc::downgrade(&pool), written, app));
+        }
+        pool
+    }
+
+    /// The connections to an exported file.
+    pub(super) fn read_only(path: PathBuf) -> Arc<Self> {
+        let gate = StoreGate::of(&path);
+        Self::unopened(path, None, gate, true)
+    }
+
+    fn unopened(
+        path: PathBuf,
+        view: Option<Arc<View>>,
+        gate: Arc<StoreGate>,
+        is_read_only: bool,
+    ) -> Arc<Self> {
+        Arc::new(Self {
             quota: Quota::new(&path),
             path,
             view,
@@ -63,14 +86,8 @@ impl Pool {
             queue: Arc::default(),
             written: Arc::default(),
             opening: Mutex::default(),
-        });
-        if let Ok(runtime) = Handle::try_current() {
-            // An earlier run may have left free space.
-            pool.written.notify_one();
-            let (written, app) = (Arc::clone(&pool.written), Arc::clone(&pool.quota.app));
-            runtime.spawn(reclaim::run(Arc::downgrade(&pool), written, app));
-        }
-        pool
+            is_read_only,
+        })
     }
 
     /// The database's file.
@@ -99,6 +116,9 @@ impl Pool {
     }
 
     fn open(&self) -> anyhow::Result<Guarded> {
+        if self.is_read_only {
+            return Guarded::open_read_only(&self.path);
+        }
         let _opening = self.opening.lock();
         Ok(Guarded::open(&self.path)?.sharing(Arc::clone(&self.queue)))
     }
