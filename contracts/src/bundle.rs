@@ -43,6 +43,8 @@ pub struct Index {
     pub signer_name: Option<String>,
     /// Whether no answer can come back.
     pub is_one_way: bool,
+    /// Whether its data is left unencrypted, for guards to read.
+    pub is_clear: bool,
     /// The key of the encrypted sections, sealed to each node of `to`.
     pub keys: Vec<SealedKey>,
     /// The contents.
@@ -184,6 +186,11 @@ impl Index {
 }
 
 impl Section {
+    /// Whether a node needs it in order to judge the bundle: the inventory and the records.
+    pub fn is_head(&self) -> bool {
+        self.kind <= CargoKind::RECORDS
+    }
+
     /// The total size of its parts, in bytes.
     pub fn size(&self) -> u64 {
         self.parts.iter().map(|part| part.size).fold(0, u64::saturating_add)
@@ -208,6 +215,7 @@ mod tests {
             certificate: NodeCertificate::issue(&authority, node, UnixMillis(1), None).unwrap(),
             signer_name: None,
             is_one_way: false,
+            is_clear: false,
             keys: Vec::new(),
             sections: vec![Section { kind, name, node, items: 2, first_nonce: Some(0), parts }],
             omitted: Vec::new(),

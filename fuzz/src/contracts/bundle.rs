@@ -63,6 +63,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         certificate: NodeCertificate::issue(&authority(), node(), packed, None).unwrap(),
         signer_name: None,
         is_one_way: false,
+        is_clear: false,
         keys: Vec::new(),
         sections: Vec::new(),
         omitted: Vec::new(),
@@ -72,6 +73,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         certificate: NodeCertificate::issue(&rotated(), node(), packed, Some(packed)).unwrap(),
         signer_name: Some("office-1".into()),
         is_one_way: true,
+        is_clear: false,
         sections: vec![
             section(CargoKind::INVENTORY, None, 90),
             section(CargoKind::MESSAGES, Some(3), Index::MAX_PART),

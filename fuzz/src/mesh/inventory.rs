@@ -70,6 +70,7 @@ fn index(sequence: u64, seen: u64) -> Index {
         certificate: CERTIFICATE.with(Clone::clone),
         signer_name: None,
         is_one_way: false,
+        is_clear: false,
         keys: Vec::new(),
         sections: Vec::new(),
         omitted: Vec::new(),

@@ -15,8 +15,8 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use http::{Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt as _, BodyStream, Full};
-use hyper::body::Incoming;
+use http_body_util::{BodyExt as _, BodyStream, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -24,6 +24,7 @@ use wattle_contracts::id::AppName;
 use wattle_contracts::record::{Record, RecordKey};
 use wattle_node_local::data_dir;
 
+use self::transport::RequestBody;
 pub use self::transport::{ApiTransport, NetworkAddress, NetworkAddressError};
 use crate::signing::{Asked, sign_draft};
 use crate::{
@@ -161,6 +162,28 @@ impl Client {
     ) -> Result<impl Stream<Item = Result<T, ClientError>> + use<T, M>, ClientError> {
         let bytes = serde_json::to_vec(message).map_err(ClientError::broken)?;
         self.lines_of(Method::POST, path, bytes.into()).await
+    }
+
+    /// Sends `message` in a `POST` request, and streams the bytes of the response.
+    pub async fn post_for_stream(
+        &self,
+        path: &str,
+        message: &impl Serialize,
+    ) -> Result<BoxStream<'static, Result<Bytes, ClientError>>, ClientError> {
+        let bytes = serde_json::to_vec(message).map_err(ClientError::broken)?;
+        self.stream(Method::POST, path, bytes.into()).await
+    }
+
+    /// Streams `body` in a `POST` request, and parses the JSON response.
+    pub async fn post_stream<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: BoxStream<'static, std::io::Result<Bytes>>,
+    ) -> Result<T, ClientError> {
+        let body = StreamBody::new(body.map(|part| part.map(Frame::data))).boxed_unsync();
+        let response = self.successful(self.send_body(Method::POST, path, body).await?).await?;
+        let whole = response.into_body().collect().await.map_err(ClientError::broken)?;
+        serde_json::from_slice(&whole.to_bytes()).map_err(ClientError::broken)
     }
 
     async fn lines_of<T: DeserializeOwned>(
@@ -325,7 +348,14 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<Response<Incoming>, ClientError> {
-        let response = self.send(method, path, body).await?;
+        self.successful(self.send(method, path, body).await?).await
+    }
+
+    /// Turns a response with an error status into the error.
+    async fn successful(
+        &self,
+        response: Response<Incoming>,
+    ) -> Result<Response<Incoming>, ClientError> {
         let status = response.status();
         if matches!(status, StatusCode::OK | StatusCode::ACCEPTED) {
             return Ok(response);
@@ -349,6 +379,16 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<Response<Incoming>, ClientError> {
+        self.send_body(method, path, Full::new(body).map_err(|never| match never {}).boxed_unsync())
+            .await
+    }
+
+    async fn send_body(
+        &self,
+        method: Method,
+        path: &str,
+        body: RequestBody,
+    ) -> Result<Response<Incoming>, ClientError> {
         let mut sender = self.transport.open().await?;
         let mut request = Request::builder()
             .method(method)
@@ -362,7 +402,7 @@ impl Client {
             (Some(_), false) => request.header(DRAFT, WITH_VERSIONS).header(DRAFT_PINNED, "1"),
             _ => request,
         };
-        let request = request.body(Full::new(body)).map_err(ClientError::broken)?;
+        let request = request.body(body).map_err(ClientError::broken)?;
         let response = sender.send_request(request).await.map_err(ClientError::broken)?;
         if let Some(notice) = response.headers().get(NOTICE).and_then(|text| text.to_str().ok()) {
             Self::notices().insert(notice.to_owned());

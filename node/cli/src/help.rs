@@ -48,6 +48,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "rotate-key",
         ],
     ),
+    ("Sites without a network", &["bundle"]),
     ("Access control", &["mesh", "invite", "revoke", "operator", "publisher", "token", "audit"]),
     ("Try and simulate", &["demo", "sim"]),
     ("This program", &["completions", "help"]),

@@ -5,6 +5,7 @@ mod apps;
 mod audit;
 mod backup;
 mod build;
+mod bundle;
 mod call;
 mod call_stats;
 mod compile;
@@ -105,6 +106,9 @@ enum Verb {
     Id(keys::Id),
     /// Replace the key of a stopped node; its data and rights stay.
     RotateKey(rotate_key::RotateKey),
+    /// Carry apps, data and logs across an air gap, on a stick.
+    #[command(subcommand)]
+    Bundle(bundle::BundleVerb),
     Backup(backup::Backup),
     Restore(backup::Restore),
     /// Generate a publisher key, or show its public key.
@@ -237,6 +241,7 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
             Verb::Token(verb) => done(verb.run()),
             Verb::Id(verb) => done(verb.run()),
             Verb::RotateKey(verb) => done(verb.run()),
+            Verb::Bundle(verb) => done(verb.run().await),
             Verb::Backup(verb) => done(verb.run().await),
             Verb::Restore(verb) => done(verb.run()),
             Verb::Key(verb) => done(verb.run()),

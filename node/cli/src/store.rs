@@ -131,7 +131,7 @@ fn name_unanswered(failed: &[(NodeId, String)], names: &Names) {
 }
 
 /// Formats a size in bytes.
-fn bytes(count: u64) -> String {
+pub(crate) fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     let (mut rest, mut unit) = (count, None);
     for name in UNITS {

@@ -11,7 +11,7 @@ mod provider_file_error;
 mod pruning;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
 use wattle_node_storage::state::{ArtifactStore, StoreArtifactError};
@@ -36,6 +36,8 @@ pub(crate) struct ArtifactLoader {
     artifacts: ArtifactStore,
     engine: Engine,
     compiling: Compiling,
+    /// The files that stay, because the inventory of a bundle names them.
+    pinned: Mutex<BTreeSet<Digest>>,
 }
 
 impl ArtifactLoader {
@@ -45,7 +47,14 @@ impl ArtifactLoader {
         artifacts: ArtifactStore,
         engine: Engine,
     ) -> Self {
-        Self { state, policy, artifacts, engine, compiling: Compiling::default() }
+        Self {
+            state,
+            policy,
+            artifacts,
+            engine,
+            compiling: Compiling::default(),
+            pinned: Mutex::default(),
+        }
     }
 
     /// The files on this node's disk.

@@ -10,6 +10,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, NodeView, PeerService, Reply};
 use wattle_node_storage::state::ArtifactStore;
 
+use crate::bundles::{BUNDLES, Bundles};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration};
 use crate::each_side::{EACH_SIDE, EachSideHost};
 use crate::peers::{is_question, not_running};
@@ -28,6 +29,7 @@ pub(crate) struct InboundDispatcher {
     pub(crate) secrets: Arc<SecretService>,
     pub(crate) stores: Arc<StoreAdmin>,
     pub(crate) questions: Arc<QuestionService>,
+    pub(crate) bundles: Arc<Bundles>,
     pub(crate) each_side: Arc<EachSideHost>,
     pub(crate) replicas: Arc<ReplicaHost>,
     pub(crate) artifacts: ArtifactStore,
@@ -143,6 +145,9 @@ impl InboundDispatcher {
         }
         if header.route.contract == *REPLICAS {
             return Box::pin(self.replicas.serve(header.origin(from), payload, body)).await;
+        }
+        if header.route.contract == *BUNDLES {
+            return Box::pin(self.bundles.serve(header.origin(from), payload, body)).await;
         }
         if is_transfer(&header.route) {
             let (caller, store) = (header.origin(from), &header.route.target);

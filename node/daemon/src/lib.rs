@@ -8,6 +8,7 @@ mod api;
 mod apps;
 mod artifacts;
 pub mod backup;
+mod bundles;
 mod calls;
 mod data_access;
 mod deploy;
@@ -37,6 +38,7 @@ mod updates;
 
 pub use api::HostName;
 pub use apps::{Readers, ValueSources};
+pub use bundles::frame_as_json;
 pub use exporters::{OtelVariables, OtlpFlags, OtlpTarget};
 pub use gateway::{CertificateFiles, GatewayOptions};
 pub use memory::resident_memory;

@@ -29,6 +29,7 @@ use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
 use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::bundles::{Bundles, Cargo, Files};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
 use crate::data_access::{DataAccess, Uploads};
 use crate::deploy::Deployer;
@@ -64,6 +65,7 @@ pub(crate) struct Node {
     pub(crate) router: Arc<CallRouter>,
     pub(crate) outbox: OutboxAdmin,
     pub(crate) questions: Arc<QuestionService>,
+    pub(crate) bundles: Arc<Bundles>,
     pub(crate) dispatcher: Arc<InboundDispatcher>,
     pub(crate) deployer: Arc<Deployer>,
     pub(crate) sources: Arc<MetricSources>,
@@ -128,7 +130,8 @@ impl Node {
         let database = Database::open(&data_dir.database())?;
         // For secrets that were sealed to this node's previous keys.
         let former = data_dir.other_opening_keys()?.into_iter().map(Arc::new);
-        let keys = [Arc::clone(key)].into_iter().chain(former).collect();
+        let keys: Vec<_> = [Arc::clone(key)].into_iter().chain(former).collect();
+        let bundle_keys = keys.clone();
         let cache = CacheConfig {
             directory: data_dir.code_cache(),
             limit: CacheConfig::LIMIT,
@@ -252,7 +255,31 @@ impl Node {
             running.clone(),
             logs.clone(),
         ));
+        // In the order of their importance.
+        let cargo: Vec<Arc<dyn Cargo>> = vec![
+            // secrets
+            // messages
+            // each-side stores
+            // store copies
+            // audit
+            // logs
+        ];
+        let files = Files {
+            loader: loader.clone(),
+            policy: policy.clone(),
+            refresher: refresher.clone(),
+            processes: processes.clone(),
+        };
+        let bundles = Arc::new(Bundles::new(
+            state.clone(),
+            bundle_keys,
+            files,
+            cargo,
+            audit.clone(),
+            data_dir.bundles(),
+        ));
         let dispatcher = Arc::new(InboundDispatcher {
+            bundles: bundles.clone(),
             state: state.clone(),
             authorizer: authorizer.clone(),
             router: router.clone(),
@@ -304,6 +331,7 @@ impl Node {
             router,
             outbox,
             questions,
+            bundles,
             dispatcher,
             deployer,
             sources,
@@ -414,6 +442,8 @@ impl Node {
             messenger.clone(),
             stop.clone(),
         ));
+        let bundles = self.bundles.clone();
+        tasks.spawn_blocking(move || bundles.resume());
         let host = TimerHost {
             state: self.state.clone(),
             refresher: self.refresher.clone(),

@@ -227,6 +227,11 @@ impl DataDir {
         self.root.join("rollouts")
     }
 
+    /// The folder for the state and the cargo of bundles.
+    pub fn bundles(&self) -> PathBuf {
+        self.root.join("bundles")
+    }
+
     /// The folder of the components' logs.
     pub fn logs(&self) -> PathBuf {
         self.root.join("logs")

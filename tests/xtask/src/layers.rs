@@ -12,11 +12,12 @@ const LAYERS: &[(&str, &str, &[&str])] = &[
     ("runtime", "wattle-runtime", &["contracts"]),
     ("sim", "wattle-sim", &["mesh/net", "runtime"]),
     ("node/local", "wattle-node-local", &["contracts"]),
+    ("node/bundle", "wattle-node-bundle", &["contracts"]),
     ("node/api", "wattle-node-api", &["mesh/core", "node/local"]),
     ("node/storage", "wattle-node-storage", &["mesh/net", "runtime", "node/local"]),
     ("node/provider-sdk", "wattle-provider", &[]),
     ("node/providers", "wattle-node-providers", &["node/storage", "node/provider-sdk"]),
-    ("node/daemon", "wattle-node-daemon", &["node/providers", "node/api"]),
+    ("node/daemon", "wattle-node-daemon", &["node/providers", "node/api", "node/bundle"]),
     ("node/project", "wattle-project", &["contracts"]),
     ("node/cli", "wattle-node", &["node/daemon", "node/project", "sim"]),
 ];

@@ -57,7 +57,7 @@ pub enum BundleRefusal {
     },
     /// The signer's certificate is invalid or has expired.
     #[error("the certificate of its signer {0} is not valid: {1}")]
-    Certificate(NodeId, NodeCertificateError),
+    Certificate(NodeId, Box<NodeCertificateError>),
     /// The signer is not a member, or no longer.
     #[error("its signer {0} is not a member: {1}")]
     NotAMember(NodeId, NotAMember),
@@ -98,7 +98,7 @@ impl Receiver<'_> {
             return Err(BundleRefusal::OtherCell { to: index.to.clone(), own: self.cell.clone() });
         }
         let proven = index.certificate.prove(ours, signer);
-        proven.map_err(|why| BundleRefusal::Certificate(signer, why))?;
+        proven.map_err(|why| BundleRefusal::Certificate(signer, Box::new(why)))?;
         clock::check(self.now, Hlc { millis: index.packed.0, counter: 0 })
             .map_err(|_| BundleRefusal::Clocks { now: self.now, packed: index.packed })
     }
@@ -167,7 +167,7 @@ impl Receiver<'_> {
             .map_err(|why| BundleRefusal::NotAMember(signer, why))?;
         let verifier = Verifier { certificate: self.certificate, reaches_renewer: false };
         let expiry = rights.check_expiry(&effective, self.now, verifier);
-        expiry.map_err(|why| BundleRefusal::Certificate(signer, why))?;
+        expiry.map_err(|why| BundleRefusal::Certificate(signer, Box::new(why)))?;
         let invited = shown.invitation.as_ref().and_then(|by| by.body.labels.get(CellName::LABEL));
         match bound_cell(rights, signer).or(invited.map(String::as_str)) {
             Some(cell) if cell != index.from.as_str() => {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::uri::Authority;
-use http_body_util::Full;
+use http_body_util::combinators::UnsyncBoxBody;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
@@ -25,6 +25,9 @@ use crate::tls;
 
 /// Timeout for connecting to a remote node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The body of a request, in memory or streamed.
+pub(super) type RequestBody = UnsyncBoxBody<Bytes, Error>;
 
 /// The transport to a node's API.
 #[derive(Debug, Clone)]
@@ -113,7 +116,7 @@ impl ApiTransport {
     }
 
     /// Connects to the node. Over the network, its identity is verified.
-    pub(super) async fn open(&self) -> Result<SendRequest<Full<Bytes>>, ClientError> {
+    pub(super) async fn open(&self) -> Result<SendRequest<RequestBody>, ClientError> {
         match self {
             ApiTransport::Socket(socket) => {
                 let connected = UnixStream::connect(socket).await;
@@ -160,7 +163,7 @@ fn server_name(host: &str) -> Option<ServerName<'static>> {
     }
 }
 
-async fn speak<S>(stream: S) -> Result<SendRequest<Full<Bytes>>, ClientError>
+async fn speak<S>(stream: S) -> Result<SendRequest<RequestBody>, ClientError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {

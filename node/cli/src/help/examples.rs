@@ -25,6 +25,15 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("token", &["wattle token --operator-key me.key --for 8h --read-only --out token"]),
     ("id", &["wattle id"]),
     ("rotate-key", &["wattle rotate-key --data FOLDER"]),
+    (
+        "bundle pack",
+        &[
+            "wattle bundle pack /media/stick --for ship",
+            "wattle bundle pack /media/stick --max-size 2GB",
+        ],
+    ),
+    ("bundle show", &["wattle bundle show /media/stick"]),
+    ("bundle sync", &["wattle bundle sync /media/stick"]),
     ("backup", &["wattle backup /mnt/backup/wattle"]),
     ("restore", &["wattle restore /mnt/backup/wattle --data FOLDER"]),
     ("key new", &["wattle key new --out publisher.key"]),

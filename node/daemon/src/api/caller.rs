@@ -100,7 +100,9 @@ impl<'a> Needs<'a> {
         if *method == Method::GET || *method == Method::HEAD {
             return match what {
                 "nodes" | "apps" | "history" | "links" | "config" | "publishers" | "metrics"
-                | "secrets" | "operators" | "outbox" | "stores" | "survive" => Self::Viewer,
+                | "secrets" | "operators" | "outbox" | "stores" | "survive" | "bundles" => {
+                    Self::Viewer
+                }
                 "logs" | "stamps" | "prints" => Self::Deployer,
                 "calls" => of(rest),
                 _ => Self::Owner,
@@ -118,6 +120,8 @@ impl<'a> Needs<'a> {
                 _ => Self::Owner,
             },
             "offline-sites" => Self::Admin,
+            // A bundle may hold the data of all apps.
+            "bundles" => Self::Admin,
             // A subject belongs to no app.
             "messages" | "leave" => Self::Admin,
             _ => Self::Owner,

@@ -28,6 +28,7 @@ use wattle_node_storage::state::{Database, StoreArtifactError};
 use super::caller::Caller;
 use crate::apps::Running;
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::bundles::Bundles;
 use crate::calls::CallRouter;
 use crate::deploy::{ApplyError, Deployer};
 use crate::exporters::{self, MetricSources};
@@ -43,6 +44,7 @@ use crate::stores::StoreAdmin;
 use crate::telemetry::Logs;
 
 pub(super) mod backup;
+mod bundles;
 mod commands;
 mod config;
 mod describe;
@@ -87,6 +89,7 @@ extractable! {
     router: Arc<CallRouter>,
     outbox: OutboxAdmin,
     questions: Arc<QuestionService>,
+    bundles: Arc<Bundles>,
     deployer: Arc<Deployer>,
     sources: Arc<MetricSources>,
     running: Arc<Running>,
@@ -141,6 +144,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .route("/metrics", get(metrics_page))
         .route("/v1/leave", post(leave))
         .merge(more)
+        .merge(bundles::routes())
         .merge(messages::routes())
         .merge(secrets::routes())
         .merge(trust::routes())

@@ -1,6 +1,7 @@
 //! Deletes the files that neither a declared app nor a kept version of one needs.
 
 use std::collections::BTreeSet;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use wattle_contracts::id::Digest;
@@ -20,9 +21,20 @@ impl ArtifactLoader {
 
     /// Deletes the files that no app or earlier version needs, and that were set aside at least `grace` ago.
     pub(crate) fn prune_artifacts(&self, grace: Duration) {
-        let (needed, kept) = (self.state.desired().artifacts(), self.artifacts_of_versions());
+        let (needed, mut kept) = (self.state.desired().artifacts(), self.artifacts_of_versions());
+        kept.extend(self.pinned.lock().unwrap_or_else(PoisonError::into_inner).iter());
         let artifacts = &self.artifacts;
         artifacts.prune(|digest| needed.contains(&digest), |digest| kept.contains(&digest), grace);
+    }
+
+    /// The files that apps and their kept versions need.
+    pub(crate) fn needed_artifacts(&self) -> BTreeSet<Digest> {
+        self.artifacts_of_versions()
+    }
+
+    /// Replaces the set of files that stay although nothing needs them.
+    pub(crate) fn pin(&self, files: BTreeSet<Digest>) {
+        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = files;
     }
 
     /// The files of earlier versions that stay: those that a revert of a declared app may need, and the latest of the others

@@ -60,6 +60,7 @@ fn a_first_answer_after_its_invitation_has_expired_counts_only_if_that_was_for_t
             certificate,
             signer_name: None,
             is_one_way: false,
+            is_clear: false,
             keys: Vec::new(),
             sections: Vec::new(),
             omitted: Vec::new(),

@@ -1,0 +1,165 @@
+//! Bundles and offline sites: `/v1/bundles`.
+
+use serde::{Deserialize, Serialize};
+use wattle_contracts::bundle::CargoKind;
+use wattle_contracts::id::{CellName, MeshId, NodeId};
+
+/// The response to `GET /v1/bundles`. With `?waiting=true`, it counts the records that wait.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BundlesReply {
+    /// The mesh.
+    pub mesh: MeshId,
+    /// The cell of the responding node.
+    pub cell: CellName,
+    /// The offline sites. At such a site, only that one.
+    pub sites: Vec<OfflineSiteInfo>,
+}
+
+/// The exchange with an offline site, as the responding node's side of the gap knows it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfflineSiteInfo {
+    /// The offline cell.
+    pub site: CellName,
+    /// The cell that exchanges bundles with it.
+    pub via: CellName,
+    /// The expected maximum time between two bundles, in seconds.
+    pub expect_seconds: Option<u64>,
+    /// Whether a node that takes its bundles has responded. If not, the following fields are unknown.
+    pub is_known: bool,
+    /// The last bundle from the other side.
+    pub last: Option<LastBundle>,
+    /// The number of records that the other side lacks, by its last inventory.
+    pub waiting_records: Option<u64>,
+}
+
+/// A bundle that was taken.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBundle {
+    /// The time of packing by its signer's clock, in milliseconds since the Unix epoch.
+    pub packed: u64,
+    /// The time at which it was taken.
+    pub taken: u64,
+    /// Its signer.
+    pub signer: NodeId,
+    /// What was new in it.
+    pub contents: Vec<CargoCount>,
+    /// Whether all of it was taken.
+    pub is_complete: bool,
+    /// The sender's nodes that were away when it was packed.
+    pub absent_nodes: Vec<NodeId>,
+}
+
+/// The number of items of one kind of cargo.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CargoCount {
+    /// The kind, such as `records` or `messages`.
+    pub kind: String,
+    /// The number.
+    pub items: u64,
+    /// Both in words, such as `312 messages`.
+    pub text: String,
+}
+
+impl CargoCount {
+    /// The sums for each kind, without the inventory and those that are zero.
+    pub fn sum(all: impl IntoIterator<Item = (CargoKind, u64)>) -> Vec<Self> {
+        let mut sums = std::collections::BTreeMap::<CargoKind, u64>::new();
+        for (kind, items) in all {
+            let sum = sums.entry(kind).or_default();
+            *sum = sum.saturating_add(items);
+        }
+        sums.retain(|kind, items| *kind != CargoKind::INVENTORY && *items > 0);
+        let count = |(kind, items): (CargoKind, u64)| Self {
+            kind: kind.to_string(),
+            items,
+            text: kind.count(items),
+        };
+        sums.into_iter().map(count).collect()
+    }
+}
+
+/// The request of `POST /v1/bundles/pack`. The response is a stream of `PackEvent`s that ends with a [`PackOutcome`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PackRequest {
+    /// The cell that the bundle is for.
+    pub to: CellName,
+    /// Maximum size of all its files, in bytes.
+    pub max_size: Option<u64>,
+    /// Maximum size of one file, in bytes.
+    pub part_size: u64,
+    /// Whether data stays unencrypted.
+    pub clear: bool,
+    /// If no answer can come back: the age in seconds up to which messages and logs are sent again.
+    pub one_way_seconds: Option<u64>,
+}
+
+/// The end of packing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PackOutcome {
+    /// The index was sent.
+    Packed(PackReport),
+    /// There is no bundle, for this reason.
+    Failed(String),
+}
+
+/// A bundle that was packed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PackReport {
+    /// The cell that it is for.
+    pub to: CellName,
+    /// The size of all its files, in bytes.
+    pub bytes: u64,
+    /// Its contents.
+    pub contents: Vec<CargoCount>,
+    /// What the size limit has left out.
+    pub left_out: Vec<String>,
+    /// What could not be packed, with the reasons.
+    pub failures: Vec<String>,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}
+
+/// The response to `POST /v1/bundles/check`, whose body is the length of an index (4 bytes, little-endian), the index, and
+/// the parts of its inventory and records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckReply {
+    /// Its relation to the last bundle that was taken.
+    pub arrival: BundleArrival,
+    /// The keys of the declarations that it changes.
+    pub changes: Vec<String>,
+    /// The keys of the declarations that a revocation in it drops.
+    pub dropped: Vec<String>,
+}
+
+/// The relation of a bundle to the last one that was taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum BundleArrival {
+    /// It is newer.
+    New,
+    /// It is the same.
+    Repeated,
+    /// It is older.
+    Outdated {
+        /// The time at which the last one was packed, in milliseconds since the Unix epoch.
+        last: u64,
+    },
+}
+
+/// The response to `POST /v1/bundles/take`, whose body is like that of a check, with all parts.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeReport {
+    /// The cell that has packed it.
+    pub from: CellName,
+    /// The time of packing, in milliseconds since the Unix epoch.
+    pub packed: u64,
+    /// Its relation to the last bundle. Only a new one changes anything.
+    pub arrival: BundleArrival,
+    /// What was new in it.
+    pub contents: Vec<CargoCount>,
+    /// What could not be taken, with the reasons. The next bundle has it again.
+    pub failures: Vec<String>,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}

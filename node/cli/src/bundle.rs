@@ -1,0 +1,40 @@
+//! `wattle bundle`: carries apps, data and logs across an air gap.
+
+mod pack;
+mod show;
+mod sync;
+mod transfer;
+
+use anyhow::Result;
+use clap::Subcommand;
+use wattle_node_api::CargoCount;
+
+use crate::output::shown;
+
+#[derive(Subcommand)]
+pub(super) enum BundleVerb {
+    Pack(Box<pack::Pack>),
+    Show(show::Show),
+    Sync(Box<sync::SyncVerb>),
+}
+
+impl BundleVerb {
+    pub(super) async fn run(self) -> Result<()> {
+        match self {
+            Self::Pack(verb) => verb.run().await,
+            Self::Show(verb) => verb.run().await,
+            Self::Sync(verb) => verb.run().await,
+        }
+    }
+}
+
+/// The contents of a bundle in words.
+fn listed(contents: &[CargoCount]) -> String {
+    let texts: Vec<&str> = contents.iter().map(|one| one.text.as_str()).collect();
+    if texts.is_empty() { "nothing new".into() } else { texts.join(", ") }
+}
+
+/// One line for each of `texts`, after `label`.
+fn labelled(label: &str, texts: &[String]) -> String {
+    texts.iter().map(|text| format!("{label}: {}\n", shown(text))).collect()
+}

@@ -1,0 +1,143 @@
+//! `wattle bundle pack`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use wattle_contracts::bundle::Index;
+use wattle_contracts::id::CellName;
+use wattle_node_api::{BundlesReply, Client, PackReport, PackRequest};
+use wattle_node_bundle::{Stick, StickWriter};
+
+use super::{labelled, listed, transfer};
+use crate::output::{print, print_json};
+use crate::store::bytes;
+use crate::{NodeArgs, units};
+
+/// Write what the other side of an air gap lacks to a stick.
+///
+/// The bundle replaces this cell's earlier one for the same site. Nothing counts as delivered until an answer confirms it.
+#[derive(Args)]
+pub(crate) struct Pack {
+    /// The mounted stick, or any other folder.
+    #[arg(value_name = "STICK")]
+    stick: PathBuf,
+    /// The cell that the bundle is for. Repeatable. Default: all that this cell exchanges bundles with.
+    #[arg(long = "for", value_name = "CELL")]
+    cells: Vec<CellName>,
+    /// No answer can come back, as behind a data diode: repeat recent messages and logs, and then forget them.
+    #[arg(long)]
+    one_way: bool,
+    /// With --one-way: the age up to which messages and logs are repeated.
+    #[arg(long, value_name = "TIME", default_value = "30d", requires = "one_way", value_parser = units::lifetime)]
+    since: Duration,
+    #[command(flatten)]
+    options: PackOptions,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// The flags of every command that packs.
+#[derive(Args, Clone)]
+pub(crate) struct PackOptions {
+    /// Write at most this much, the most important things first. The rest follows with later bundles.
+    #[arg(long, value_name = "SIZE", value_parser = units::size(1, 4096..=u64::MAX))]
+    pub(super) max_size: Option<u64>,
+    /// The largest file. FAT32 allows less than 4 GiB.
+    #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = units::size(1, 4096..=Index::MAX_PART))]
+    pub(super) part_size: u64,
+    /// Don't encrypt messages, data and logs, so that guards can read them. So can anybody who finds the stick.
+    #[arg(long)]
+    pub(super) clear: bool,
+}
+
+impl Pack {
+    pub(super) async fn run(self) -> Result<()> {
+        let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
+        let mut cells = self.cells.clone();
+        if cells.is_empty() {
+            cells = peers(&client.get("/v1/bundles").await?)?;
+        }
+        let one_way_seconds = self.one_way.then_some(self.since.as_secs());
+        let requests =
+            cells.into_iter().map(|to| PackRequest { one_way_seconds, ..self.options.request(to) });
+        let mut packed = Packed::default();
+        packed.pack_all(&client, &mut stick.writer()?, requests.collect()).await;
+        if self.node.json {
+            print_json(&serde_json::json!({ "packed": packed.reports, "errors": packed.errors }))?;
+        } else {
+            print(&packed.text())?;
+        }
+        fail_with(packed.errors)
+    }
+}
+
+impl PackOptions {
+    pub(super) fn request(&self, to: CellName) -> PackRequest {
+        let Self { max_size, part_size, clear } = *self;
+        PackRequest { to, max_size, part_size, clear, one_way_seconds: None }
+    }
+}
+
+/// The bundles that a command has packed, and what has failed.
+#[derive(Default)]
+pub(super) struct Packed {
+    pub(super) reports: Vec<PackReport>,
+    pub(super) errors: Vec<String>,
+}
+
+impl Packed {
+    /// Packs a bundle for each request. They share their size limit, and one that fails does not stop the others.
+    pub(super) async fn pack_all(
+        &mut self,
+        client: &Client,
+        writer: &mut StickWriter,
+        requests: Vec<PackRequest>,
+    ) {
+        let (mut used, count) = (0, requests.len() as u64);
+        for (mut request, left) in requests.into_iter().zip((1..=count).rev()) {
+            request.max_size = request.max_size.map(|all| all.saturating_sub(used) / left);
+            match transfer::pack(client, writer, &request).await {
+                Ok(report) => {
+                    let lacks = |what| format!("the bundle for {} lacks {what}", report.to);
+                    self.errors.extend(report.failures.iter().map(lacks));
+                    used += report.bytes;
+                    self.reports.push(report);
+                }
+                Err(error) => self.errors.push(format!("{error:#}")),
+            }
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let lines = |report: &PackReport| {
+            let (size, contents) = (bytes(report.bytes), listed(&report.contents));
+            format!("packed {size} for {}: {contents}\n", report.to)
+                + &labelled("left for the next trip", &report.left_out)
+                + &labelled("warning", &report.warnings)
+        };
+        self.reports.iter().map(lines).collect()
+    }
+}
+
+/// Fails if there are any `errors`.
+pub(super) fn fail_with(errors: Vec<String>) -> Result<()> {
+    if errors.is_empty() { Ok(()) } else { bail!("{}", errors.join("\n")) }
+}
+
+/// The cells that the responding node's cell exchanges bundles with.
+fn peers(reply: &BundlesReply) -> Result<Vec<CellName>> {
+    let peers = reply.sites.iter().filter_map(|one| match &reply.cell {
+        own if *own == one.site => Some(one.via.clone()),
+        own => (*own == one.via).then(|| one.site.clone()),
+    });
+    let peers: Vec<CellName> = peers.collect();
+    if peers.is_empty() {
+        bail!(
+            "the cell {} exchanges bundles with no other; declare an offline site first: wattle bundle offline CELL",
+            reply.cell
+        );
+    }
+    Ok(peers)
+}

@@ -1,0 +1,151 @@
+//! `wattle bundle sync`.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use wattle_node_api::{BundleArrival, BundlesReply, Client, PackRequest, TakeReport};
+use wattle_node_bundle::{FoundIndex, Stick};
+
+use super::pack::{PackOptions, Packed, fail_with};
+use super::transfer::Bundle;
+use super::{labelled, listed};
+use crate::NodeArgs;
+use crate::output::{print, print_json, rfc3339};
+
+/// Take the bundles on a stick that are for this cell, and pack the answers.
+///
+/// A bundle is verified completely before anything changes. Taking one twice does no harm.
+#[derive(Args)]
+pub(crate) struct SyncVerb {
+    /// The mounted stick, or any other folder.
+    #[arg(value_name = "STICK")]
+    stick: PathBuf,
+    /// Only take, and write nothing: for a read-only medium.
+    #[arg(long)]
+    no_answer: bool,
+    #[command(flatten)]
+    options: PackOptions,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+impl SyncVerb {
+    pub(super) async fn run(self) -> Result<()> {
+        let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
+        let mut errors = Vec::new();
+        let bundles =
+            addressed(&stick, &self.stick, &client.get("/v1/bundles").await?, &mut errors)?;
+        let is_answered = |bundle: &Bundle| !self.no_answer && !bundle.index.is_one_way;
+        let writer = bundles.iter().any(is_answered).then(|| stick.writer()).transpose();
+        let writer = writer.context(
+            "nothing was taken, since no answer can be written (--no-answer only takes)",
+        )?;
+
+        let (mut taken, mut answers) = (Vec::new(), Vec::new());
+        for bundle in &bundles {
+            let from = &bundle.index.from;
+            let report = match take(&client, bundle).await {
+                Ok(report) => report,
+                Err(error) => {
+                    errors.push(format!("can't take the bundle from {from}: {error:#}"));
+                    continue;
+                }
+            };
+            errors.extend(errors_of(&report));
+            if !self.node.json {
+                print(&text(&report))?;
+            }
+            taken.push(report);
+            // Guards that have read a bundle will read its answer too.
+            let clear = self.options.clear || bundle.index.is_clear;
+            answers.extend(
+                is_answered(bundle)
+                    .then(|| PackRequest { clear, ..self.options.request(from.clone()) }),
+            );
+        }
+
+        let mut packed = Packed { errors, ..Packed::default() };
+        if let Some(mut writer) = writer {
+            packed.pack_all(&client, &mut writer, answers).await;
+        }
+        if self.node.json {
+            print_json(
+                &serde_json::json!({ "taken": taken, "packed": packed.reports, "errors": packed.errors }),
+            )?;
+        } else {
+            print(&packed.text())?;
+        }
+        fail_with(packed.errors)
+    }
+}
+
+/// The bundles on `stick` that are for the responding node's cell. Damaged ones are added to `errors`.
+fn addressed(
+    stick: &Stick,
+    path: &Path,
+    own: &BundlesReply,
+    errors: &mut Vec<String>,
+) -> Result<Vec<Bundle>> {
+    let (mut bundles, mut others) = (Vec::new(), Vec::new());
+    for FoundIndex { path, named_receiver, read } in stick.indexes()? {
+        match read {
+            Ok((_, index)) if index.mesh() != own.mesh => {
+                others.push(format!("one of another mesh ({})", index.mesh()));
+            }
+            Ok((_, index)) if index.to != own.cell => others.push(format!("one for {}", index.to)),
+            Ok((file, index)) => bundles.push(Bundle { parts: stick.parts(), file, index }),
+            Err(_) if named_receiver.is_some_and(|cell| cell != own.cell) => {}
+            Err(why) => errors.push(format!(
+                "can't take {}: {why}; have the bundle packed again",
+                path.display()
+            )),
+        }
+    }
+    if bundles.is_empty() && errors.is_empty() {
+        let others =
+            if others.is_empty() { String::new() } else { format!(", only {}", others.join(", ")) };
+        let (path, cell) = (path.display(), &own.cell);
+        bail!(
+            "{path} has no bundle for the cell {cell}{others}. To send one from here: wattle bundle pack {path}"
+        );
+    }
+    // A copy of an older bundle then changes nothing.
+    bundles.sort_by_key(|bundle| {
+        (bundle.index.from.clone(), std::cmp::Reverse(bundle.index.sequence))
+    });
+    bundles.dedup_by_key(|bundle| bundle.index.from.clone());
+    Ok(bundles)
+}
+
+async fn take(client: &Client, bundle: &Bundle) -> Result<TakeReport> {
+    let arrival = bundle.check(client).await?.arrival;
+    if arrival == BundleArrival::New {
+        return bundle.take(client).await;
+    }
+    let (from, packed) = (bundle.index.from.clone(), bundle.index.packed.0);
+    let (contents, failures, warnings) = Default::default();
+    Ok(TakeReport { from, packed, arrival, contents, failures, warnings })
+}
+
+fn text(report: &TakeReport) -> String {
+    let bundle = format!("the bundle that {} packed at {}", report.from, rfc3339(report.packed));
+    let outcome = match report.arrival {
+        BundleArrival::New => format!("took {bundle}: {}\n", listed(&report.contents)),
+        BundleArrival::Repeated => format!("{bundle} was taken before\n"),
+        BundleArrival::Outdated { .. } => String::new(),
+    };
+    outcome + &labelled("warning", &report.warnings)
+}
+
+fn errors_of(report: &TakeReport) -> Vec<String> {
+    let from = &report.from;
+    if let BundleArrival::Outdated { last } = report.arrival {
+        let (packed, last) = (rfc3339(report.packed), rfc3339(last));
+        return vec![format!(
+            "the bundle that {from} packed at {packed} was not taken: it is older than the last one, packed at {last}"
+        )];
+    }
+    let failed = |why| format!("not taken, so {from} will send it again: {why}");
+    report.failures.iter().map(failed).collect()
+}

@@ -1,0 +1,104 @@
+//! The reasons why a bundle is not packed or not taken.
+
+use std::io;
+
+use wattle_contracts::bundle::IndexError;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::CellName;
+use wattle_contracts::quantity::format_size;
+use wattle_contracts::record::OfflineSite;
+use wattle_contracts::secret::SecretError;
+use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::WireError;
+use wattle_mesh_core::bundles::BundleRefusal;
+use wattle_mesh_net::{PutError, RecordSnapshot};
+use wattle_node_bundle::{FrameError, ReadError};
+use wattle_node_local::timestamp::rfc3339;
+
+/// A failure of a whole bundle.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BundleError {
+    #[error("this node is starting or stopping; run the command again")]
+    NotRunning,
+    #[error("{0} is not an offline site; to declare it: wattle bundle offline {0}")]
+    NotOffline(CellName),
+    #[error(
+        "the offline site {site} exchanges bundles only with the cell {via}, and this node is in {own}"
+    )]
+    OtherEnd { site: CellName, via: CellName, own: CellName },
+    #[error("this machine's clock says {}: set it, and run the command again", rfc3339(.0.0))]
+    ClockUnset(UnixMillis),
+    #[error(
+        "this machine's clock says {}, but the bundle was packed later, at {} by the clock of {from}: \
+         correct the clock that is wrong",
+        rfc3339(.now.0), rfc3339(.packed.0)
+    )]
+    Clocks { now: UnixMillis, packed: UnixMillis, from: CellName },
+    #[error(
+        "--max-size is too small for the inventory and the records about members, which every bundle needs"
+    )]
+    TooSmall,
+    #[error("it needs {} of free space on this node's disk, which has {}", format_size(*.needed), format_size(*.free))]
+    NoRoom { needed: u64, free: u64 },
+    #[error(
+        "its data is encrypted for {0}, and this node reaches none of them; start one, or send a bundle back first \
+         (wattle bundle pack), so that the next one is encrypted for this node too"
+    )]
+    NotSealedToUs(String),
+    #[error("the command has stopped reading or sending the bundle")]
+    ClientGone,
+    #[error("can't use this node's folder for bundles: {0}")]
+    Disk(#[from] io::Error),
+    #[error(transparent)]
+    Refused(BundleRefusal),
+    #[error(transparent)]
+    Index(#[from] IndexError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error(transparent)]
+    Wire(#[from] WireError),
+    #[error(transparent)]
+    Key(#[from] SecretError),
+    #[error("can't store its records: {0}")]
+    Records(#[from] PutError),
+    #[error("{}", .0.message)]
+    Call(CallError),
+}
+
+impl BundleError {
+    /// The reason why no route leads from the cell `own` to `peer`.
+    pub(super) fn undeclared(own: CellName, peer: &CellName, records: &RecordSnapshot) -> Self {
+        let declared = |cell| records.get(&OfflineSite::key(cell)).and_then(OfflineSite::of);
+        match declared(&own).or_else(|| declared(peer)) {
+            Some((site, declared)) => Self::OtherEnd { site, via: declared.via, own },
+            None => Self::NotOffline(peer.clone()),
+        }
+    }
+
+    /// The refusal of a bundle that the cell `from` has packed.
+    pub(super) fn refused(why: BundleRefusal, from: &CellName) -> Self {
+        match why {
+            BundleRefusal::Clocks { now, packed } => {
+                Self::Clocks { now, packed, from: from.clone() }
+            }
+            other => Self::Refused(other),
+        }
+    }
+}
+
+impl From<CallError> for BundleError {
+    fn from(error: CallError) -> Self {
+        Self::Call(error)
+    }
+}
+
+impl From<BundleError> for CallError {
+    fn from(error: BundleError) -> Self {
+        match error {
+            BundleError::Call(error) => error,
+            other => Self::new(ErrorKind::Internal, other.to_string()),
+        }
+    }
+}

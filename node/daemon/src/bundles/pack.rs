@@ -1,0 +1,352 @@
+//! Packs a bundle: the inventory, and then what the other end lacks, the most important first. Runs on a blocking thread.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use tokio::sync::mpsc::Sender;
+use tokio::time::timeout;
+use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::bundle::{CargoKind, Index, RecordBatch, Tag};
+use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::secret::seal_bundle_key;
+use wattle_contracts::wire;
+use wattle_mesh_core::bundles::{EARLIEST_TIME, Exchange, Lacking, Route, files_of, record_tags};
+use wattle_mesh_net::{RecordSnapshot, WallClock};
+use wattle_node_api::{CargoCount, PackReport, PackRequest};
+use wattle_node_bundle::{BundleKey, BundleWriter, Encoding, PackEvent};
+
+use super::cargo::{Cargo, Source, Turn};
+use super::files::FileError;
+use super::protocol::{Request, internal, no_frames};
+use super::{BundleError, Bundles};
+
+/// Maximum wait for the next frame of a source, and for the command to accept one.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+/// Size at which a frame of records is full, in bytes.
+const RECORD_FRAME_BYTES: usize = 1 << 20;
+/// Upper bound of the entry of the records' section in the index, in bytes.
+const RECORD_SECTION_BYTES: usize = 128;
+/// Maximum number and length in bytes of the omissions that an index lists.
+const MAX_OMISSIONS: usize = 8;
+const MAX_OMISSION_BYTES: usize = 160;
+
+/// A bundle in progress.
+struct Packer<'a> {
+    bundles: &'a Arc<Bundles>,
+    route: Route,
+    exchange: Exchange,
+    writer: BundleWriter,
+    out: &'a Sender<PackEvent>,
+    /// The files that were tried, each with whether it is in the bundle.
+    files: BTreeMap<Digest, bool>,
+    report: PackReport,
+}
+
+impl Bundles {
+    /// Packs a bundle, and sends its parts and its index to `out`.
+    pub(crate) fn pack(
+        self: &Arc<Self>,
+        request: &PackRequest,
+        out: &Sender<PackEvent>,
+    ) -> Result<PackReport, BundleError> {
+        let _busy = self.wait(self.busy.lock())?;
+        self.finish_committed()?;
+        let (mesh, now) = (self.mesh()?, WallClock::default().now());
+        if now < EARLIEST_TIME {
+            return Err(BundleError::ClockUnset(now));
+        }
+        let (route, to) = (self.route_to(&request.to)?, request.to.clone());
+        let mut exchange = self.wait(self.newest_exchange(&to))?;
+        let gathered = self.wait(self.gather(&route, &mut exchange))?;
+        let records = mesh.records();
+        let mut tags = record_tags(&route, records.iter().chain(records.all_lost()));
+        tags.extend(&gathered.files);
+        let (sequence, seen, inventory) = exchange.pack(now, tags, gathered.away_nodes());
+        self.wait(self.share_exchange(&to, &exchange))??;
+
+        let (key, context) =
+            (BundleKey::generate()?, Index::key_context(mesh.mesh_id(), route.near(), &to));
+        let recipients = self.recipients(&route, &exchange).into_iter().filter(|_| !request.clear);
+        let keys = recipients.map(|node| seal_bundle_key(&context, key.as_bytes(), node));
+        let mut index = Index {
+            from: route.near().clone(),
+            to: to.clone(),
+            sequence,
+            seen,
+            packed: now,
+            certificate: mesh.watch_certificate().borrow().clone(),
+            signer_name: mesh.view().node(self.state.id()).and_then(|node| node.name.clone()),
+            is_one_way: request.one_way_seconds.is_some(),
+            is_clear: request.clear,
+            keys: keys.collect::<Result<_, _>>()?,
+            sections: Vec::new(),
+            omitted: Vec::new(),
+        };
+        let signer = self.keys.first().ok_or(BundleError::NotRunning)?;
+        let fixed = index.sign(signer)?.len() + (MAX_OMISSIONS + 1) * (MAX_OMISSION_BYTES + 1);
+        let room = request.max_size.unwrap_or(u64::MAX).saturating_sub(fixed as u64);
+        let away = gathered.away.iter().map(|(node, why)| {
+            format!("the bundle has nothing from the node {}: {why}", self.name_of(*node))
+        });
+        let (contents, left_out, failures) = Default::default();
+        let report = PackReport {
+            to: to.clone(),
+            bytes: 0,
+            contents,
+            left_out,
+            failures,
+            warnings: away.collect(),
+        };
+        let writer = BundleWriter::new(key, request.part_size.min(Index::MAX_PART), room);
+        let mut packer =
+            Packer { bundles: self, route, exchange, writer, out, files: BTreeMap::new(), report };
+
+        let encoding = if request.clear { Encoding::Plain } else { Encoding::Compressed };
+        if !packer.section(
+            CargoKind::INVENTORY,
+            String::new(),
+            encoding,
+            [(1, wire::encode(&inventory)?)],
+        )? {
+            return Err(BundleError::TooSmall);
+        }
+        packer.pack_records(&records, encoding)?;
+        for cargo in &self.cargo {
+            packer.pack_cargo(&**cargo, request, &gathered.away_nodes())?;
+        }
+
+        let Packer { writer, mut report, .. } = packer;
+        index.sections = writer.finish();
+        if index.sections.iter().all(|section| section.first_nonce.is_none()) {
+            index.keys.clear();
+        }
+        let omitted = report.failures.iter().chain(&report.left_out).take(MAX_OMISSIONS);
+        let shortened = |text: &String| {
+            text.get(..text.floor_char_boundary(MAX_OMISSION_BYTES)).map(String::from)
+        };
+        index.omitted = omitted.filter_map(shortened).collect();
+        let file = index.sign(signer)?;
+        report.bytes = index.size() + file.len() as u64;
+        report.contents = CargoCount::sum(index.sections.iter().map(|one| (one.kind, one.items)));
+        let (digest, bytes) = (Digest::of(&file), report.bytes);
+        self.audit.note(AuditEvent::BundlePacked {
+            to,
+            index: digest,
+            bytes,
+            clear: request.clear,
+        });
+        self.send(out, PackEvent::Index(file.into()))?;
+        Ok(report)
+    }
+
+    fn send(&self, out: &Sender<PackEvent>, event: PackEvent) -> Result<(), BundleError> {
+        self.wait(async { out.send_timeout(event, STALL_TIMEOUT).await })?
+            .map_err(|_| BundleError::ClientGone)
+    }
+}
+
+impl Packer<'_> {
+    /// Packs the records that the other end lacks, each only together with its files.
+    fn pack_records(
+        &mut self,
+        records: &RecordSnapshot,
+        encoding: Encoding,
+    ) -> Result<(), BundleError> {
+        let lacking = Lacking::list(
+            &self.route,
+            self.exchange.their_tags(),
+            records.iter(),
+            records.all_lost(),
+        );
+        let mut reserved =
+            self.writer.reserve(RECORD_SECTION_BYTES).ok_or(BundleError::TooSmall)?;
+        let (mut batches, mut filled, mut waiting) = (Vec::<RecordBatch>::new(), usize::MAX, 0);
+        for one in lacking {
+            let size = wire::encode(one.record)?.len();
+            let room = self.writer.reserve(size);
+            let mut is_packed = room.is_some();
+            for file in one.files.iter().filter(|_| room.is_some()) {
+                is_packed &= self.pack_file(*file, &one.record.key.to_string())?;
+            }
+            if !is_packed && one.is_essential() {
+                return Err(BundleError::TooSmall);
+            } else if !is_packed {
+                self.writer.release(room.unwrap_or(0));
+                waiting += 1;
+                continue;
+            }
+            if filled >= RECORD_FRAME_BYTES {
+                batches.push(RecordBatch::default());
+                filled = 0;
+            }
+            let Some(batch) = batches.last_mut() else { continue };
+            if one.is_lost { &mut batch.lost } else { &mut batch.current }.push(one.record.clone());
+            (reserved, filled) = (reserved + room.unwrap_or(0), filled + size);
+        }
+        self.report.left_out.extend((waiting > 0).then(|| CargoKind::RECORDS.count(waiting)));
+        self.writer.release(reserved);
+        let frame = |batch: RecordBatch| {
+            let items = u32::try_from(batch.iter().count()).unwrap_or(u32::MAX);
+            wire::encode(&batch).map(|bytes| (items, bytes))
+        };
+        let frames = batches.into_iter().map(frame).collect::<Result<Vec<_>, _>>()?;
+        if !self.section(CargoKind::RECORDS, String::new(), encoding, frames)? {
+            return Err(BundleError::TooSmall);
+        }
+        // A site may lack the files of a record that it has. The office can get its own from other cells.
+        let is_office = !self.route.is_at_site;
+        for record in records.iter().filter(|_| is_office) {
+            for file in files_of(&self.route, record) {
+                if !self.exchange.their_tags().contains(&Tag::of(&file)) {
+                    self.pack_file(file, &record.key.to_string())?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Packs a file that the record `key` needs, and returns whether it is in the bundle.
+    fn pack_file(&mut self, digest: Digest, key: &str) -> Result<bool, BundleError> {
+        if let Some(is_packed) = self.files.get(&digest) {
+            return Ok(*is_packed);
+        }
+        let files = &self.bundles.files;
+        let frames: Result<_, FileError> = self
+            .bundles
+            .wait(files.fetch(digest))?
+            .and_then(|()| files.compress(digest, self.exchange.their_tags())?.into_frames());
+        let is_packed = match frames {
+            Ok(frames) => {
+                let frames =
+                    frames.into_iter().enumerate().map(|(at, frame)| (u32::from(at == 0), frame));
+                let fits =
+                    self.section(CargoKind::FILE, digest.to_string(), Encoding::Plain, frames)?;
+                self.report.left_out.extend((!fits).then(|| format!("a file of {key}")));
+                fits
+            }
+            Err(why) => {
+                self.report.failures.push(format!("a file of {key}: {why}"));
+                false
+            }
+        };
+        self.files.insert(digest, is_packed);
+        Ok(is_packed)
+    }
+
+    /// Writes a section of this node, and returns whether all of it fits. If not, nothing of it stays.
+    fn section(
+        &mut self,
+        kind: CargoKind,
+        name: String,
+        encoding: Encoding,
+        frames: impl IntoIterator<Item = (u32, impl AsRef<[u8]>)>,
+    ) -> Result<bool, BundleError> {
+        self.writer.begin(kind, name, self.bundles.state.id(), encoding);
+        for (items, frame) in frames {
+            if !self.writer.push(items, frame.as_ref())? {
+                self.writer.discard();
+                return self.flush().map(|()| false);
+            }
+            self.flush()?;
+        }
+        self.writer.end();
+        self.flush().map(|()| true)
+    }
+
+    /// Packs the sections of one kind of cargo. A source that fails or is `away` does not stop the others.
+    fn pack_cargo(
+        &mut self,
+        cargo: &dyn Cargo,
+        request: &PackRequest,
+        away: &[NodeId],
+    ) -> Result<(), BundleError> {
+        let (bundles, kind) = (self.bundles, cargo.kind());
+        let one_way = request.one_way_seconds.map(Duration::from_secs);
+        let turn = bundles.turn(&self.route, &self.exchange, kind, one_way);
+        let sources = bundles.wait(cargo.sources(&turn))?.unwrap_or_else(|error| {
+            self.report.failures.push(format!("{kind}: {}", error.message));
+            Vec::new()
+        });
+        let encoding = if request.clear { Encoding::Plain } else { Encoding::Encrypted };
+        for source in sources {
+            let what = format!("{kind} {}", source.name);
+            let what =
+                format!("{} from the node {}", what.trim_end(), bundles.name_of(source.node));
+            if !bundles
+                .state
+                .view()?
+                .node(source.node)
+                .is_some_and(|node| node.is_self || node.is_reachable())
+            {
+                let is_reported = away.contains(&source.node);
+                self.report.warnings.extend(
+                    (!is_reported)
+                        .then(|| format!("the bundle has no {what}, which can't be reached")),
+                );
+                continue;
+            }
+            self.writer.begin(kind, source.name.clone(), source.node, encoding);
+            let copied = self.copy_frames(&turn, kind, source, encoding);
+            if matches!(copied, Ok(true)) || cargo.is_divisible() {
+                self.writer.end();
+            } else {
+                self.writer.discard();
+            }
+            self.flush()?;
+            match copied {
+                Ok(true) => {}
+                Ok(false) => self.report.left_out.push(if cargo.is_divisible() {
+                    format!("some {what}")
+                } else {
+                    what
+                }),
+                Err(why @ (BundleError::Call(_) | BundleError::Frame(_))) => {
+                    self.report.failures.push(format!("{what}: {why}"))
+                }
+                Err(why) => return Err(why),
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the frames of `source` into the open section, and returns whether all fit.
+    fn copy_frames(
+        &mut self,
+        turn: &Turn,
+        kind: CargoKind,
+        source: Source,
+        encoding: Encoding,
+    ) -> Result<bool, BundleError> {
+        let (bundles, peer) = (self.bundles, self.route.peer().clone());
+        let request = Request::Pack(peer.clone(), turn.known.clone(), kind, source.name);
+        let stalled = |_| internal("it has stopped responding");
+        let call =
+            async { timeout(STALL_TIMEOUT, bundles.call(source.node, request, no_frames())).await };
+        let mut frames = bundles.wait(call)?.map_err(stalled)??;
+        while let Some(frame) = bundles
+            .wait(async { timeout(STALL_TIMEOUT, frames.try_next()).await })?
+            .map_err(stalled)??
+        {
+            if encoding == Encoding::Encrypted && turn.known.recipients.is_empty() {
+                let why = format!(
+                    "no node of {peer} is known to encrypt it for; take a bundle from there first"
+                );
+                return Err(internal(why).into());
+            }
+            if !self.writer.push(frame.items, &frame.bytes)? {
+                return Ok(false);
+            }
+            self.flush()?;
+        }
+        Ok(true)
+    }
+
+    fn flush(&mut self) -> Result<(), BundleError> {
+        self.writer
+            .take_events()
+            .into_iter()
+            .try_for_each(|event| self.bundles.send(self.out, event))
+    }
+}

@@ -1,0 +1,97 @@
+//! The state of the exchanges with all offline sites.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use wattle_contracts::id::CellName;
+use wattle_contracts::record::OfflineSite;
+use wattle_mesh_core::bundles::{Lacking, Route};
+use wattle_node_api::{BundlesReply, OfflineSiteInfo};
+
+use super::protocol::{Request, no_frames};
+use super::{BundleError, Bundles};
+
+/// Maximum number of nodes of each end that are asked. Each has a copy, unless it was away.
+const MAX_ASKED: usize = 3;
+
+impl Bundles {
+    /// The offline sites that concern this side of the gap, by the newest state that a few nodes have.
+    pub(crate) async fn status(
+        self: &Arc<Self>,
+        counts_records: bool,
+    ) -> Result<BundlesReply, BundleError> {
+        let (cell, routes, view) = (self.own_cell()?, self.routes()?, self.state.view()?);
+        let ends: BTreeSet<&CellName> = routes.iter().map(Route::near).collect();
+        let mut nodes = Vec::new();
+        for end in ends {
+            let mut members: Vec<_> = view.alive().filter(|node| node.cell == *end).collect();
+            members.sort_by_key(|node| !node.is_self);
+            nodes.extend(members.into_iter().take(MAX_ASKED).map(|node| node.id));
+        }
+        let ask = |node| self.ask::<Vec<u8>>(node, Request::Status { counts_records }, no_frames());
+        let mut sites: BTreeMap<CellName, (u64, OfflineSiteInfo)> =
+            routes.iter().map(|route| (route.site.clone(), (0, unknown(route)))).collect();
+        for json in join_all(nodes.into_iter().map(ask)).await.into_iter().flatten() {
+            let served: Vec<(u64, OfflineSiteInfo)> =
+                serde_json::from_slice(&json).unwrap_or_default();
+            for (revision, info) in served {
+                if let Some(known) = sites.get_mut(&info.site).filter(|known| known.0 <= revision) {
+                    let OfflineSiteInfo { is_known, last, waiting_records, .. } = info;
+                    *known = (
+                        revision,
+                        OfflineSiteInfo { is_known, last, waiting_records, ..known.1.clone() },
+                    );
+                }
+            }
+        }
+        let sites = sites.into_values().map(|(_, info)| info).collect();
+        Ok(BundlesReply { mesh: self.mesh()?.mesh_id(), cell, sites })
+    }
+
+    /// The sites for which this node's cell is an end, each with the revision of this node's state. Reads the disk.
+    pub(super) fn served_sites(
+        &self,
+        counts_records: bool,
+    ) -> Result<Vec<(u64, OfflineSiteInfo)>, BundleError> {
+        let (cell, records) = (self.own_cell()?, self.mesh()?.records());
+        let info = |route: Route| {
+            let (revision, last) = self.exchanges.last(route.peer());
+            let waiting_records = counts_records.then(|| {
+                let exchange = self.exchanges.load(route.peer());
+                let lacking = Lacking::list(
+                    &route,
+                    exchange.their_tags(),
+                    records.iter(),
+                    records.all_lost(),
+                );
+                lacking.iter().filter(|one| !one.record.is_node_report()).count() as u64
+            });
+            (revision, OfflineSiteInfo { is_known: true, last, waiting_records, ..unknown(&route) })
+        };
+        Ok(self.routes()?.into_iter().filter(|route| *route.near() == cell).map(info).collect())
+    }
+
+    /// The routes to all offline sites; at such a site, only its own.
+    pub(super) fn routes(&self) -> Result<Vec<Route>, BundleError> {
+        let (cell, records) = (self.own_cell()?, self.mesh()?.records());
+        let route = |(site, declared)| Route { is_at_site: site == cell, site, declared };
+        let mut routes: Vec<Route> =
+            records.iter().filter_map(OfflineSite::of).map(route).collect();
+        if routes.iter().any(|route| route.is_at_site) {
+            routes.retain(|route| route.is_at_site);
+        }
+        Ok(routes)
+    }
+}
+
+fn unknown(route: &Route) -> OfflineSiteInfo {
+    OfflineSiteInfo {
+        site: route.site.clone(),
+        via: route.declared.via.clone(),
+        expect_seconds: route.declared.expect_seconds,
+        is_known: false,
+        last: None,
+        waiting_records: None,
+    }
+}
