@@ -22,6 +22,7 @@ mod backup;
 mod blobs;
 mod broker_sessions;
 mod brokers;
+mod bundles;
 mod captured;
 mod cells;
 mod cells_from_afar;
