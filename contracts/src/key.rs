@@ -45,6 +45,10 @@ pub enum Purpose {
     Acceptance,
     /// The index of a bundle, signed by the node that has packed it.
     Bundle,
+    /// A frame of durable messages in a bundle, signed by the node that holds them.
+    CarriedMessages,
+    /// The permission to deliver such messages, signed by the publisher's node.
+    MessagePass,
 }
 
 impl Purpose {
@@ -66,6 +70,8 @@ impl Purpose {
             Purpose::KeyRotation => b"wattle handover v1\0",
             Purpose::Acceptance => b"wattle acceptance v1\0",
             Purpose::Bundle => b"wattle bundle v1\0",
+            Purpose::CarriedMessages => b"wattle carried messages v1\0",
+            Purpose::MessagePass => b"wattle message pass v1\0",
         }
     }
 

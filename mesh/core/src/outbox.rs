@@ -23,7 +23,8 @@
 //! copy of a message.
 //!
 //! A message that is published in a transaction is a row of its database first ([`OutboxWriter`]),
-//! which a [`Relay`] copies into the outbox.
+//! which a [`Relay`] copies into the outbox. Messages for the other side of an air gap travel as
+//! [`Batch`]es, into a queue of the outbox there.
 //!
 //! This module does no I/O: the driver writes to disk, sends, and reports the outcome. A message
 //! counts as settled only once that is on disk ([`Outbox::settled`]), so the floor sent to a
@@ -32,12 +33,14 @@
 
 mod age;
 mod call;
+mod carried;
 mod copies;
 mod directory;
 mod epoch;
 mod handling;
 mod inbox;
 mod limits;
+mod parked;
 mod queue;
 mod reach;
 mod refused;
@@ -59,6 +62,11 @@ use wattle_contracts::trust::UnixMillis;
 
 pub use self::age::{AgeClock, BootTime, ClockNote, OutboxTime};
 pub use self::call::{CONTRACT, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, call_header};
+pub use self::carried::{
+    Batch, BatchError, CarriedMessage, Draft, Gap, Intake, IntakeProblem, OnBehalf, Origin,
+    PackRequest, Packing, Pass, Stream, StreamRow,
+};
+use self::carried::{Carried, QueueKey};
 pub use self::copies::Copies;
 pub use self::directory::SiteDirectory;
 pub use self::epoch::Epoch;
@@ -73,7 +81,7 @@ pub use self::router::{MessageRouter, PublishedFrom, SitePublishError};
 use self::sequence_map::SequenceMap;
 pub use self::space::{Full, PublishedThrough, is_within_share};
 use self::space::{Held, Space};
-pub use self::status::{GroupStatus, ParkedMessage};
+pub use self::status::{GapStatus, GroupStatus, ParkedMessage};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
 pub use self::transactional::{OutboxWriter, inbox_entry};
 use super::time::Time;
@@ -90,13 +98,14 @@ pub struct Outbox {
     space: Space,
     messages: SequenceMap<Held>,
     copies: Copies,
+    carried: Carried,
     /// The groups of the messages that are not on disk yet.
     writing: BTreeMap<u64, BTreeSet<Group>>,
-    queues: BTreeMap<Group, Queue>,
+    queues: BTreeMap<QueueKey, Queue>,
     /// The queues that have changed since their last step.
-    changed: BTreeSet<Group>,
+    changed: BTreeSet<QueueKey>,
     /// The times at which queues are due.
-    due: BTreeSet<(Time, Group)>,
+    due: BTreeSet<(Time, QueueKey)>,
     /// The time of the next step of all queues.
     next_check: Time,
 }
@@ -114,6 +123,8 @@ pub struct StoredMessage {
     pub taken: OutboxTime,
     /// The provider that accepted it, if that is known.
     pub through: Option<PublishedThrough>,
+    /// Its source, if it came in a bundle.
+    pub origin: Option<Origin>,
     /// The groups that have not settled it, with the last failure where it is parked.
     pub groups: Vec<(Group, Option<String>)>,
 }
@@ -148,6 +159,8 @@ pub enum Action {
         /// The node.
         node: NodeId,
     },
+    /// Store or delete a row.
+    Save(StreamRow),
 }
 
 /// Messages of one subject on their way to one node.
@@ -163,6 +176,8 @@ pub struct Sending {
     pub sequences: Vec<u64>,
     /// All messages of this group below this sequence are settled.
     pub floor: u64,
+    /// Their identity, if they came in a bundle.
+    pub on_behalf: Option<OnBehalf>,
 }
 
 /// The final result of a message for a group.
@@ -205,6 +220,7 @@ impl Outbox {
             space: Space::default(),
             messages: SequenceMap::default(),
             copies: Copies::default(),
+            carried: Carried::default(),
             writing: BTreeMap::new(),
             queues: BTreeMap::new(),
             changed: BTreeSet::new(),
@@ -212,7 +228,7 @@ impl Outbox {
             next_check: Time::ZERO,
         };
         for (group, known) in groups {
-            outbox.queues.insert(group, Queue::new(known));
+            outbox.queues.insert(QueueKey::own(group), Queue::new(known));
         }
         for message in stored {
             outbox.load(message);
@@ -224,16 +240,22 @@ impl Outbox {
     }
 
     fn load(&mut self, message: StoredMessage) {
-        let StoredMessage { sequence, subject, size, taken, through, groups } = message;
+        let StoredMessage { sequence, subject, size, taken, through, origin, groups } = message;
         self.next = self.next.max(sequence.saturating_add(1));
         let recipients = groups.iter().map(|(group, _)| group.clone()).collect();
-        let account = self.space.account(through.as_ref());
+        let account = match origin.filter(|_| !groups.is_empty()) {
+            Some(origin) => {
+                self.carried.origins.insert(sequence, origin);
+                self.space.carried_account(through.as_ref())
+            }
+            None => self.space.account(through.as_ref()),
+        };
         self.hold(sequence, (account, cost(&subject, size)), taken, &recipients);
         if !groups.is_empty() {
             self.copies.hold(sequence, through.and_then(|through| through.relayed));
         }
         for (group, parked) in groups {
-            let queue = self.queues.entry(group).or_default();
+            let queue = self.queues.entry(self.carried.key(&group, sequence)).or_default();
             match parked {
                 Some(why) => queue.park(sequence, subject.clone(), why),
                 None => queue.push(sequence, &subject, size, true),
@@ -258,7 +280,8 @@ impl Outbox {
         self.space.add(sequence, &held, groups);
         self.messages.insert(sequence, held);
         for group in groups {
-            self.queues.entry(group.clone()).or_default().hold(account, sequence);
+            let key = self.carried.key(group, sequence);
+            self.queues.entry(key).or_default().hold(account, sequence);
         }
     }
 
@@ -297,7 +320,7 @@ impl Outbox {
         self.next += 1;
         self.hold(sequence, (account, cost(subject, size)), time, &groups);
         for group in &groups {
-            if let Some(queue) = self.queues.get_mut(group) {
+            if let Some(queue) = self.queues.get_mut(&self.carried.key(group, sequence)) {
                 queue.push(sequence, subject, size, false);
             }
         }
@@ -311,14 +334,15 @@ impl Outbox {
             self.copies.release(sequence, false);
         }
         for group in self.writing.remove(&sequence).unwrap_or_default() {
-            let Some(queue) = self.queues.get_mut(&group) else { continue };
+            let key = self.carried.key(&group, sequence);
+            let Some(queue) = self.queues.get_mut(&key) else { continue };
             if on_disk {
                 queue.written(sequence);
             } else {
                 queue.forget(sequence, self.next);
                 self.release(sequence, &group);
             }
-            self.changed.insert(group);
+            self.changed.insert(key);
         }
     }
 
@@ -332,18 +356,20 @@ impl Outbox {
         actions: &mut Vec<Action>,
     ) {
         self.next_check = now.plus(EXPIRY_CHECK_INTERVAL);
+        self.find_gaps(reach, actions);
         self.expire(time, actions);
         self.changed.clear();
         self.due.clear();
-        for (group, queue) in &mut self.queues {
+        for (QueueKey { group, .. }, queue) in &mut self.queues {
             // The delay lets an operator replace a site's last node without losing its messages.
             let vacated = group.site.as_ref().and_then(|site| reach.vacated(site));
             queue.set_vacated(vacated.is_some());
             if vacated.is_some_and(|since| time.since(since) > self.config.max_age) {
                 queue.expire(group, |_, _| true, actions);
             }
-            queue.send(now, group, &self.config, self.next, reach, actions);
-            self.due.extend(queue.wake_at(now, &self.config).map(|at| (at, group.clone())));
+        }
+        for key in self.queues.keys().cloned().collect::<Vec<_>>() {
+            self.send_queue(now, key, reach, actions);
         }
     }
 
@@ -360,23 +386,25 @@ impl Outbox {
             return self.step(now, time, reach, actions);
         }
         while self.due.first().is_some_and(|(at, _)| *at <= now) {
-            self.changed.extend(self.due.pop_first().map(|(_, group)| group));
+            self.changed.extend(self.due.pop_first().map(|(_, key)| key));
         }
-        for group in std::mem::take(&mut self.changed) {
-            let Some(queue) = self.queues.get_mut(&group) else { continue };
-            queue.send(now, &group, &self.config, self.next, reach, actions);
-            self.due.extend(queue.wake_at(now, &self.config).map(|at| (at, group)));
+        for key in std::mem::take(&mut self.changed) {
+            self.send_queue(now, key, reach, actions);
         }
     }
 
-    /// Expires the messages that are too old.
+    /// Expires the messages that are too old. Those that cross an air gap have no default limit.
     pub fn expire(&mut self, time: OutboxTime, actions: &mut Vec<Action>) {
-        let is_old = |account: u32, sequence: u64| {
-            let taken = self.messages.get(sequence).map_or(time, |held| held.taken);
-            time.since(taken) > self.space.limits(account).max_age(self.config.max_age)
-        };
-        for (group, queue) in &mut self.queues {
-            queue.expire(group, is_old, actions);
+        for (key, queue) in &mut self.queues {
+            let crosses = self.carried.crossings.contains_key(key);
+            let default = if crosses { Duration::MAX } else { self.config.max_age };
+            let is_old = |account: u32, sequence: u64| {
+                let taken = self.messages.get(sequence).map_or(time, |held| held.taken);
+                time.since(taken) > self.space.limits(account).max_age(default)
+            };
+            let mut expired = Vec::new();
+            queue.expire(&key.group, is_old, &mut expired);
+            self.carried.drop_unconfirmed(key, expired, actions);
         }
     }
 
@@ -389,15 +417,18 @@ impl Outbox {
         random: &mut impl Rng,
         actions: &mut Vec<Action>,
     ) {
-        if let Some(queue) = self.queues.get_mut(&sending.group) {
+        let origin = sending.on_behalf.as_ref().map(|on_behalf| on_behalf.publisher);
+        let key = QueueKey { group: sending.group.clone(), origin };
+        if let Some(queue) = self.queues.get_mut(&key) {
             queue.outcome(now, sending, outcome, &self.config, random, actions);
-            self.changed.insert(sending.group.clone());
+            self.changed.insert(key);
         }
     }
 
     /// Reports that an [`Action::Settle`] has reached the disk.
     pub fn settled(&mut self, group: &Group, sequence: u64, how: Settled) {
-        let Some(queue) = self.queues.get_mut(group) else { return };
+        let key = self.carried.key(group, sequence);
+        let Some(queue) = self.queues.get_mut(&key) else { return };
         let is_parked = matches!(how, Settled::Parked(_));
         // A long queue expires in batches, and the next one need not wait.
         if how == Settled::Expired {
@@ -407,69 +438,12 @@ impl Outbox {
         if !is_parked {
             self.release(sequence, group);
         }
-        self.changed.insert(group.clone());
-    }
-
-    /// Requeues each message that is parked for `group`, with a new sequence and a full lifetime.
-    /// Returns the old and new sequences, for the driver to store and then pass to
-    /// [`Outbox::unparked`]. Meanwhile the messages don't count as parked, so no other operation
-    /// takes them.
-    pub fn unpark(&mut self, time: OutboxTime, group: &Group) -> Vec<(u64, u64)> {
-        let parked = self.take_parked(group);
-        let mut moved = Vec::new();
-        for old in parked {
-            let subject = self.queues.get(group).and_then(|queue| queue.leaving_subject(old));
-            let (Some(held), Some(subject)) = (self.messages.get(old), subject) else { continue };
-            let body = u64::from(held.size).saturating_sub(cost(&subject, 0));
-            let body = usize::try_from(body).unwrap_or(usize::MAX);
-            self.copies.hold(self.next, self.copies.id_of(old));
-            moved.push((
-                old,
-                self.accept(time, held.account, &subject, body, [group.clone()].into()),
-            ));
-        }
-        moved
-    }
-
-    /// Reports whether the new sequences of [`Outbox::unpark`] have replaced the old ones on disk.
-    pub fn unparked(&mut self, group: &Group, moved: &[(u64, u64)], on_disk: bool) {
-        for (old, new) in moved {
-            self.written(*new, on_disk);
-            self.left(group, *old, on_disk);
-        }
-    }
-
-    /// Takes the messages that are parked for `group`, for the driver to delete and then pass to
-    /// [`Outbox::dropped`]. Meanwhile they don't count as parked, so no other operation takes them.
-    pub fn take_parked(&mut self, group: &Group) -> Vec<u64> {
-        self.queues.get_mut(group).map(Queue::take_parked).unwrap_or_default()
-    }
-
-    /// Reports whether the messages from [`Outbox::take_parked`] were deleted from the disk. If
-    /// not, they are parked again.
-    pub fn dropped(&mut self, group: &Group, sequences: &[u64], on_disk: bool) {
-        for sequence in sequences {
-            self.left(group, *sequence, on_disk);
-        }
-    }
-
-    /// Stops the delivery of all messages that wait for `group`, and returns their sequences. The
-    /// driver records them as [`Settled::Handled`], then calls [`Outbox::settled`] for each. A
-    /// message that is in flight may still reach its handler, but is not sent again.
-    pub fn drop_waiting(&mut self, group: &Group) -> Vec<u64> {
-        self.queues.get_mut(group).map(Queue::drop_waiting).unwrap_or_default()
-    }
-
-    fn left(&mut self, group: &Group, sequence: u64, on_disk: bool) {
-        let gone = self.queues.get_mut(group).is_some_and(|queue| queue.left(sequence, on_disk));
-        if gone {
-            self.release(sequence, group);
-        }
+        self.changed.insert(key);
     }
 
     /// The next time at which [`Outbox::step`] may have work without any input.
     pub fn wake_at(&self, now: Time) -> Time {
-        let changed = self.changed.iter().filter_map(|group| self.queues.get(group));
+        let changed = self.changed.iter().filter_map(|key| self.queues.get(key));
         let changed = changed.filter_map(|queue| queue.wake_at(now, &self.config));
         let due = self.due.iter().map(|(at, _)| *at).find(|at| *at > now);
         let check = Some(self.next_check).filter(|at| *at > now);
@@ -491,20 +465,24 @@ impl Outbox {
 
     /// The queues of `group`: its own, and those of its instances.
     pub fn queues_of(&self, group: &Group) -> Vec<Group> {
-        let from = self.queues.range(group..).map(|(queue, _)| queue);
-        from.take_while(|queue| group.includes(queue)).cloned().collect()
+        let from = self.queues.range(QueueKey::own(group.clone())..).map(|(key, _)| &key.group);
+        let mut all: Vec<Group> = from.take_while(|queue| group.includes(queue)).cloned().collect();
+        all.dedup();
+        all
     }
 
     /// Releases a message for one group, and drops it after the last group.
     fn release(&mut self, sequence: u64, group: &Group) {
         let Some(held) = self.messages.get_mut(sequence) else { return };
-        if !self.queues.get_mut(group).is_some_and(|queue| queue.release(held.account, sequence)) {
+        let queue = self.queues.get_mut(&self.carried.key(group, sequence));
+        if !queue.is_some_and(|queue| queue.release(held.account, sequence)) {
             return;
         }
         held.queues = held.queues.saturating_sub(1);
         self.space.remove(sequence, held, group);
         if held.queues == 0 {
             self.messages.remove(sequence);
+            self.carried.origins.remove(sequence);
             self.copies.release(sequence, true);
         }
     }

@@ -49,8 +49,8 @@ pub use error::{FetchError, MeshError, PutError, SayError, StoreError};
 pub use libp2p::Multiaddr;
 pub use mesh::Mesh;
 pub use messages::{
-    DeliveredMessage, KeptMessage, MeshPublishError, MessageCounts, MessageHandler, MessageStore,
-    Messenger, NotTaken, StoredMessages,
+    CarryError, DeliveredMessage, KeptMessage, MeshPublishError, MessageCounts, MessageHandler,
+    MessageStore, Messenger, NotTaken, StoredMessages, TakenMessages,
 };
 pub use metrics::{MetricsSnapshot, OutcomesSnapshot};
 pub use rate_limiter::rate_limit_prefix;

@@ -5,6 +5,7 @@
 //! Every queue is bounded, and a caller that finds one full gets an error.
 
 mod age;
+mod carried;
 mod changes;
 mod counts;
 mod drain;
@@ -36,6 +37,7 @@ use wattle_mesh_core::outbox::{
 };
 use wattle_mesh_core::time::Time;
 
+pub use self::carried::{CarryError, TakenMessages};
 pub use self::counts::MessageCounts;
 use self::counts::{Counters, one_more};
 use self::drain::DeliveryTracker;
@@ -139,7 +141,8 @@ impl Messenger {
             message.through = subscriptions.limits_for(through, &message.subject, groups, &config);
             message
         });
-        let outbox = Outbox::new(config.clone(), next, messages, stored.groups);
+        let mut outbox = Outbox::new(config.clone(), next, messages, stored.groups);
+        outbox.load_streams(stored.streams);
         failure.map_or(Ok(()), Err)?;
         let ages = AgeClock::resume(stored.clock.as_ref(), newest, age::machine_time());
         let mut inbox = Inbox::default();

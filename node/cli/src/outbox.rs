@@ -11,8 +11,8 @@ use serde::Serialize;
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_node_api::{
-    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, OutboxChange, OutboxChangeRequest, OutboxGroup,
-    OutboxReply, PARKED_QUESTION, ParkedChange, ParkedQuery, ParkedReply,
+    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, OutboxChange, OutboxChangeRequest, OutboxGap,
+    OutboxGroup, OutboxReply, PARKED_QUESTION, ParkedChange, ParkedQuery, ParkedReply,
 };
 
 use self::holders::{OutboxHolders, OutboxScope, UnansweredHolder};
@@ -237,7 +237,13 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
                 group.expired.to_string(),
                 name,
                 cell,
-                group.node.map_or("-".into(), |node| holders.names.short(node)),
+                match &group.bundle {
+                    Some(OutboxGap { cell, arrived: 0 }) => format!("{cell}, by bundle"),
+                    Some(OutboxGap { cell, arrived }) => {
+                        format!("{cell}, by bundle ({arrived} arrived)")
+                    }
+                    None => group.node.map_or("-".into(), |node| holders.names.short(node)),
+                },
                 group.problem.clone().unwrap_or("-".into()),
             ]
         }));

@@ -29,7 +29,7 @@ use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
 use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
-use crate::bundles::{Bundles, Cargo, Files};
+use crate::bundles::{Bundles, Cargo, Files, MessageCargo};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
 use crate::data_access::{DataAccess, Uploads};
 use crate::deploy::Deployer;
@@ -258,7 +258,7 @@ impl Node {
         // In the order of their importance.
         let cargo: Vec<Arc<dyn Cargo>> = vec![
             // secrets
-            // messages
+            Arc::new(MessageCargo::new(state.clone())),
             // each-side stores
             // store copies
             // audit

@@ -11,8 +11,8 @@ use wattle_contracts::message::Group;
 use wattle_mesh_core::outbox::{GroupStatus, ParkedMessage};
 use wattle_mesh_net::{BodyStream, Messenger};
 use wattle_node_api::{
-    MAX_LISTED_PARKED, OutboxChange, OutboxChangeRequest, OutboxGroup, OutboxReply, ParkedChange,
-    ParkedInfo, ParkedQuery, ParkedReply,
+    MAX_LISTED_PARKED, OutboxChange, OutboxChangeRequest, OutboxGap, OutboxGroup, OutboxReply,
+    ParkedChange, ParkedInfo, ParkedQuery, ParkedReply,
 };
 use wattle_node_storage::audit::Audit;
 
@@ -130,6 +130,7 @@ fn outbox_group(status: GroupStatus) -> OutboxGroup {
         expired: status.expired,
         node: status.node,
         problem: status.problem,
+        bundle: status.gap.map(|gap| OutboxGap { cell: gap.cell, arrived: gap.arrived as u64 }),
     }
 }
 

@@ -202,6 +202,8 @@ impl Machine {
             match action {
                 Action::Deliver(sending) => self.deliver(sending, cx),
                 Action::Settle { group, sequence, how } => settled.push((group, sequence, how)),
+                // Only a node that reports air gaps has such rows.
+                Action::Save(_) => {}
                 Action::Assign { group, node } => {
                     let ops = vec![Op::Assign(group, node)];
                     cx.out.push(Effect::Write { ops, then: Then::Nothing });

@@ -248,7 +248,8 @@ impl DiskContents {
             Op::Keep { sequence, subject, size, taken, through, groups } => {
                 self.next = self.next.max(sequence + 1);
                 let groups = groups.into_iter().map(|group| (group, None)).collect();
-                let message = StoredMessage { sequence, subject, size, taken, through, groups };
+                let message =
+                    StoredMessage { sequence, subject, size, taken, through, origin: None, groups };
                 self.messages.insert(sequence, message);
             }
             Op::Settle(group, sequence, how) => self.settle(&group, sequence, &how),

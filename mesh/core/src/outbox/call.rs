@@ -40,18 +40,23 @@ pub fn call_header(
 
 impl Sending {
     /// Builds the delivery of these messages from the node `publisher`, whose original id is
-    /// `first`.
+    /// `first`. Messages that came in a bundle keep the id and the sequences of their own publisher.
     pub fn delivery(
         &self,
         publisher: NodeId,
         first: NodeId,
-        messages: Vec<(u64, Vec<u8>)>,
+        mut messages: Vec<(u64, Vec<u8>)>,
     ) -> Delivery {
+        let (mut first, mut floor) = (first, self.floor);
+        if let Some(origin) = &self.on_behalf {
+            (first, floor) = (origin.publisher, origin.floor);
+            messages.iter_mut().zip(&origin.sequences).for_each(|(one, theirs)| one.0 = *theirs);
+        }
         Delivery {
             publisher,
             first: Some(first).filter(|first| *first != publisher),
             group: self.group.clone(),
-            floor: self.floor,
+            floor,
             subject: self.subject.clone(),
             messages,
             proof: None,

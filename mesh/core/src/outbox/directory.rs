@@ -61,9 +61,11 @@ impl SiteDirectory {
         std::mem::take(&mut self.is_changed).then(|| wire::encode(self).ok()).flatten()
     }
 
-    /// Whether it is needed: an app has per-site parts, or had some.
+    /// Whether it is needed: the mesh has offline sites or an app with per-site parts, or had some.
     pub fn is_needed(&self, subscriptions: &Subscriptions) -> bool {
-        subscriptions.has_sites() || !self.nodes.is_empty()
+        subscriptions.has_sites()
+            || !subscriptions.offline_sites().is_empty()
+            || !self.nodes.is_empty()
     }
 
     /// Records a member's own statements.
@@ -106,6 +108,11 @@ impl SiteDirectory {
     /// The last known labels of a member.
     pub fn labels(&self, id: NodeId) -> Option<&Labels> {
         self.nodes.get(&id).map(|node| &node.labels)
+    }
+
+    /// The labels of all members.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Labels> {
+        self.nodes.values().map(|node| &node.labels)
     }
 
     /// The members at `site`, with their labels.

@@ -253,7 +253,13 @@ impl Queue {
         lane.failures
     }
 
-    fn settle(&mut self, group: &Group, sequence: u64, how: Settled, actions: &mut Vec<Action>) {
+    pub(super) fn settle(
+        &mut self,
+        group: &Group,
+        sequence: u64,
+        how: Settled,
+        actions: &mut Vec<Action>,
+    ) {
         if self.begin_settling(sequence) {
             actions.push(Action::Settle { group: group.clone(), sequence, how });
         }
@@ -344,6 +350,19 @@ impl Queue {
         self.entries.keys()
     }
 
+    /// The sequence, subject and size of the messages to be delivered, up to the first that is not on disk yet.
+    pub(super) fn waiting_from(&self, from: u64) -> impl Iterator<Item = (u64, &Subject, usize)> {
+        let stored =
+            self.entries.iter_from(from).take_while(|(_, one)| one.state != State::Writing);
+        let waiting = stored.filter(|(_, entry)| entry.state != State::Settling);
+        waiting.map(|(sequence, entry)| (sequence, &entry.subject, entry.size as usize))
+    }
+
+    /// Sets the node that has handled the earlier messages.
+    pub(super) fn assign(&mut self, node: NodeId) {
+        (self.node, self.away, self.refused) = (Some(node), None, None);
+    }
+
     /// The size of the unsettled messages, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
@@ -351,6 +370,10 @@ impl Queue {
 
     pub(super) fn set_vacated(&mut self, is_vacated: bool) {
         self.is_vacated = is_vacated;
+    }
+
+    pub(super) fn is_vacated(&self) -> bool {
+        self.is_vacated
     }
 
     pub(super) fn expired(&self) -> u64 {

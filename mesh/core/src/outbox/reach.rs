@@ -5,7 +5,7 @@ use std::time::Duration;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::message::{Group, GroupSite};
 
-use super::OutboxTime;
+use super::{Gap, OutboxTime};
 
 /// The nodes that are currently reachable.
 pub trait Reach {
@@ -15,6 +15,10 @@ pub trait Reach {
     fn serving(&self, group: &Group) -> Vec<NodeId>;
     /// The time at which `site` lost its last member, if it has none.
     fn vacated(&self, site: &GroupSite) -> Option<OutboxTime>;
+    /// The air gap to the subscriber of a group: see [`MessageRouter::gap`](super::MessageRouter::gap).
+    fn gap(&self, _: &Group) -> Option<Gap> {
+        None
+    }
 }
 
 /// Another node that might receive messages.

@@ -81,6 +81,13 @@ impl<T> SequenceMap<T> {
         self.chunks.values().flatten().map(|(key, value)| (*key, value))
     }
 
+    /// The entries from the key `from` on.
+    pub(super) fn iter_from(&self, from: u64) -> impl Iterator<Item = (u64, &T)> {
+        let first = self.chunks.range(..=from).next_back().map_or(0, |(bound, _)| *bound);
+        let all = self.chunks.range(first..).flat_map(|(_, chunk)| chunk);
+        all.map(|(key, value)| (*key, value)).skip_while(move |(key, _)| *key < from)
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = u64> {
         self.iter().map(|(key, _)| key)
     }

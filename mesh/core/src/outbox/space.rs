@@ -5,6 +5,7 @@
 //! takes its messages leaves room for the others, however many apps there are.
 //!
 //! A provider that sets the size of its queue has that space to itself, and does not count here.
+//! So does one whose messages cross an air gap, since they wait for weeks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -83,6 +84,16 @@ struct Account {
     limits: QueueLimits,
     total: Usage,
     apps: BTreeMap<AppName, Usage>,
+    /// Whether they came in bundles.
+    is_carried: bool,
+    /// Whether some are in a queue that crosses an air gap.
+    is_crossing: bool,
+}
+
+impl Account {
+    fn has_own_space(&self) -> bool {
+        self.limits.has_own_space() || self.is_carried || self.is_crossing
+    }
 }
 
 /// The space in use.
@@ -97,8 +108,19 @@ pub(super) struct Space {
 impl Space {
     /// Finds or opens the account of a provider, and sets its limits.
     pub(super) fn account(&mut self, through: Option<&PublishedThrough>) -> u32 {
+        self.open(through, false)
+    }
+
+    /// Like [`Space::account`], for the provider's messages that came in bundles.
+    pub(super) fn carried_account(&mut self, through: Option<&PublishedThrough>) -> u32 {
+        self.open(through, true)
+    }
+
+    fn open(&mut self, through: Option<&PublishedThrough>, is_carried: bool) -> u32 {
         let provider = through.map(|through| &through.provider);
-        let own = self.accounts.iter().position(|account| account.provider.as_ref() == provider);
+        let is_own =
+            |one: &Account| one.provider.as_ref() == provider && one.is_carried == is_carried;
+        let own = self.accounts.iter().position(is_own);
         let unused = || self.accounts.iter().position(|account| account.total.messages == 0);
         let index = own.or_else(unused).unwrap_or(self.accounts.len());
         if index == self.accounts.len() {
@@ -106,9 +128,25 @@ impl Space {
         }
         if let Some(account) = self.accounts.get_mut(index) {
             account.provider = provider.cloned();
+            account.is_carried = is_carried;
+            account.is_crossing &= own.is_some();
             account.limits = through.map(|through| through.limits).unwrap_or_default();
         }
         u32::try_from(index).unwrap_or(u32::MAX)
+    }
+
+    /// Sets the accounts with messages that cross an air gap.
+    pub(super) fn set_crossing(&mut self, crossing: impl Iterator<Item = u32>) {
+        let crossing: BTreeSet<u32> = crossing.collect();
+        (0..)
+            .zip(&mut self.accounts)
+            .for_each(|(at, one)| one.is_crossing = crossing.contains(&at));
+    }
+
+    /// The provider of an account, with its limits.
+    pub(super) fn through(&self, account: u32) -> Option<PublishedThrough> {
+        let Account { provider, limits, .. } = self.accounts.get(account as usize)?;
+        Some(PublishedThrough { provider: provider.clone()?, limits: *limits, relayed: None })
     }
 
     pub(super) fn limits(&self, account: u32) -> QueueLimits {
@@ -164,7 +202,7 @@ impl Space {
 
     /// The sum of `usage` over the accounts in the space that all apps share.
     fn common(&self, usage: impl Fn(&Account) -> Option<Usage>) -> Usage {
-        let common = self.accounts.iter().filter(|account| !account.limits.has_own_space());
+        let common = self.accounts.iter().filter(|account| !account.has_own_space());
         common.filter_map(usage).fold(Usage::default(), Usage::plus)
     }
 }
@@ -188,8 +226,7 @@ impl Outbox {
         groups: &BTreeSet<Group>,
     ) -> Result<(), Full> {
         let Config { max_messages, max_bytes, .. } = self.config;
-        let own =
-            self.space.accounts.get(account as usize).filter(|own| own.limits.has_own_space());
+        let own = self.space.accounts.get(account as usize).filter(|own| own.has_own_space());
         let limits = own.map(|own| own.limits).unwrap_or_default();
         let max_messages = limits.max_messages.map_or(max_messages, |most| most as usize);
         let max_bytes = limits.max_bytes.unwrap_or(max_bytes);
@@ -226,11 +263,11 @@ impl Outbox {
     fn longest_queue(&self, app: Option<&AppName>, own: Option<u32>) -> Option<(Group, usize)> {
         let counts = |account| match own {
             Some(own) => account == own,
-            None => !self.space.limits(account).has_own_space(),
+            None => !self.space.accounts.get(account as usize).is_some_and(Account::has_own_space),
         };
         let queues =
-            self.queues.iter().filter(|(group, _)| app.is_none_or(|app| group.app == *app));
-        let sizes = queues.map(|(group, queue)| (group, queue.held(counts)));
+            self.queues.iter().filter(|(key, _)| app.is_none_or(|app| key.group.app == *app));
+        let sizes = queues.map(|(key, queue)| (&key.group, queue.held(counts)));
         let longest = sizes.filter(|(_, count)| *count > 0).max_by_key(|(_, count)| *count);
         longest.map(|(group, count)| (group.clone(), count))
     }

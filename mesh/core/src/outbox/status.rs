@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
-use wattle_contracts::id::{NodeId, Subject};
+use wattle_contracts::id::{CellName, NodeId, Subject};
 use wattle_contracts::message::Group;
+use wattle_contracts::quantity::format_millis;
 
-use super::{Outbox, OutboxTime};
+use super::{Gap, Outbox, OutboxTime, Queue, QueueKey};
+
+/// The assumed time between two bundles, if a site declares none.
+const DEFAULT_TRIP: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The status of one group's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +30,37 @@ pub struct GroupStatus {
     pub node: Option<NodeId>,
     /// The latest error, while it persists.
     pub problem: Option<String>,
+    /// The air gap, if they wait for a bundle.
+    pub gap: Option<GapStatus>,
+}
+
+/// The progress of messages that cross an air gap.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GapStatus {
+    /// The cell that takes the bundles.
+    pub cell: CellName,
+    /// Number of waiting messages that it has taken, and not confirmed as handled.
+    pub arrived: usize,
+}
+
+impl GroupStatus {
+    /// Adds the queue of another publisher.
+    fn add(&mut self, other: Self) {
+        if self.waiting == 0 {
+            self.node = other.node.or(self.node);
+        }
+        self.waiting += other.waiting;
+        self.bytes += other.bytes;
+        self.oldest = self.oldest.max(other.oldest);
+        self.parked += other.parked;
+        self.expired += other.expired;
+        self.problem = self.problem.take().or(other.problem);
+        match (&mut self.gap, other.gap) {
+            (Some(own), Some(other)) => own.arrived += other.arrived,
+            (own @ None, other) => *own = other,
+            (Some(_), None) => {}
+        }
+    }
 }
 
 /// A message whose handler failed too often.
@@ -46,26 +81,59 @@ pub struct ParkedMessage {
 impl Outbox {
     /// The status of each group. Groups that never had a waiting message are left out.
     pub fn status(&self, time: OutboxTime) -> Vec<GroupStatus> {
-        let one = |(group, queue): (&Group, &super::Queue)| {
-            let held = |sequence: u64| self.messages.get(sequence);
-            let oldest = queue.sequences().next().and_then(held);
-            GroupStatus {
-                group: group.clone(),
-                waiting: queue.len(),
-                bytes: queue.bytes(),
-                oldest: oldest.map(|held| time.since(held.taken)),
-                parked: queue.parked_count(),
-                expired: queue.expired(),
-                node: queue.node(),
-                problem: queue.problem().filter(|_| queue.len() > 0).map(Into::into),
+        let mut all: Vec<GroupStatus> = Vec::new();
+        for (key, queue) in &self.queues {
+            let status = self.queue_status(key, queue, time);
+            match all.last_mut().filter(|last| last.group == key.group) {
+                Some(last) => last.add(status),
+                None => all.push(status),
             }
+        }
+        all
+    }
+
+    fn queue_status(&self, key: &QueueKey, queue: &Queue, time: OutboxTime) -> GroupStatus {
+        let oldest = queue.sequences().next().and_then(|sequence| self.messages.get(sequence));
+        let gap = self.carried.gaps.get(key);
+        let arrived = self.carried.crossings.get(key).map_or(0, |crossing| crossing.arrived);
+        let problem = match gap {
+            Some(gap) if !queue.is_vacated() => self.short_keep(queue, gap),
+            _ => queue.problem().map(Into::into),
         };
-        self.queues.iter().map(one).collect()
+        GroupStatus {
+            group: key.group.clone(),
+            waiting: queue.len(),
+            bytes: queue.bytes(),
+            oldest: oldest.map(|held| time.since(held.taken)),
+            parked: queue.parked_count(),
+            expired: queue.expired(),
+            node: queue.node().filter(|_| gap.is_none()),
+            problem: problem.filter(|_| queue.len() > 0),
+            gap: gap.map(|gap| GapStatus {
+                cell: gap.peer.clone(),
+                arrived: queue.sequences().take_while(|sequence| *sequence <= arrived).count(),
+            }),
+        }
+    }
+
+    /// The warning about a `keep` that may end before the next bundle.
+    fn short_keep(&self, queue: &Queue, gap: &Gap) -> Option<String> {
+        let providers = queue.accounts().filter_map(|account| self.space.through(account));
+        let kept = providers.map(|one| (one.limits.max_age(Duration::MAX), one.provider));
+        let (keep, provider) = kept.min()?;
+        let millis = u64::try_from(keep.as_millis()).ok()?;
+        (keep < gap.expect.unwrap_or(DEFAULT_TRIP)).then(|| {
+            format!(
+                "they expire after {}, which may be before the next bundle: raise or remove `keep` \
+                 of `{provider}`",
+                format_millis(millis)
+            )
+        })
     }
 
     /// The parked messages, by group.
     pub fn parked(&self, time: OutboxTime) -> impl Iterator<Item = ParkedMessage> {
-        self.queues.iter().flat_map(move |(group, queue)| {
+        self.queues.iter().flat_map(move |(QueueKey { group, .. }, queue)| {
             queue.parked().filter_map(move |(sequence, subject, why)| {
                 Some(ParkedMessage {
                     group: group.clone(),

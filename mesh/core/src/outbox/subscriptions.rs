@@ -5,10 +5,13 @@ mod versions;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{AppName, ComponentId, LabelSelector, Subject, SubjectPattern};
+use wattle_contracts::id::{
+    AppName, CellName, ComponentId, LabelSelector, LocalName, Subject, SubjectPattern,
+};
 use wattle_contracts::message::Group;
 use wattle_contracts::record::{
-    App, BridgeDirection, BridgeSpec, ProviderKind, QueueLimits, Record, UpdateVerdicts,
+    App, BridgeDirection, BridgeSpec, OfflineSite, ProviderKind, QueueLimits, Record,
+    UpdateVerdicts,
 };
 
 use self::versions::VersionedSubscriptions;
@@ -28,6 +31,9 @@ pub struct Subscriptions {
     inward: BTreeMap<ComponentId, Vec<SubjectPattern>>,
     /// The components, providers and outlets that have an instance at each site.
     per_site: BTreeMap<ComponentId, SiteRule>,
+    /// The eligible nodes of each component and outlet, if the mesh has offline sites.
+    placements: BTreeMap<ComponentId, LabelSelector>,
+    offline: BTreeMap<CellName, OfflineSite>,
     /// The messaging providers, with the mesh's subjects that may be published through them.
     providers: BTreeMap<ComponentId, (Vec<SubjectPattern>, QueueLimits)>,
     /// All components of the apps, which report the version that they run.
@@ -79,12 +85,23 @@ pub enum MessageOrigin {
     },
 }
 
+/// The components and outlets of `app`, each with its `per` and its `on`.
+fn handlers(app: &App) -> impl Iterator<Item = (LocalName, &Option<String>, &LabelSelector)> {
+    let components = app.components.iter();
+    let components = components.map(|(name, spec)| (name.clone(), &spec.per, &spec.on));
+    let outlets = app.outlets().filter_map(|(name, outlet)| {
+        let spec = app.providers.get(outlet.provider)?;
+        Some((name, &spec.per, &spec.on))
+    });
+    components.chain(outlets)
+}
+
 impl Subscriptions {
     /// The subscriptions of the apps that `records` declare, or of their previous versions after a rollback.
     pub fn declared<'a, I: Iterator<Item = &'a Record>>(records: impl Fn() -> I) -> Self {
         let verdicts: LazyCell<Vec<_>, _> =
             LazyCell::new(|| records().filter_map(UpdateVerdicts::of).collect());
-        Self::new(records().filter_map(Record::app).map(|app| {
+        let apps = records().filter_map(Record::app).map(|app| {
             let update = app.update.as_deref().filter(|update| update.sites.is_none());
             let Some(update) = update else { return app };
             let previous = &*update.previous;
@@ -96,7 +113,19 @@ impl Subscriptions {
                 matches!(Outcome::of(update, verdicts), Outcome::WentBack(_))
             };
             if !is_same && is_rolled_back() { previous } else { app }
-        }))
+        });
+        let offline = records().filter_map(OfflineSite::of).collect();
+        Self::with_offline_sites(&apps.collect::<Vec<_>>(), offline)
+    }
+
+    /// The subscriptions of `apps`, in a mesh with these `offline` sites.
+    pub fn with_offline_sites(apps: &[&App], offline: BTreeMap<CellName, OfflineSite>) -> Self {
+        let mut placements = BTreeMap::new();
+        for app in apps.iter().filter(|_| !offline.is_empty()) {
+            let id = |name| ComponentId::new(app.name.clone(), name);
+            placements.extend(handlers(app).map(|(name, _, on)| (id(name), on.clone())));
+        }
+        Self { placements, offline, ..Self::new(apps.iter().copied()) }
     }
 
     /// The subscriptions of `apps`.
@@ -130,13 +159,7 @@ impl Subscriptions {
     }
 
     fn insert_sites(&mut self, app: &App) {
-        let components = app.components.iter();
-        let components = components.map(|(name, spec)| (name.clone(), &spec.per, &spec.on));
-        let outlets = app.outlets().filter_map(|(name, outlet)| {
-            let spec = app.providers.get(outlet.provider)?;
-            Some((name, &spec.per, &spec.on))
-        });
-        for (name, per, on) in components.chain(outlets) {
+        for (name, per, on) in handlers(app) {
             let Some(label) = per.clone() else { continue };
             let rule = SiteRule { label, on: on.clone() };
             self.per_site.insert(ComponentId::new(app.name.clone(), name), rule);
@@ -230,6 +253,22 @@ impl Subscriptions {
     /// Whether any component or broker has an instance at each site.
     pub fn has_sites(&self) -> bool {
         !self.per_site.is_empty()
+    }
+
+    /// The declared offline sites.
+    pub fn offline_sites(&self) -> &BTreeMap<CellName, OfflineSite> {
+        &self.offline
+    }
+
+    /// The nodes that may run the subscriber of `group`, in the declared version or else in another one.
+    pub(super) fn placement(&self, group: &Group) -> Option<&LabelSelector> {
+        let declared = self.component(group).and_then(|id| self.placements.get(id));
+        declared.or_else(|| {
+            self.versions_of(&group.app).find_map(|(_, version)| {
+                let rule = version.site_rule(group).map(|rule| &rule.on);
+                rule.or_else(|| self.placements.get(version.component(group)?))
+            })
+        })
     }
 
     /// The label that defines the sites of a component or outlet, unless it is shared.

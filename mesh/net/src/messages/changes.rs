@@ -9,7 +9,7 @@ use super::Messenger;
 use crate::StoreError;
 
 /// Maximum number of dropped messages in one write, for which other writes have to wait.
-const DROP_BATCH: usize = 1024;
+pub(super) const DROP_BATCH: usize = 1024;
 
 /// Maximum time that a caller waits for dropped messages to be deleted from disk.
 const DROP_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use wattle_contracts::id::{ComponentId, NodeId, Subject, SubjectPattern};
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_mesh_core::outbox::{
-    MessageRouter, OutboxTime, PublishedFrom, Reach, SiteDirectory, Subscriptions,
+    Gap, MessageRouter, OutboxTime, PublishedFrom, Reach, SiteDirectory, Subscriptions,
 };
 
 use super::{MeshPublishError, MessageHandler, Messenger};
@@ -87,5 +87,9 @@ impl Reach for ReachNow {
 
     fn vacated(&self, site: &GroupSite) -> Option<OutboxTime> {
         self.sites.vacated(site)
+    }
+
+    fn gap(&self, group: &Group) -> Option<Gap> {
+        self.router().gap(group)
     }
 }

@@ -11,7 +11,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Receipt};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Conditions, Handling, Inbox, Next, check_delivery, is_from_publisher, is_passed_on,
+    Conditions, Handling, Inbox, Next, Pass, check_delivery, is_from_publisher, is_passed_on,
 };
 
 use super::counts::one_more;
@@ -48,12 +48,13 @@ impl Messenger {
         payload: &[u8],
     ) -> Result<Bytes, CallError> {
         let malformed = |error| CallError::new(ErrorKind::Internal, format!("{error}"));
-        let delivery: Delivery = wire::decode(payload).map_err(malformed)?;
+        let (delivery, rest): (Delivery, _) = wire::decode_first(payload).map_err(malformed)?;
+        let pass = (!rest.is_empty()).then(|| wire::decode(rest)).transpose().map_err(malformed)?;
         if !is_from_publisher(&delivery, from, header, || delivery.is_signed_for(self.me())) {
             return Err(self.refuse_forged(from, delivery.publisher));
         }
         let signed = delivery.proof;
-        let reply = self.reply_to(header, delivery).await;
+        let reply = self.reply_to(header, delivery, pass).await;
         let receipt = match signed.filter(|_| is_passed_on(header)) {
             Some(signed) => Receipt::signed(reply, self.inner.mesh.key(), &signed),
             None => Ok(Receipt { reply, proof: None }),
@@ -61,10 +62,18 @@ impl Messenger {
         receipt.and_then(|receipt| wire::encode(&receipt)).map(Bytes::from).map_err(malformed)
     }
 
-    async fn reply_to(&self, header: &CallHeader, delivery: Delivery) -> DeliveryReply {
+    async fn reply_to(
+        &self,
+        header: &CallHeader,
+        delivery: Delivery,
+        pass: Option<Pass>,
+    ) -> DeliveryReply {
         let (mesh, publisher) = (&self.inner.mesh, delivery.publisher);
         // The view excludes revoked nodes.
-        let first = mesh.view().node(publisher).map(|_| mesh.first(publisher));
+        let first = mesh.view().node(publisher).map(|_| match pass {
+            Some(pass) if pass.allows(&delivery, &mesh.rights()) => delivery.remembered_as(),
+            _ => mesh.first(publisher),
+        });
         let target = &header.route.target;
         let checked = check_delivery(&delivery, target, first, self.reach().router());
         match checked {

@@ -1,6 +1,7 @@
 //! The publisher's side: from the outbox to another node, or to a component of this one.
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,8 +10,8 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, Group, Receipt};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    Action, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL,
-    SendOutcome, Sending, Settled,
+    Action, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL, Pass,
+    SendOutcome, Sending, Settled, check_delivery,
 };
 
 use super::Messenger;
@@ -45,7 +46,7 @@ impl Messenger {
         pause.max(Duration::from_millis(1))
     }
 
-    fn act(&self, actions: Vec<Action>) {
+    pub(super) fn act(&self, actions: Vec<Action>) {
         let mut settled = Vec::new();
         for action in actions {
             match action {
@@ -56,6 +57,14 @@ impl Messenger {
                 Action::Settle { group, sequence, how } => {
                     self.note(&group, sequence, &how);
                     settled.push((group, sequence, how));
+                }
+                Action::Save(row) => {
+                    let store = Arc::clone(&self.inner.store);
+                    tokio::spawn(async move {
+                        if let Err(error) = store.keep_carried(Vec::new(), row).await {
+                            tracing::warn!(%error, "failed to save the progress of messages across an air gap");
+                        }
+                    });
                 }
                 Action::Assign { group, node } => {
                     let messenger = self.clone();
@@ -132,16 +141,25 @@ impl Messenger {
         };
         let delivery = sending.delivery(self.me(), self.inner.mesh.first(self.me()), messages);
         if to == self.me() {
+            // Messages from a bundle get the checks of those from the network.
+            let first = Some(delivery.remembered_as());
+            if sending.on_behalf.is_some()
+                && let Err(refused) =
+                    check_delivery(&delivery, &component, first, self.reach().router())
+            {
+                return refused.into();
+            }
             return SendOutcome::Answered(self.receive(component, delivery, trace).await);
         }
-        self.send_away(to, &component, delivery, trace).await
+        let pass = sending.on_behalf.as_ref().and_then(|origin| origin.pass.as_deref());
+        self.send_away(to, &component, (delivery, pass), trace).await
     }
 
     async fn send_away(
         &self,
         to: NodeId,
         component: &ComponentId,
-        mut delivery: Delivery,
+        (mut delivery, pass): (Delivery, Option<&Pass>),
         trace: TraceContext,
     ) -> SendOutcome {
         let header = self.header(component, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, trace);
@@ -153,7 +171,9 @@ impl Messenger {
                 delivery.sign(mesh.key(), to)?;
                 signed = delivery.proof;
             }
-            wire::encode(&delivery).map(Bytes::from)
+            // A mesh with offline sites has no node that would refuse the bytes after a delivery.
+            pass.map_or_else(|| wire::encode(&delivery), |pass| wire::encode(&(&delivery, pass)))
+                .map(Bytes::from)
         };
         let answer = mesh.call_made(to, header, payload, None).await;
         let lost = |why: &dyn Display| SendOutcome::Lost(format!("{}: {why}", to.short()));

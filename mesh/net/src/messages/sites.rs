@@ -11,6 +11,7 @@ use wattle_mesh_core::rights::{NotAMember, Rights};
 
 use super::Messenger;
 use crate::config::WallClock;
+use crate::records::RecordSnapshot;
 use crate::view::View;
 
 /// Minimum interval between two writes of the directory.
@@ -29,7 +30,8 @@ struct TrackedSites {
     view: Weak<View>,
     subscriptions: Weak<Subscriptions>,
     rights: Weak<Rights>,
-    has_read_summaries: bool,
+    /// The records whose summaries were read last.
+    records: Option<Weak<RecordSnapshot>>,
 }
 
 impl SiteTracker {
@@ -103,7 +105,11 @@ impl Messenger {
         let has_new_rights = replace(&mut tracked.rights, &rights);
         let is_new =
             replace(&mut tracked.view, view) | replace(&mut tracked.subscriptions, subscriptions);
-        if !is_new && !has_new_rights {
+        // The members of an offline site are known only by the summaries that bundles bring.
+        let follows = tracked.records.is_none() || !subscriptions.offline_sites().is_empty();
+        let has_new_summaries =
+            follows && replace(tracked.records.get_or_insert_default(), &self.inner.mesh.records());
+        if !is_new && !has_new_rights && !has_new_summaries {
             return;
         }
         let (time, directory) = (self.time(), Arc::make_mut(&mut tracked.directory));
@@ -118,7 +124,7 @@ impl Messenger {
                 directory.hear(time, (node.id, &node.about.labels, &node.runs), subscriptions);
             }
         }
-        if !std::mem::replace(&mut tracked.has_read_summaries, true) {
+        if has_new_summaries {
             self.read_summaries(directory, &rights);
         }
         if has_new_rights && !view.is_partial {

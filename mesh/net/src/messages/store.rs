@@ -7,7 +7,7 @@ use wattle_contracts::call::{CallError, TraceContext};
 use wattle_contracts::id::{ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Group, MessageId};
 use wattle_mesh_core::outbox::{
-    ClockNote, OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage,
+    ClockNote, Origin, OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage, StreamRow,
 };
 
 use crate::StoreError;
@@ -43,6 +43,8 @@ pub struct StoredMessages {
     pub handled: BTreeMap<(Group, NodeId), (u64, BTreeSet<u64>)>,
     /// The floors of publishers that were restored from a backup, one per epoch.
     pub epoch_floors: Vec<(Group, NodeId, u64)>,
+    /// The values of the rows about streams that cross an air gap.
+    pub streams: Vec<Vec<u8>>,
 }
 
 /// Persistent storage for messages. A completed write survives a crash, and writes become durable
@@ -60,6 +62,13 @@ pub trait MessageStore: Send + Sync + 'static {
 
     /// Stores a message under a new sequence number.
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>>;
+
+    /// Stores messages from a bundle under new sequence numbers, and a row, in one write.
+    fn keep_carried(
+        &self,
+        messages: Vec<(u64, Origin, KeptMessage)>,
+        row: StreamRow,
+    ) -> BoxFuture<'_, Result<(), StoreError>>;
 
     /// Loads the bodies of messages, with `None` for a missing one. Must not block the calling
     /// thread on a slow disk.

@@ -71,6 +71,18 @@ pub struct OutboxGroup {
     pub node: Option<NodeId>,
     /// The last delivery failure.
     pub problem: Option<String>,
+    /// The air gap, if they wait for a bundle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundle: Option<OutboxGap>,
+}
+
+/// The progress of messages that cross an air gap.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OutboxGap {
+    /// The cell that takes the bundles.
+    pub cell: CellName,
+    /// The number of waiting messages that it has taken, and not confirmed as handled.
+    pub arrived: u64,
 }
 
 /// The messages that wait for an operator.

@@ -380,6 +380,7 @@ pub(super) mod tests {
                 expired: 0,
                 node: None,
                 problem: None,
+                gap: None,
             }],
             exported: vec![("traces", (5, 6))],
             components: vec![Component { id, since: SystemTime::now(), running: 1, measures }],

@@ -2,6 +2,7 @@
 
 mod extras;
 mod handled;
+mod keeping;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +18,9 @@ use wattle_contracts::id::{NodeId, Subject};
 use wattle_contracts::message::Group;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::{ClockNote, Epoch, OutboxTime, Settled, StoredGroup, StoredMessage};
+use wattle_mesh_core::outbox::{
+    ClockNote, Epoch, Origin, OutboxTime, Settled, StoredGroup, StoredMessage, StreamRow,
+};
 use wattle_mesh_net::{KeptMessage, MessageStore, StoreError, StoredMessages, WallClock};
 
 use self::extras::{EXTRAS, Extras};
@@ -47,10 +50,6 @@ pub(super) const HANDLED: TableDefinition<'_, (&str, &[u8; 32], u64), ()> =
 const MAX_READERS: usize = 4;
 /// Number of messages that are loaded at once.
 const PAGE: usize = 256;
-/// Estimated size of the row of one site, in bytes.
-const BYTES_PER_SITE: usize = 64;
-/// Number of sequences that one write reserves.
-const SEQUENCES_PER_RESERVATION: u64 = 1_000_000;
 
 /// The messages in the node's database.
 #[derive(Clone)]
@@ -114,6 +113,7 @@ impl MessageTables {
                 }
             }
         }
+        all.streams = keeping::streams(&read)?;
         handled::read(&read, &mut all)?;
         Ok(all)
     }
@@ -188,6 +188,7 @@ fn stored(sequence: u64, head: Head) -> StoredMessage {
         size: usize::try_from(head.size).unwrap_or(usize::MAX),
         taken: head.taken,
         through: None,
+        origin: None,
         groups: head.groups,
     }
 }
@@ -251,7 +252,7 @@ fn settle_one(
     }
     if found.groups.is_empty() && !extras::is_queued(extras, *sequence)? {
         heads.remove(*sequence)?;
-        extras::remove_provider(extras, *sequence)?;
+        extras::remove(extras, *sequence)?;
         transaction.open_table(BODIES)?.remove(*sequence)?;
     } else if group.site.is_none() {
         heads.insert(*sequence, wire::encode(&found)?.as_slice())?;
@@ -277,29 +278,31 @@ impl MessageStore for MessageTables {
 
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move {
-            let KeptMessage { subject, body, taken, through, groups } = message;
-            let (sites, groups): (Vec<_>, Vec<_>) =
-                groups.into_iter().partition(|group| group.site.is_some());
-            let groups = groups.into_iter().map(|group| (group, None)).collect();
-            let head = Head { subject, taken, size: body.len() as u64, groups };
-            let head = wire::encode(&head).map_err(|error| StoreError(error.to_string()))?;
-            let set_aside = Arc::clone(&self.set_aside);
-            let room = (head.len() + body.len() + sites.len() * BYTES_PER_SITE) as u64;
+            let (set_aside, room) = (Arc::clone(&self.set_aside), keeping::room(&message));
             let keep = move |transaction: &WriteTransaction| {
-                if sequence >= set_aside.load(Ordering::Relaxed) {
-                    let next = sequence.saturating_add(SEQUENCES_PER_RESERVATION);
-                    transaction.open_table(NEXT)?.insert((), next)?;
-                    set_aside.store(next, Ordering::Relaxed);
-                }
-                transaction.open_table(HEADS)?.insert(sequence, head.as_slice())?;
-                transaction.open_table(BODIES)?.insert(sequence, body.as_slice())?;
-                let extras = &mut transaction.open_table(EXTRAS)?;
-                through
-                    .iter()
-                    .try_for_each(|through| extras::set_provider(extras, sequence, through))?;
-                sites.iter().try_for_each(|group| extras::set_queue(extras, sequence, group, None))
+                keeping::insert(transaction, &set_aside, [(sequence, None, message)])
             };
             self.database.write_with_room(room, keep).await.map_err(failed)
+        })
+    }
+
+    fn keep_carried(
+        &self,
+        messages: Vec<(u64, Origin, KeptMessage)>,
+        row: StreamRow,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            let set_aside = Arc::clone(&self.set_aside);
+            let room = messages.iter().map(|(.., message)| keeping::room(message)).sum();
+            let keep = move |transaction: &WriteTransaction| {
+                let messages = messages.into_iter().map(|(at, from, one)| (at, Some(from), one));
+                keeping::insert(transaction, &set_aside, messages)?;
+                keeping::save_stream(transaction, &row)
+            };
+            match room {
+                0 => self.write(keep).await,
+                room => self.database.write_with_room(room, keep).await.map_err(failed),
+            }
         })
     }
 
@@ -383,6 +386,13 @@ impl MessageStore for MessageTables {
                     drop(bodies);
                     if let Some(through) = extras::provider(&extras, old)? {
                         extras::set_provider(&mut extras, new, &through)?;
+                    }
+                    if let Some(origin) = extras::origin(&extras, old)? {
+                        extras::set_origin(
+                            &mut extras,
+                            new,
+                            Origin { is_retried: true, ..origin },
+                        )?;
                     }
                     let mut groups = Vec::new();
                     match group.site {

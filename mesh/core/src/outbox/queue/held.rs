@@ -42,6 +42,11 @@ impl Queue {
         self.held.iter().filter(|(account, _)| counts(*account)).map(|(_, held)| held.len()).sum()
     }
 
+    /// The accounts that have waiting or parked messages.
+    pub(in crate::outbox) fn accounts(&self) -> impl Iterator<Item = u32> {
+        self.held.iter().map(|(account, _)| *account)
+    }
+
     /// Expires the messages that are too old for their account, unless they are in flight.
     pub(in crate::outbox) fn expire(
         &mut self,
@@ -67,6 +72,25 @@ impl Queue {
 
     pub(in crate::outbox) fn park(&mut self, sequence: u64, subject: Subject, why: String) {
         self.parked.insert(sequence, Parked { subject, why });
+    }
+
+    /// Settles the parked messages that `is_done` selects by their sequence and last failure.
+    pub(in crate::outbox) fn settle_parked(
+        &mut self,
+        group: &Group,
+        is_done: impl Fn(u64, &str) -> bool,
+        actions: &mut Vec<Action>,
+    ) {
+        self.parked.retain(|&sequence, parked| {
+            let (is_done, how) = (is_done(sequence, &parked.why), Settled::Handled);
+            actions.extend(is_done.then(|| Action::Settle { group: group.clone(), sequence, how }));
+            !is_done
+        });
+    }
+
+    /// The messages that are parked on disk.
+    pub(in crate::outbox) fn set_aside(&self) -> impl Iterator<Item = u64> {
+        self.parked.keys().chain(self.leaving.keys()).copied()
     }
 
     /// Takes all parked messages, each of which is later reported to [`Queue::left`]. Until then,

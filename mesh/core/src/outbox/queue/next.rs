@@ -35,7 +35,8 @@ impl Queue {
             let is_started = !sequences.is_empty();
             if is_started {
                 let (group, subject) = (group.clone(), subject.clone());
-                actions.push(Action::Deliver(Sending { group, node, subject, sequences, floor }));
+                let sending = Sending { group, node, subject, sequences, floor, on_behalf: None };
+                actions.push(Action::Deliver(sending));
             }
             is_started
         };

@@ -153,6 +153,7 @@ fn restarted(count: u64, subjects: u64, config: Config) -> Outbox {
         size: 10,
         taken: OutboxTime(0),
         through: None,
+        origin: None,
         groups: vec![(group(), None)],
     });
     let known = StoredGroup { node: Some(RECEIVERS[0]), expired: 0 };
@@ -316,6 +317,7 @@ fn nothing_expires_through_a_clock_correction_or_while_the_machine_is_off() {
         size: 10,
         taken,
         through: None,
+        origin: None,
         groups: vec![(group(), None)],
     };
     let expires = |outbox: &mut Outbox, time| {

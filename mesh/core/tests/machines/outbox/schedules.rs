@@ -201,6 +201,7 @@ impl World {
     fn act(&mut self, actions: Vec<Action>) {
         for action in actions {
             match action {
+                Action::Save(row) => panic!("there is no air gap: {row:?}"),
                 Action::Assign { node, .. } => self.disk.group.node = Some(node),
                 Action::Settle { sequence, how, .. } => {
                     if matches!(how, Settled::Parked(_)) {
@@ -314,6 +315,7 @@ impl World {
                 size: 10,
                 taken: row.1,
                 through: None,
+                origin: None,
                 groups: vec![(group(), row.2.clone())],
             });
             let known = (group(), self.disk.group.clone());

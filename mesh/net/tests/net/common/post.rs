@@ -13,7 +13,7 @@ use wattle_contracts::message::{Delivery, DeliveryReply, Group, Receipt};
 use wattle_contracts::record::{App, RecordBody, RecordKey, SubscriptionSpec};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{
-    ClockNote, Config, OutboxTime, Settled, StoredGroup, StoredMessage,
+    ClockNote, Config, Origin, OutboxTime, Settled, StoredGroup, StoredMessage, StreamRow,
 };
 use wattle_mesh_net::{
     ArtifactSource, BodyStream, DeliveredMessage, KeptMessage, Mesh, MessageHandler, MessageStore,
@@ -68,9 +68,18 @@ impl MessageStore for Shelf {
                 size: message.body.len(),
                 taken: message.taken,
                 through: message.through.clone(),
+                origin: None,
                 groups: groups.clone().into_iter().collect(),
             };
         Ok(self.kept.lock().unwrap().messages.range(from..).take(2).map(message).collect())
+    }
+
+    fn keep_carried(
+        &self,
+        _: Vec<(u64, Origin, KeptMessage)>,
+        _: StreamRow,
+    ) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move { Err(StoreError("not in these tests".into())) })
     }
 
     fn keep(&self, sequence: u64, message: KeptMessage) -> BoxFuture<'_, Result<(), StoreError>> {

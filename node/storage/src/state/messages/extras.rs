@@ -1,4 +1,4 @@
-//! The data of a message that the head of version 0.2 has no room for: its provider, and the queues of sites.
+//! The data of a message that the head of version 0.2 has no room for: its provider, its origin, and the queues of sites.
 //!
 //! Each site has a row of its own, so that settling a message does not rewrite the list of all sites. Earlier versions
 //! copy and repair a table of this type without knowing it.
@@ -7,15 +7,19 @@ use anyhow::Result;
 use redb::{ReadableTable, Table, TableDefinition};
 use wattle_contracts::message::Group;
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::{PublishedThrough, StoredMessage};
+use wattle_mesh_core::outbox::{Origin, PublishedThrough, StoredMessage};
 
-/// `SEQUENCE` to the provider, and `SEQUENCE/GROUP` to the last failure if the message is parked there.
+/// `SEQUENCE` to the provider, `SEQUENCE+` to the origin, and `SEQUENCE/GROUP` to the last failure if the message is parked there.
 pub(super) const EXTRAS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("message_extras");
 
 pub(super) type Extras<'a> = Table<'a, &'static str, &'static [u8]>;
 
 fn provider_key(sequence: u64) -> String {
     format!("{sequence:016x}")
+}
+
+fn origin_key(sequence: u64) -> String {
+    format!("{sequence:016x}+")
 }
 
 fn queue_key(sequence: u64, group: &Group) -> String {
@@ -43,8 +47,22 @@ pub(super) fn provider(
     Ok(extras.get(&*provider_key(sequence))?.and_then(|row| wire::decode(row.value()).ok()))
 }
 
-pub(super) fn remove_provider(extras: &mut Extras<'_>, sequence: u64) -> Result<()> {
+pub(super) fn set_origin(extras: &mut Extras<'_>, sequence: u64, origin: Origin) -> Result<()> {
+    extras.insert(&*origin_key(sequence), wire::encode(&origin)?.as_slice())?;
+    Ok(())
+}
+
+pub(super) fn origin(
+    extras: &impl ReadableTable<&'static str, &'static [u8]>,
+    sequence: u64,
+) -> Result<Option<Origin>> {
+    Ok(extras.get(&*origin_key(sequence))?.and_then(|row| wire::decode(row.value()).ok()))
+}
+
+/// Removes the provider and the origin.
+pub(super) fn remove(extras: &mut Extras<'_>, sequence: u64) -> Result<()> {
     extras.remove(&*provider_key(sequence))?;
+    extras.remove(&*origin_key(sequence))?;
     Ok(())
 }
 
@@ -70,12 +88,13 @@ pub(super) fn is_queued(extras: &Extras<'_>, sequence: u64) -> Result<bool> {
     Ok(extras.range(&*from..&*to)?.next().transpose()?.is_some())
 }
 
-/// Adds its provider and its sites to a message.
+/// Adds its provider, its origin and its sites to a message.
 pub(super) fn read(
     extras: &impl ReadableTable<&'static str, &'static [u8]>,
     message: &mut StoredMessage,
 ) -> Result<()> {
     message.through = provider(extras, message.sequence)?;
+    message.origin = origin(extras, message.sequence)?;
     let (from, to) = queue_keys(message.sequence);
     for row in extras.range(&*from..&*to)? {
         let (key, parked) = row?;

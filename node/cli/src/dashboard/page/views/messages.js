@@ -23,7 +23,7 @@ export function messages({ summary, place, ask }) {
     (group) => [
       queue(group), count(group.waiting), size(group.bytes), group.oldest_millis === null ? "–" : age(group.oldest_millis),
       h("span", { class: group.parked > 0 && "bad" }, count(group.parked)), count(group.expired),
-      group.node ? node(summary, group.node) : "–", group.problem ?? "",
+      group.bundle ? `${group.bundle.cell}, by bundle` : group.node ? node(summary, group.node) : "–", group.problem ?? "",
     ]);
   const retries = [...new Set(stuck.map((message) => String(message.group)))].flatMap((group) => [
     /** @type {[string, ...string[]]} */ ([`Try those of ${group} again`, "outbox", "retry", group]),

@@ -1,0 +1,318 @@
+//! Messages that bundles carry across an air gap.
+//!
+//! A *stream* is the messages of one publishing node for one group. The node that takes them from a bundle keeps them in
+//! a queue of its own outbox, and delivers them *under their publisher's id and sequences*. The subscriber's
+//! [`Inbox`](super::Inbox) thus recognizes a message on whichever path it comes again: in another bundle, from another
+//! node, or over the network.
+//!
+//! That queue is only a cache. The publisher keeps each message until a position in an inventory shows that it is
+//! settled, so every floor stays valid, and a lost disk on the way loses nothing. A queue whose subscriber is behind a
+//! further gap is packed like any other.
+//!
+//! Bounds: [`MAX_STREAMS`] streams, each with the limits of its providers.
+
+mod batch;
+mod gap;
+mod packing;
+mod position;
+mod taking;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::message::{Group, GroupSite, MessageId};
+use wattle_contracts::wire;
+
+pub use self::batch::{Batch, BatchError, CarriedMessage, Pass};
+pub use self::gap::Gap;
+pub use self::packing::{Draft, PackRequest, Packing};
+pub use self::taking::{Intake, IntakeProblem};
+use super::{Action, Epoch, Outbox, OutboxTime, Reach, SequenceMap, Settled};
+use crate::time::Time;
+
+/// Maximum number of streams that a node takes.
+const MAX_STREAMS: usize = 16_384;
+
+/// The messages of one publishing node for one group.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Stream {
+    /// The receiving group.
+    pub group: Group,
+    /// The original id of the publishing node.
+    pub publisher: NodeId,
+}
+
+/// The source of a message that came in a bundle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// Its id in its publisher's outbox.
+    pub id: MessageId,
+    /// Whether it was parked and retried, which makes it a message of this node.
+    pub is_retried: bool,
+}
+
+/// A stored fact about a stream. The driver passes all values to [`Outbox::load_streams`] at the start.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StreamRow {
+    /// Its key.
+    pub key: String,
+    /// Its value; `None` deletes it.
+    pub value: Option<Vec<u8>>,
+}
+
+/// The identity under which a [`Sending`](super::Sending) of carried messages is delivered.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OnBehalf {
+    /// The original id of their publisher.
+    pub publisher: NodeId,
+    /// The floor, in the publisher's sequences.
+    pub floor: u64,
+    /// The publisher's sequence of each message.
+    pub sequences: Vec<u64>,
+    /// The proof for the receiving node.
+    pub pass: Option<Box<Pass>>,
+}
+
+/// The name of a queue.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct QueueKey {
+    pub(super) group: Group,
+    /// The publisher of a carried stream; `None` for this node's own messages.
+    pub(super) origin: Option<NodeId>,
+}
+
+/// An outbox's state about air gaps.
+#[derive(Debug, Default)]
+pub(super) struct Carried {
+    /// By this node's sequence.
+    pub(super) origins: SequenceMap<Origin>,
+    /// The queues whose subscribers are behind a gap.
+    pub(super) gaps: BTreeMap<QueueKey, Gap>,
+    /// Those queues, until they have drained, and the queues of carried streams.
+    pub(super) crossings: BTreeMap<QueueKey, Crossing>,
+    custody: BTreeMap<Stream, Custody>,
+    /// The intakes that are being stored, with the new sequences.
+    taking: BTreeMap<Stream, (Custody, Vec<u64>)>,
+}
+
+/// The progress of a queue across a gap.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Crossing {
+    /// The node to which a carried stream goes.
+    node: Option<NodeId>,
+    /// The highest of this node's sequences that the other side has taken.
+    pub(super) arrived: u64,
+    /// The highest of this node's sequences that was in a one-way bundle.
+    packed: u64,
+    /// The highest sequence of the stream that has left the queue without a confirmation.
+    dropped: Option<u64>,
+}
+
+/// What this node has taken of a stream.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Custody {
+    /// The offline site of the route on which it came.
+    site: CellName,
+    /// The highest sequence of each epoch, in order. Every lower one is taken too, or was settled before.
+    taken: Vec<u64>,
+    pass: Pass,
+    /// The node to which the sender had delivered.
+    node: Option<NodeId>,
+    /// The sender's [`Crossing::dropped`].
+    dropped: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Row {
+    Crossing(QueueKey, Crossing),
+    Custody(Stream, Custody),
+}
+
+impl fmt::Display for Stream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.group, self.publisher)
+    }
+}
+
+impl Stream {
+    fn queue(&self) -> QueueKey {
+        QueueKey { group: self.group.clone(), origin: Some(self.publisher) }
+    }
+}
+
+impl QueueKey {
+    pub(super) fn own(group: Group) -> Self {
+        Self { group, origin: None }
+    }
+
+    /// The stream of this queue on the node whose original id is `me`.
+    fn stream(&self, me: NodeId) -> Stream {
+        Stream { group: self.group.clone(), publisher: self.origin.unwrap_or(me) }
+    }
+
+    fn row(&self, crossing: Option<&Crossing>) -> Action {
+        let origin = self.origin.map(|node| node.to_string()).unwrap_or_default();
+        let row = crossing.map(|crossing| Row::Crossing(self.clone(), crossing.clone()));
+        let value = row.and_then(|row| wire::encode(&row).ok());
+        Action::Save(StreamRow { key: format!("queue {} {origin}", self.group), value })
+    }
+}
+
+/// Whether `sequence` is at most the one of its epoch among `highest`.
+fn is_covered(highest: impl IntoIterator<Item = u64>, sequence: u64) -> bool {
+    highest.into_iter().any(|last| Epoch::of(last) == Epoch::of(sequence) && sequence <= last)
+}
+
+impl Carried {
+    /// The queue in which `group` has the message `sequence`.
+    pub(super) fn key(&self, group: &Group, sequence: u64) -> QueueKey {
+        let origin = self.origins.get(sequence).filter(|origin| !origin.is_retried);
+        QueueKey { group: group.clone(), origin: origin.map(|origin| origin.id.publisher) }
+    }
+
+    /// The sequence that one of this node's messages has in its stream.
+    fn in_stream(&self, sequence: u64) -> u64 {
+        let origin = self.origins.get(sequence).filter(|origin| !origin.is_retried);
+        origin.map_or(sequence, |origin| origin.id.sequence)
+    }
+
+    fn custody_of(&self, key: &QueueKey) -> Option<&Custody> {
+        self.custody.get(&key.stream(key.origin?))
+    }
+
+    /// Changes the progress of a queue, and saves it if it is new.
+    fn update(&mut self, key: &QueueKey, actions: &mut Vec<Action>, edit: impl Fn(&mut Crossing)) {
+        let mut crossing = self.crossings.get(key).cloned().unwrap_or_default();
+        edit(&mut crossing);
+        if self.crossings.get(key) != Some(&crossing) {
+            actions.push(key.row(Some(&crossing)));
+            self.crossings.insert(key.clone(), crossing);
+        }
+    }
+
+    /// Records that `settled` are leaving a queue unconfirmed, so that the other side can report the loss.
+    pub(super) fn drop_unconfirmed(
+        &mut self,
+        key: &QueueKey,
+        mut settled: Vec<Action>,
+        actions: &mut Vec<Action>,
+    ) {
+        let sequences = settled.iter().filter_map(|action| match action {
+            Action::Settle { sequence, how: Settled::Expired | Settled::Handled, .. } => {
+                Some(self.in_stream(*sequence))
+            }
+            _ => None,
+        });
+        let last = sequences.max();
+        if last.is_some() && self.gaps.contains_key(key) {
+            self.update(key, actions, |crossing| crossing.dropped = crossing.dropped.max(last));
+        }
+        actions.append(&mut settled);
+    }
+}
+
+/// Orders the serving nodes alike on every node that may deliver a stream, since only one knows what it has handled.
+struct SameChoice<'a, R> {
+    reach: &'a R,
+    preferred: Option<NodeId>,
+}
+
+impl<R: Reach> Reach for SameChoice<'_, R> {
+    fn connected(&self, node: NodeId) -> bool {
+        self.reach.connected(node)
+    }
+
+    fn serving(&self, group: &Group) -> Vec<NodeId> {
+        let mut nodes = self.reach.serving(group);
+        nodes.sort_unstable_by_key(|node| (Some(*node) != self.preferred, *node));
+        nodes
+    }
+
+    fn vacated(&self, site: &GroupSite) -> Option<OutboxTime> {
+        self.reach.vacated(site)
+    }
+}
+
+impl Outbox {
+    /// Adds the stored values of all [`StreamRow`]s to a new outbox.
+    pub fn load_streams(&mut self, values: impl IntoIterator<Item = impl AsRef<[u8]>>) {
+        for row in values.into_iter().filter_map(|value| wire::decode(value.as_ref()).ok()) {
+            match row {
+                Row::Custody(stream, custody) => _ = self.carried.custody.insert(stream, custody),
+                Row::Crossing(key, crossing) => {
+                    let queue = self.queues.entry(key.clone()).or_default();
+                    if let Some(node) = crossing.node {
+                        queue.assign(node);
+                        queue.loaded(self.config.window);
+                    }
+                    self.carried.crossings.insert(key, crossing);
+                }
+            }
+        }
+    }
+
+    /// Finds the queues whose subscribers are behind a gap. Their providers get space of their own.
+    pub(super) fn find_gaps(&mut self, reach: &impl Reach, actions: &mut Vec<Action>) {
+        let carried = &mut self.carried;
+        carried.gaps.clear();
+        for (key, queue) in &self.queues {
+            let is_used = queue.accounts().next().is_some();
+            // A site sends nothing back that came from the office, or it would circle.
+            let gap = is_used.then(|| reach.gap(&key.group)).flatten();
+            if let Some(gap) = gap.filter(|gap| key.origin.is_none() || gap.peer == gap.site) {
+                carried.gaps.insert(key.clone(), gap);
+                carried.update(key, actions, |_| {});
+            } else if key.origin.is_some() {
+                carried.update(key, actions, |_| {});
+            } else if !is_used
+                && carried.crossings.contains_key(key)
+                && reach.gap(&key.group).is_none()
+            {
+                carried.crossings.remove(key);
+                actions.push(key.row(None));
+            }
+        }
+        let crossing = carried.crossings.keys().filter_map(|key| self.queues.get(key));
+        self.space.set_crossing(crossing.flat_map(|queue| queue.accounts()));
+    }
+
+    /// Sends the messages of one queue that are ready.
+    pub(super) fn send_queue(
+        &mut self,
+        now: Time,
+        key: QueueKey,
+        reach: &impl Reach,
+        actions: &mut Vec<Action>,
+    ) {
+        let Some(queue) = self.queues.get_mut(&key) else { return };
+        let (carried, group, config) = (&mut self.carried, &key.group, &self.config);
+        if key.origin.is_none() && !carried.crossings.contains_key(&key) {
+            queue.send(now, group, config, self.next, reach, actions);
+        } else {
+            let preferred = carried.custody_of(&key).and_then(|custody| custody.node);
+            let mut sent = Vec::new();
+            queue.send(now, group, config, self.next, &SameChoice { reach, preferred }, &mut sent);
+            for action in sent {
+                match (action, key.origin) {
+                    (Action::Assign { node, .. }, Some(_)) => {
+                        carried.update(&key, actions, |crossing| crossing.node = Some(node));
+                    }
+                    (Action::Deliver(mut sending), Some(publisher)) => {
+                        let sequences = sending.sequences.iter().map(|own| carried.in_stream(*own));
+                        sending.on_behalf = Some(OnBehalf {
+                            publisher,
+                            floor: carried.in_stream(sending.floor),
+                            sequences: sequences.collect(),
+                            pass: carried.custody_of(&key).map(|one| Box::new(one.pass.clone())),
+                        });
+                        actions.push(Action::Deliver(sending));
+                    }
+                    (action, _) => actions.push(action),
+                }
+            }
+        }
+        self.due.extend(queue.wake_at(now, config).map(|at| (at, key)));
+    }
+}

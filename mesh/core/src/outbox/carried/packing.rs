@@ -1,0 +1,202 @@
+//! Chooses the messages for a bundle, one frame at a time.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use wattle_contracts::bundle::Holding;
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::key::SigningKey;
+
+use super::position::Position;
+use super::{Batch, CarriedMessage, Pass, QueueKey};
+use crate::outbox::{Action, Outbox, OutboxTime, Reach, Settled, cost};
+
+/// Size in bytes, with the overhead of its messages, at which a frame ends. A size limit cuts between frames.
+const FRAME_BYTES: u64 = 256 << 10;
+
+/// The bundle for which a node packs its messages.
+#[derive(Debug, Clone, Copy)]
+pub struct PackRequest<'a> {
+    /// The original id of this node.
+    pub me: NodeId,
+    /// Its key.
+    pub key: &'a SigningKey,
+    /// The offline site of the route.
+    pub site: &'a CellName,
+    /// The holdings of the other end.
+    pub theirs: &'a [Holding],
+    /// If no answer can come back: the age at which a message that was packed before leaves the outbox.
+    pub one_way: Option<Duration>,
+}
+
+/// The messages that remain to be packed. Those that are published meanwhile wait for the next bundle.
+#[derive(Debug)]
+pub struct Packing {
+    rests: VecDeque<Rest>,
+    is_one_way: bool,
+    /// The queue and the last message of the previous frame.
+    previous: Option<(QueueKey, u64)>,
+}
+
+/// The rest of one queue.
+#[derive(Debug)]
+struct Rest {
+    key: QueueKey,
+    /// The next frame, without messages.
+    head: Batch,
+    /// Bounds in this node's sequences.
+    from: u64,
+    last: u64,
+}
+
+/// A frame without the bodies, which are on disk.
+#[derive(Debug)]
+pub struct Draft {
+    key: QueueKey,
+    batch: Batch,
+    sequences: Vec<u64>,
+}
+
+impl Draft {
+    /// The sequences under which this node stores the bodies.
+    pub fn sequences(&self) -> &[u64] {
+        &self.sequences
+    }
+}
+
+impl Outbox {
+    /// Begins a section with the messages that the other end lacks.
+    pub fn begin_packing(
+        &mut self,
+        time: OutboxTime,
+        request: PackRequest<'_>,
+        reach: &impl Reach,
+        actions: &mut Vec<Action>,
+    ) -> Packing {
+        self.find_gaps(reach, actions);
+        let gaps = self.carried.gaps.iter().filter(|(_, gap)| gap.site == *request.site);
+        let keys: Vec<QueueKey> = gaps.map(|(key, _)| key.clone()).collect();
+        if let Some(window) = request.one_way {
+            keys.iter().for_each(|key| self.age_out(key, time, window, actions));
+        }
+        let rests = keys.into_iter().filter_map(|key| self.rest_of(key, request)).collect();
+        Packing { rests, is_one_way: request.one_way.is_some(), previous: None }
+    }
+
+    /// Drops the messages that are older than `window`, and were in an earlier bundle.
+    fn age_out(
+        &mut self,
+        key: &QueueKey,
+        time: OutboxTime,
+        window: Duration,
+        actions: &mut Vec<Action>,
+    ) {
+        let packed = self.carried.crossings.get(key).map_or(0, |crossing| crossing.packed);
+        let Some(queue) = self.queues.get_mut(key) else { return };
+        let is_old = |sequence: &u64| {
+            let held = self.messages.get(*sequence);
+            *sequence <= packed && held.is_some_and(|held| time.since(held.taken) > window)
+        };
+        let mut settled = Vec::new();
+        for sequence in queue.sequences().take_while(is_old).collect::<Vec<_>>() {
+            queue.settle(&key.group, sequence, Settled::Handled, &mut settled);
+        }
+        self.carried.drop_unconfirmed(key, settled, actions);
+    }
+
+    fn rest_of(&self, key: QueueKey, request: PackRequest<'_>) -> Option<Rest> {
+        let (queue, carried) = (self.queues.get(&key)?, &self.carried);
+        let stream = key.stream(request.me);
+        // If one node lacks a message that is not settled, it may be the only one left that can take the stream.
+        let positions = Position::all_of(&stream, request.theirs);
+        let is_taken = |own: &u64| {
+            let sequence = carried.in_stream(*own);
+            !positions.is_empty() && positions.iter().all(|(_, at)| at.has_taken(sequence))
+        };
+        let waiting = || queue.waiting_from(0).map(|(sequence, ..)| sequence);
+        let after = waiting().take_while(is_taken).last().map(|own| carried.in_stream(own));
+        let (from, last) = (waiting().find(|own| !is_taken(own))?, waiting().last()?);
+        let custody = carried.custody_of(&key);
+        let pass = match key.origin {
+            Some(_) => custody?.pass.clone(),
+            None => Pass::issue(request.key, &key.group, last),
+        };
+        let dropped = carried.crossings.get(&key).and_then(|crossing| crossing.dropped);
+        let head = Batch {
+            signer: NodeId::from_bytes(request.key.public()),
+            stream,
+            pass,
+            after,
+            dropped: dropped.max(custody.and_then(|custody| custody.dropped)),
+            node: queue.node().or(custody.and_then(|custody| custody.node)),
+            messages: Vec::new(),
+        };
+        Some(Rest { key, head, from, last })
+    }
+
+    /// The next frame. The driver calls it once the previous one is in the bundle, and passes the result to
+    /// [`Outbox::finish_frame`].
+    pub fn next_frame(
+        &mut self,
+        packing: &mut Packing,
+        actions: &mut Vec<Action>,
+    ) -> Option<Draft> {
+        if let Some((key, last)) = packing.previous.take().filter(|_| packing.is_one_way) {
+            self.carried.update(&key, actions, |one| one.packed = one.packed.max(last));
+        }
+        loop {
+            let Rest { key, head, from, last } = packing.rests.front_mut()?;
+            let mut draft = Draft { key: key.clone(), batch: head.clone(), sequences: Vec::new() };
+            let waiting = self.queues.get(key).into_iter().flat_map(|one| one.waiting_from(*from));
+            let mut bytes = 0;
+            for (own, subject, size) in waiting {
+                if own > *last || bytes >= FRAME_BYTES {
+                    break;
+                }
+                bytes += cost(subject, size);
+                draft.sequences.push(own);
+                draft.batch.messages.push(CarriedMessage {
+                    sequence: self.carried.in_stream(own),
+                    subject: subject.clone(),
+                    through: self.messages.get(own).and_then(|one| self.space.through(one.account)),
+                    body: Bytes::new(),
+                });
+            }
+            if let Some(own) = draft.sequences.last() {
+                *from = own.saturating_add(1);
+                packing.previous = Some((key.clone(), *own));
+                return Some(draft);
+            }
+            packing.rests.pop_front();
+        }
+    }
+
+    /// Adds the bodies to a frame. A message whose body is lost is parked, which must be on disk before the frame leaves.
+    pub fn finish_frame(
+        &mut self,
+        packing: &mut Packing,
+        Draft { key, mut batch, sequences }: Draft,
+        bodies: Vec<Option<Vec<u8>>>,
+        actions: &mut Vec<Action>,
+    ) -> Batch {
+        let mut bodies = sequences.into_iter().zip(bodies);
+        batch.messages.retain_mut(|message| match bodies.next() {
+            Some((_, Some(body))) => {
+                message.body = body.into();
+                true
+            }
+            lost => {
+                if let Some(((own, _), queue)) = lost.zip(self.queues.get_mut(&key)) {
+                    let why = "its body is no longer on this node's disk".into();
+                    queue.settle(&key.group, own, Settled::Parked(why), actions);
+                }
+                false
+            }
+        });
+        if let Some((rest, last)) = packing.rests.front_mut().zip(batch.messages.last()) {
+            rest.head.after = Some(last.sequence);
+        }
+        batch
+    }
+}

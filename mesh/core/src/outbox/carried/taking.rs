@@ -1,0 +1,177 @@
+//! Takes a frame of messages into the outbox.
+
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::message::{Group, MessageId};
+use wattle_contracts::wire;
+
+use super::{
+    Batch, CarriedMessage, Custody, MAX_STREAMS, Origin, QueueKey, Row, Stream, StreamRow,
+    is_covered,
+};
+use crate::outbox::{Epoch, MessageRouter, Outbox, OutboxTime, cost};
+
+/// The new messages of a frame. The driver stores them and the row in one write, and then calls [`Outbox::taken`].
+#[derive(Debug)]
+pub struct Intake {
+    /// Their stream, whose group is their only recipient.
+    pub stream: Stream,
+    /// Each with its sequence on this node.
+    pub messages: Vec<(u64, Origin, CarriedMessage)>,
+    /// The new state of the stream.
+    pub row: StreamRow,
+    /// What the operator should know.
+    pub problems: Vec<IntakeProblem>,
+}
+
+/// Messages of a stream that did not arrive, or were not taken.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum IntakeProblem {
+    /// Messages are lost.
+    #[error(
+        "messages of node {} for `{group}` are missing, up to sequence {last}: they left its outbox \
+         before a bundle with them arrived here. Raise `keep` or `--since`, or carry bundles more often",
+        publisher.short()
+    )]
+    Lost {
+        /// The receiving group.
+        group: Group,
+        /// The publishing node.
+        publisher: NodeId,
+        /// The last one.
+        last: u64,
+    },
+    /// This node lacks earlier messages.
+    #[error(
+        "messages for `{0}` are not taken, since this node lacks earlier ones. All of them come \
+         again after the next answer"
+    )]
+    OutOfOrder(Group),
+    /// The stream has used up the space of its provider, or the node has too many streams.
+    #[error(
+        "some messages for `{0}` are not taken, since their queue here is full. They come again: \
+         see `wattle outbox`"
+    )]
+    Full(Group),
+    /// No app declares the group.
+    #[error("messages for `{0}` are not taken, since no app here has that group")]
+    UnknownGroup(Group),
+    /// Another frame of the stream is being stored.
+    #[error("messages for `{0}` are not taken, since another bundle is being taken. Try again")]
+    Busy(Group),
+}
+
+impl Custody {
+    fn has(&self, sequence: u64) -> bool {
+        is_covered(self.taken.iter().copied(), sequence)
+    }
+
+    fn add(&mut self, sequence: u64) {
+        self.taken.retain(|other| Epoch::of(*other) != Epoch::of(sequence));
+        self.taken.insert(self.taken.partition_point(|other| *other < sequence), sequence);
+        if self.taken.len() > Epoch::MAX_REMEMBERED + 1 {
+            self.taken.remove(0);
+        }
+    }
+}
+
+impl Outbox {
+    /// Queues the new messages of a checked `batch` that came on the route of `site`.
+    pub fn take(
+        &mut self,
+        time: OutboxTime,
+        site: &CellName,
+        batch: Batch,
+        router: MessageRouter<'_>,
+    ) -> Result<Intake, IntakeProblem> {
+        let Batch { stream, pass, after, dropped, node, messages, .. } = batch;
+        let (group, publisher) = (stream.group.clone(), stream.publisher);
+        let known = self.carried.custody.get(&stream).cloned();
+        if router.subscriptions.placement(&group).is_none() {
+            return Err(IntakeProblem::UnknownGroup(group));
+        } else if self.carried.taking.contains_key(&stream) {
+            return Err(IntakeProblem::Busy(group));
+        } else if known.is_none() && self.carried.custody.len() >= MAX_STREAMS {
+            return Err(IntakeProblem::Full(group));
+        }
+        let site = site.clone();
+        let mut custody = match known {
+            Some(known) if known.pass.last > pass.last => Custody { site, ..known },
+            Some(known) => Custody { site, pass, node, ..known },
+            None => Custody { site, taken: Vec::new(), pass, node, dropped: None },
+        };
+        let mut problems = Vec::new();
+        let mut new = Vec::new();
+        // The row is stored all the same: its position makes the sender start again.
+        if after.is_some_and(|after| !custody.has(after)) {
+            problems.push(IntakeProblem::OutOfOrder(group));
+        } else {
+            if let Some(last) = dropped.filter(|last| Some(*last) > custody.dropped) {
+                let lost = IntakeProblem::Lost { group: group.clone(), publisher, last };
+                problems.extend((!custody.has(last)).then_some(lost));
+                custody.dropped = dropped;
+            }
+            for message in messages {
+                if custody.has(message.sequence) {
+                    continue;
+                }
+                let Some(queued) = self.queue_carried(time, &stream, message, router) else {
+                    problems.push(IntakeProblem::Full(group));
+                    break;
+                };
+                custody.add(queued.1.id.sequence);
+                new.push(queued);
+            }
+        }
+        let value = wire::encode(&Row::Custody(stream.clone(), custody.clone())).ok();
+        let row = StreamRow { key: format!("stream {stream}"), value };
+        let sequences = new.iter().map(|(sequence, ..)| *sequence).collect();
+        self.carried.taking.insert(stream.clone(), (custody, sequences));
+        Ok(Intake { stream, messages: new, row, problems })
+    }
+
+    /// Accepts one message, unless its stream already has as much as its provider allows on the publisher's node.
+    fn queue_carried(
+        &mut self,
+        time: OutboxTime,
+        stream: &Stream,
+        mut message: CarriedMessage,
+        router: MessageRouter<'_>,
+    ) -> Option<(u64, Origin, CarriedMessage)> {
+        if let Some(through) = &mut message.through {
+            through.relayed = None;
+            through.limits =
+                router.limits(&through.provider, &self.config).unwrap_or(through.limits);
+        }
+        let account = self.space.carried_account(message.through.as_ref());
+        let (limits, size) = (self.space.limits(account), message.body.len());
+        let max_messages =
+            limits.max_messages.map_or(self.config.max_messages, |most| most as usize);
+        let queue = self.queues.entry(stream.queue()).or_default();
+        let bytes = queue.bytes().saturating_add(cost(&message.subject, size));
+        if queue.held(|other| other == account) >= max_messages
+            || (bytes > limits.max_bytes.unwrap_or(self.config.max_bytes) && queue.len() > 0)
+        {
+            return None;
+        }
+        let id = MessageId { publisher: stream.publisher, sequence: message.sequence };
+        let origin = Origin { id, is_retried: false };
+        self.carried.origins.insert(self.next, origin);
+        let groups = [stream.group.clone()].into();
+        Some((self.accept(time, account, &message.subject, size, groups), origin, message))
+    }
+
+    /// Reports whether an [`Intake`] has reached the disk. If not, its messages are dropped.
+    pub fn taken(&mut self, stream: &Stream, on_disk: bool) {
+        let Some((custody, sequences)) = self.carried.taking.remove(stream) else { return };
+        if on_disk {
+            self.carried.custody.insert(stream.clone(), custody);
+        }
+        sequences.into_iter().for_each(|sequence| self.written(sequence, on_disk));
+    }
+
+    /// Number of messages from bundles that wait for a subscriber on this side of the gap.
+    pub fn undelivered(&self) -> usize {
+        let is_due = |key: &QueueKey| key.origin.is_some() && !self.carried.gaps.contains_key(key);
+        self.queues.iter().filter(|(key, _)| is_due(key)).map(|(_, queue)| queue.len()).sum()
+    }
+}

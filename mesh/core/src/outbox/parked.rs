@@ -1,0 +1,75 @@
+//! An operator's changes: retrying and deleting messages.
+
+use wattle_contracts::message::Group;
+
+use super::{Origin, Outbox, OutboxTime, Queue, QueueKey, cost};
+
+impl Outbox {
+    /// Requeues each message that is parked for `group`, with a new sequence and a full lifetime.
+    /// Returns the old and new sequences, for the driver to store and then pass to
+    /// [`Outbox::unparked`]. Meanwhile the messages don't count as parked, so no other operation
+    /// takes them.
+    pub fn unpark(&mut self, time: OutboxTime, group: &Group) -> Vec<(u64, u64)> {
+        let parked = self.take_parked(group);
+        let mut moved = Vec::new();
+        for old in parked {
+            let queue = self.queues.get(&self.carried.key(group, old));
+            let subject = queue.and_then(|queue| queue.leaving_subject(old));
+            let (Some(held), Some(subject)) = (self.messages.get(old), subject) else { continue };
+            let body = u64::from(held.size).saturating_sub(cost(&subject, 0));
+            let body = usize::try_from(body).unwrap_or(usize::MAX);
+            self.copies.hold(self.next, self.copies.id_of(old));
+            if let Some(origin) = self.carried.origins.get(old).copied() {
+                self.carried.origins.insert(self.next, Origin { is_retried: true, ..origin });
+            }
+            moved.push((
+                old,
+                self.accept(time, held.account, &subject, body, [group.clone()].into()),
+            ));
+        }
+        moved
+    }
+
+    /// Reports whether the new sequences of [`Outbox::unpark`] have replaced the old ones on disk.
+    pub fn unparked(&mut self, group: &Group, moved: &[(u64, u64)], on_disk: bool) {
+        for (old, new) in moved {
+            self.written(*new, on_disk);
+            self.left(group, *old, on_disk);
+        }
+    }
+
+    /// Takes the messages that are parked for `group`, for the driver to delete and then pass to
+    /// [`Outbox::dropped`]. Meanwhile they don't count as parked, so no other operation takes them.
+    pub fn take_parked(&mut self, group: &Group) -> Vec<u64> {
+        self.queues_mut(group).flat_map(Queue::take_parked).collect()
+    }
+
+    /// Reports whether the messages from [`Outbox::take_parked`] were deleted from the disk. If
+    /// not, they are parked again.
+    pub fn dropped(&mut self, group: &Group, sequences: &[u64], on_disk: bool) {
+        for sequence in sequences {
+            self.left(group, *sequence, on_disk);
+        }
+    }
+
+    /// Stops the delivery of all messages that wait for `group`, and returns their sequences. The
+    /// driver records them as [`Settled::Handled`], then calls [`Outbox::settled`] for each. A
+    /// message that is in flight may still reach its handler, but is not sent again.
+    pub fn drop_waiting(&mut self, group: &Group) -> Vec<u64> {
+        self.queues_mut(group).flat_map(Queue::drop_waiting).collect()
+    }
+
+    fn left(&mut self, group: &Group, sequence: u64, on_disk: bool) {
+        let queue = self.queues.get_mut(&self.carried.key(group, sequence));
+        let gone = queue.is_some_and(|queue| queue.left(sequence, on_disk));
+        if gone {
+            self.release(sequence, group);
+        }
+    }
+
+    /// The queues of exactly this group: that of this node's messages, and one for each carried stream.
+    fn queues_mut(&mut self, group: &Group) -> impl Iterator<Item = &mut Queue> {
+        let from = self.queues.range_mut(QueueKey::own(group.clone())..);
+        from.take_while(move |(key, _)| key.group == *group).map(|(_, queue)| queue)
+    }
+}

@@ -1,0 +1,146 @@
+//! Durable messages as cargo. The outbox of each node decides what is sent, new and confirmed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use tokio::time::{Instant, sleep};
+use wattle_contracts::bundle::{CargoKind, Section};
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::NodeId;
+use wattle_mesh_core::bundles::Route;
+use wattle_mesh_net::{CarryError, Messenger, NodeStatus};
+
+use super::cargo::{Cargo, Frame, Frames, Source, Taken, Turn, Work};
+use crate::state::NodeState;
+
+/// Maximum time for which an answer waits for the handlers of the messages that have just come. Those that are handled
+/// later are confirmed by the next bundle.
+const MAX_HANDLING_WAIT: Duration = Duration::from_secs(20);
+/// Time without a handled message after which the answer waits no longer.
+const MAX_HANDLING_PAUSE: Duration = Duration::from_secs(3);
+/// Interval at which the handlers' progress is checked.
+const HANDLING_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum number of warnings about one section.
+const MAX_WARNINGS: usize = 20;
+
+/// Carries the queues of the outboxes on this side of a gap.
+pub(crate) struct MessageCargo {
+    state: Arc<NodeState>,
+    /// Whether new messages have come since the last inventory.
+    has_news: AtomicBool,
+}
+
+impl MessageCargo {
+    pub(crate) fn new(state: Arc<NodeState>) -> Self {
+        Self { state, has_news: AtomicBool::new(false) }
+    }
+
+    fn messenger(&self) -> Result<&Messenger, CallError> {
+        let starting = || CallError::new(ErrorKind::Unreachable, "this node is still starting");
+        self.state.messenger().ok_or_else(starting)
+    }
+}
+
+/// Waits while the handlers make progress.
+async fn await_handlers(messenger: &Messenger) {
+    let (begun, mut progressed, mut left) = (Instant::now(), Instant::now(), usize::MAX);
+    while begun.elapsed() < MAX_HANDLING_WAIT && progressed.elapsed() < MAX_HANDLING_PAUSE {
+        match messenger.undelivered() {
+            0 => return,
+            now if now < left => (left, progressed) = (now, Instant::now()),
+            _ => {}
+        }
+        sleep(HANDLING_CHECK_INTERVAL).await;
+    }
+}
+
+fn failed(error: CarryError) -> CallError {
+    let is_refused = matches!(error, CarryError::Refused(_));
+    let kind = if is_refused { ErrorKind::NotAllowed } else { ErrorKind::Internal };
+    CallError::new(kind, error.to_string())
+}
+
+impl Cargo for MessageCargo {
+    fn kind(&self) -> CargoKind {
+        CargoKind::MESSAGES
+    }
+
+    fn is_divisible(&self) -> bool {
+        true
+    }
+
+    fn holdings<'a>(&'a self, route: &'a Route) -> Work<'a, Vec<(String, Vec<u8>)>> {
+        Box::pin(async move {
+            let messenger = self.messenger()?;
+            if self.has_news.swap(false, Ordering::Relaxed) {
+                await_handlers(messenger).await;
+            }
+            Ok(messenger.holdings(&route.site))
+        })
+    }
+
+    /// Every node on this side. Of other cells, an unreachable one counts only if it has reported waiting messages.
+    fn sources<'a>(&'a self, turn: &'a Turn) -> Work<'a, Vec<Source>> {
+        Box::pin(async move {
+            let (view, route) = (self.state.view()?, &turn.route);
+            let subscriptions = self.messenger()?.subscriptions();
+            let others = view.others().filter(|node| {
+                let is_connected =
+                    !route.is_at_site && !subscriptions.offline_sites().contains_key(&node.cell);
+                let may_have_any = node.is_reachable() || !node.backlog.is_empty();
+                node.status != NodeStatus::Left
+                    && (node.cell == *route.near() || (is_connected && may_have_any))
+            });
+            let nodes = [self.state.id()].into_iter().chain(others.map(|node| node.id));
+            Ok(nodes.map(|node| Source { node, name: String::new() }).collect())
+        })
+    }
+
+    fn pack<'a>(&'a self, turn: &'a Turn, _: &'a str) -> Work<'a, Frames> {
+        Box::pin(async move {
+            let Turn { route, known } = turn;
+            let packing = self.messenger()?.pack(&route.site, &known.theirs, known.one_way);
+            let frame = |(count, bytes): (usize, Vec<u8>)| Frame {
+                items: u32::try_from(count).unwrap_or(u32::MAX),
+                bytes: bytes.into(),
+            };
+            Ok(packing.await.map_err(failed)?.map_ok(frame).map_err(failed).boxed())
+        })
+    }
+
+    /// The node that has taken messages before, since the sender leaves those out.
+    fn destination<'a>(&'a self, turn: &'a Turn, _: &'a Section) -> Work<'a, Option<NodeId>> {
+        Box::pin(async move {
+            let view = self.state.view()?;
+            let is_up = |node: &NodeId| {
+                view.node(*node).is_some_and(|node| {
+                    node.is_self || (node.is_reachable() && node.status != NodeStatus::Left)
+                })
+            };
+            Ok(turn.known.ours.iter().map(|holding| holding.node).filter(is_up).min())
+        })
+    }
+
+    fn take<'a>(&'a self, turn: &'a Turn, _: &'a Section, mut frames: Frames) -> Work<'a, Taken> {
+        Box::pin(async move {
+            let (messenger, mut taken) = (self.messenger()?, Taken::default());
+            while let Some(frame) = frames.try_next().await? {
+                let new = messenger.take(&turn.route.site, &frame.bytes).await.map_err(failed)?;
+                taken.items += new.count as u64;
+                for warning in new.problems.iter().map(ToString::to_string) {
+                    if taken.warnings.len() < MAX_WARNINGS && !taken.warnings.contains(&warning) {
+                        taken.warnings.push(warning);
+                    }
+                }
+            }
+            self.has_news.fetch_or(taken.items > 0, Ordering::Relaxed);
+            Ok(taken)
+        })
+    }
+
+    fn confirm<'a>(&'a self, turn: &'a Turn) -> Work<'a, ()> {
+        Box::pin(async move { self.messenger()?.confirm(&turn.known.theirs).await.map_err(failed) })
+    }
+}
