@@ -37,6 +37,7 @@ mod timer;
 mod timer_runs;
 mod update;
 mod update_verdicts;
+mod upgrade;
 
 pub use adapter::AdapterSpec;
 pub use ancestry::Ancestry;
@@ -80,6 +81,7 @@ pub use timer::{CatchUp, DuringPartition, TimerSpec};
 pub use timer_runs::{TimerRun, TimerRuns};
 pub use update::{Update, UpdatePolicy};
 pub use update_verdicts::{UpdateFailure, UpdateVerdict, UpdateVerdicts};
+pub use upgrade::{ReleaseFile, ReleaseVersion, Upgrade, UpgradeReport, UpgradeState};
 
 use open_app::ReadApp;
 use serde::{Deserialize, Serialize};
@@ -394,6 +396,7 @@ impl Record {
                 wire::RELEASE_0_3
             }
             (key, _) if OfflineSite::cell_of(key).is_some() => wire::RELEASE_0_3,
+            (key, _) if Upgrade::is_key(key) => wire::RELEASE_0_3,
             (RecordKey::Other(_), _) | (_, RecordBody::Open(_)) => wire::OPEN_RECORDS,
             _ => wire::VERSION,
         }

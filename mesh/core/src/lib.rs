@@ -53,4 +53,5 @@ pub mod sites;
 pub mod statement;
 pub mod time;
 pub mod timers;
+pub mod upgrade;
 pub mod versions;

@@ -22,6 +22,7 @@ mod states;
 mod store_copy;
 mod stores;
 mod trust;
+mod upgrade;
 
 pub use self::app_files::*;
 pub use self::apply::*;
@@ -45,3 +46,4 @@ pub use self::states::*;
 pub use self::store_copy::*;
 pub use self::stores::*;
 pub use self::trust::*;
+pub use self::upgrade::*;

@@ -40,6 +40,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "leave",
             "nodes",
             "survive",
+            "upgrade",
             "ui",
             "metrics",
             "id",

@@ -60,6 +60,7 @@ mod token;
 mod ui;
 mod units;
 mod up;
+mod upgrade;
 mod user_keys;
 mod versions;
 mod why;
@@ -128,6 +129,7 @@ enum Verb {
     /// Stop a node after its calls in progress finish.
     #[command(visible_alias = "stop", alias = "down")]
     Leave(leave::Leave),
+    Upgrade(Box<upgrade::UpgradeArgs>),
     /// Serve a project's app, and reload it after each edit.
     Dev(dev::Dev),
     /// Build a project's app, show the changes, and deploy it.
@@ -223,7 +225,7 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
     output::start_log(&verb);
     let done = |outcome: Result<()>| outcome.map(|()| ExitCode::SUCCESS);
     let verb = match verb {
-        Verb::Up(up) if up.is_node() => return done(up.run_node()),
+        Verb::Up(up) if up.is_node() => return up.run_node(),
         other => other,
     };
     let runtime =
@@ -251,6 +253,7 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
             Verb::Nodes(verb) => done(verb.run().await),
             Verb::Survive(verb) => done(verb.run().await),
             Verb::Leave(verb) => done(verb.run().await),
+            Verb::Upgrade(verb) => done(verb.run().await),
             Verb::Dev(verb) => done(verb.run().await),
             Verb::Deploy(verb) => done(verb.run().await),
             Verb::Apply(verb) => done(verb.run().await),

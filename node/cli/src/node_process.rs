@@ -6,9 +6,10 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use rustix::process::{Pid, Signal, kill_process, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use wattle_node_api::{Client, NodesReply};
+use wattle_node_daemon::process::end_with_parent;
 use wattle_node_local::data_dir::OPERATOR_KEY;
 
 /// Timeout for a node to stop.
@@ -44,15 +45,7 @@ impl NodeProcess {
             .kill_on_drop(true)
             // Ctrl-C goes to the parent, which then stops it.
             .process_group(0);
-        let end_with_parent = || {
-            set_parent_process_death_signal(Some(Signal::TERM))?;
-            Ok(())
-        };
-        #[expect(unsafe_code, reason = "nothing else ends it with a parent that was killed")]
-        // SAFETY: between fork and exec it makes one system call, and neither allocates nor locks.
-        unsafe {
-            command.pre_exec(end_with_parent);
-        }
+        end_with_parent(&mut command, Signal::TERM);
         let process = command.spawn().context("can't start a node")?;
         Ok(Self { name: name.into(), data, log, process })
     }

@@ -26,7 +26,8 @@ pub(super) struct Nodes {
 
 impl Nodes {
     pub(super) async fn run(self) -> Result<()> {
-        let mut reply: NodesReply = self.node.client()?.get("/v1/nodes").await?;
+        let client = self.node.client()?;
+        let mut reply: NodesReply = client.get("/v1/nodes").await?;
         // Relays are in other cells, too.
         let names = reply.names();
         if let Some(cell) = &self.cell {
@@ -43,8 +44,9 @@ impl Nodes {
         let (duplicates, refusals) =
             (duplicates(&reply) + &splits(&reply), refusals(&reply) + &damage(&reply));
         let partial = reply.partial_note().map(|note| format!("\n{note}\n")).unwrap_or_default();
+        let upgrade = super::upgrade::notice(&client).await;
         print(&format!(
-            "{}\n{table}{partial}{reach}{refusals}{duplicates}{certificates}{versions}{clock}",
+            "{}\n{table}{partial}{reach}{refusals}{duplicates}{certificates}{versions}{upgrade}{clock}",
             reply.mesh
         ))
     }

@@ -12,13 +12,14 @@ mod show;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, bail};
 use clap::builder::OsStringValueParser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, ValueHint};
-use wattle_node_daemon::process;
+use wattle_node_daemon::process::{self, Ended, Launcher};
 use wattle_node_local::data_dir::{DataDir, SERVICE_DATA};
 
 use super::units;
@@ -146,16 +147,26 @@ impl Up {
         detach::run(complete).await
     }
 
-    /// Runs the node in this process until it stops.
-    pub(super) fn run_node(self) -> Result<()> {
-        let mut complete = self.complete.context("the settings were not read")?;
+    /// Runs the node until it stops: in this process, or as its child after an upgrade.
+    pub(super) fn run_node(self) -> Result<ExitCode> {
+        let complete = self.complete.context("the settings were not read")?;
+        let options = &complete.options;
+        if options.new_session {
+            // An error means that this process leads a session already.
+            let _ = rustix::process::setsid();
+        }
+        // The settings are saved, and the other flags are needed only once.
+        let mut restart_args = vec!["up".into(), flag("data", options.data.as_os_str())];
+        restart_args.extend(options.dev.then(|| "--dev".into()));
+        let (data, drain) = (options.data.clone(), options.drain);
+        let launcher = Launcher { data, restart_args, is_opted_out: options.no_upgrades, drain };
+        launcher.run(Box::new(|| Self::run_here(complete)))
+    }
+
+    fn run_here(mut complete: Complete) -> Result<Ended> {
         if complete.options.replaces.is_some() {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(replace::run(&mut complete))?;
-        }
-        if complete.options.new_session {
-            // An error means that this process leads a session already.
-            let _ = rustix::process::setsid();
         }
         let Complete { options, settings, known } = complete;
         for (name, values, file) in settings.remembered() {

@@ -97,7 +97,7 @@ impl ArtifactLoader {
         let Some(mesh) = self.state.mesh() else { return Ok(()) };
         let missing = files.into_iter().filter(|digest| !self.artifacts.holds(*digest));
         for digest in missing.collect::<BTreeSet<_>>() {
-            let publishers = self.policy.publishers();
+            let publishers = self.policy.signers_to_store();
             fetch(&self.artifacts, mesh, &FailedSources::default(), id, digest, &publishers)
                 .await?;
             // The file precedes the app that needs it, which may still be refused.

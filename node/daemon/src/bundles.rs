@@ -92,6 +92,11 @@ impl Bundles {
         name.unwrap_or_else(|| node.short())
     }
 
+    /// Waits until no other bundle is packed or taken, and keeps an upgrade from restarting the node meanwhile.
+    fn begin_work(&self) -> Result<impl Sized, BundleError> {
+        Ok((self.state.restart_holds().token(), self.wait(self.busy.lock())?))
+    }
+
     /// Waits for `work` on a blocking thread, unless the node stops first.
     fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, BundleError> {
         let done = Handle::current().block_on(self.state.stopping().run_until_cancelled(work));

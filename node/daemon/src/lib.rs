@@ -35,6 +35,7 @@ mod stores;
 mod telemetry;
 mod timers;
 mod updates;
+mod upgrades;
 
 pub use api::HostName;
 pub use apps::{Readers, ValueSources};
@@ -45,3 +46,4 @@ pub use memory::resident_memory;
 pub use snapshot::{MeshSnapshot, SurvivalError};
 pub use stores::check_folder;
 pub use telemetry::{NodeLogExport, SampledShare};
+pub use upgrades::{NotARelease, ReleaseIdentity};

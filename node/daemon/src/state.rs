@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{LabelSelector, Labels, NodeId};
 use wattle_contracts::wire;
@@ -34,6 +35,8 @@ pub(crate) struct NodeState {
     reschedule: Notify,
     /// Cancelled when the node begins to stop.
     stopping: CancellationToken,
+    /// Counts the work that an upgrade must not interrupt.
+    restart_holds: TaskTracker,
 }
 
 impl NodeState {
@@ -47,6 +50,7 @@ impl NodeState {
             messenger: OnceLock::new(),
             reschedule: Notify::new(),
             stopping: CancellationToken::new(),
+            restart_holds: TaskTracker::new(),
         }
     }
 
@@ -161,6 +165,11 @@ impl NodeState {
     /// Cancelled when the node begins to stop, which ends open-ended streams.
     pub(crate) fn stopping(&self) -> &CancellationToken {
         &self.stopping
+    }
+
+    /// The work that keeps an upgrade from restarting this node. Each token of it counts until it is dropped.
+    pub(crate) fn restart_holds(&self) -> &TaskTracker {
+        &self.restart_holds
     }
 
     /// `instant` on the clock of [`Self::now`].

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 use crate::input;
 
 pub use lines::{pairs, read_lines, write_pairs};
-pub use lock::{DataDirLock, Release, release};
+pub use lock::{DataDirLock, Release, lock_soon, release};
 
 /// This release, as far as on-disk formats depend on it.
 pub const RELEASE: Release = (0, 3);
@@ -55,6 +55,12 @@ impl DataDir {
 
     /// Locks the folder against other nodes until the lock is dropped. Also fails if it needs a later version.
     pub fn lock(&self) -> Result<DataDirLock> {
+        self.lock_on_trial(None)
+    }
+
+    /// Like [`Self::lock`], for a program that may be rolled back to `fallback`. Until [`DataDirLock::end_trial`], the
+    /// folder gets no format that would keep that release out.
+    pub fn lock_on_trial(&self, fallback: Option<Release>) -> Result<DataDirLock> {
         let root = self.root.display();
         if self.root.join(BACKUP).exists() {
             bail!(
@@ -63,7 +69,10 @@ impl DataDir {
             );
         }
         let lock = DataDirLock::take(&self.root, RELEASE)?;
-        formats::check(&self.root)?;
+        match fallback {
+            Some(fallback) => lock.begin_trial(fallback)?,
+            None => formats::check(&self.root)?,
+        }
         Ok(lock)
     }
 
@@ -262,6 +271,9 @@ pub const PROVIDERS: &str = "providers";
 /// The folder in a data folder for process providers. They write there at any time, so it can't be copied
 /// consistently.
 pub const PROCESSES: &str = "processes";
+
+/// The folder in a data folder for the releases of Wattle that an upgrade has brought.
+pub const PROGRAM: &str = "program";
 
 /// The file in a data folder with the node's certificate.
 pub const CERTIFICATE: &str = "node.paper";

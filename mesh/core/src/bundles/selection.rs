@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use wattle_contracts::bundle::Tag;
 use wattle_contracts::id::{CellName, Digest, LabelSelector, NodeId};
-use wattle_contracts::record::{App, OfflineSite, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{
+    App, OfflineSite, Record, RecordBody, RecordKey, Upgrade, UpgradeReport,
+};
 
 use super::Tags;
 use crate::desired_state::artifacts_of;
@@ -20,9 +22,20 @@ pub struct Route {
     pub declared: OfflineSite,
     /// Whether this node belongs to the offline cell.
     pub is_at_site: bool,
+    /// The processors of the site's nodes, if all of them have reported on an upgrade.
+    pub processors: Option<BTreeSet<String>>,
 }
 
 impl Route {
+    /// The route of a declared site, as a node of the cell `own` sees it. `record` returns the current record of a key.
+    pub fn new<'a>(
+        own: &CellName,
+        (site, declared): (CellName, OfflineSite),
+        record: &impl Fn(&RecordKey) -> Option<&'a Record>,
+    ) -> Self {
+        Self { is_at_site: site == *own, processors: processors_of(&site, record), site, declared }
+    }
+
     /// The route between the cells `own` and `peer`, if one is declared. `record` returns the current record of a key.
     pub fn between<'a>(
         own: &CellName,
@@ -31,7 +44,7 @@ impl Route {
     ) -> Option<Self> {
         let route = |site: &CellName, via: &CellName| {
             let (site, declared) = OfflineSite::of(record(&OfflineSite::key(site))?)?;
-            (declared.via == *via).then(|| Self { is_at_site: site == *own, site, declared })
+            (declared.via == *via).then(|| Self::new(own, (site, declared), &record))
         };
         route(own, peer).or_else(|| route(peer, own))
     }
@@ -103,6 +116,9 @@ impl<'a> Lacking<'a> {
 
 /// The files that the peer needs for `record`. An update includes the version that a site takes if it is held back.
 pub fn files_of(route: &Route, record: &Record) -> Vec<Digest> {
+    if let Some(upgrade) = Upgrade::of(record) {
+        return programs_of(route, &upgrade);
+    }
     let Some(app) = record.app() else { return Vec::new() };
     let previous = app.update.as_ref().map(|update| &*update.previous);
     let may_run = |on: &LabelSelector| {
@@ -118,6 +134,34 @@ pub fn files_of(route: &Route, record: &Record) -> Vec<Digest> {
     let mut seen = BTreeSet::new();
     let all = [app].into_iter().chain(previous).flat_map(files);
     all.filter(|file| seen.insert(*file)).collect()
+}
+
+/// The programs of `upgrade` that the peer may need.
+fn programs_of(route: &Route, upgrade: &Upgrade) -> Vec<Digest> {
+    let programs: Vec<_> = match &route.processors {
+        _ if route.is_at_site => {
+            let is_for_others =
+                upgrade.cells.is_empty() || upgrade.cells.iter().any(|cell| *cell != route.site);
+            upgrade.programs.values().copied().filter(|_| is_for_others).collect()
+        }
+        _ if !upgrade.covers(&route.site) => Vec::new(),
+        Some(processors) => processors.iter().filter_map(|one| upgrade.program(one)).collect(),
+        None => upgrade.programs.values().copied().collect(),
+    };
+    let digests: BTreeSet<Digest> = programs.iter().map(|program| program.digest).collect();
+    digests.into_iter().collect()
+}
+
+/// The processors of the nodes in the summary of `cell`, if each has reported its own.
+fn processors_of<'a>(
+    cell: &CellName,
+    record: &impl Fn(&RecordKey) -> Option<&'a Record>,
+) -> Option<BTreeSet<String>> {
+    let RecordBody::Cell(summary) = &record(&RecordKey::Cell(cell.clone()))?.body else {
+        return None;
+    };
+    let reports = summary.members.iter().map(|member| record(&UpgradeReport::key(member.node)));
+    reports.map(|report| Some(UpgradeReport::of(report?)?.processor)).collect()
 }
 
 /// The members of `cell`: those in its `summary`, those that an invitation binds to it, and `known` ones.

@@ -10,8 +10,8 @@ use wattle_node_bundle::{FoundIndex, Stick};
 use super::pack::{PackOptions, Packed, fail_with};
 use super::transfer::Bundle;
 use super::{labelled, listed};
-use crate::NodeArgs;
 use crate::output::{print, print_json, rfc3339};
+use crate::{NodeArgs, upgrade};
 
 /// Take the bundles on a stick that are for this cell, and pack the answers.
 ///
@@ -34,8 +34,8 @@ impl SyncVerb {
     pub(super) async fn run(self) -> Result<()> {
         let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
         let mut errors = Vec::new();
-        let bundles =
-            addressed(&stick, &self.stick, &client.get("/v1/bundles").await?, &mut errors)?;
+        let own: BundlesReply = client.get("/v1/bundles").await?;
+        let bundles = addressed(&stick, &self.stick, &own, &mut errors)?;
         let is_answered = |bundle: &Bundle| !self.no_answer && !bundle.index.is_one_way;
         let writer = bundles.iter().any(is_answered).then(|| stick.writer()).transpose();
         let writer = writer.context(
@@ -65,13 +65,19 @@ impl SyncVerb {
             );
         }
 
+        // This comes before other waits, since the node restarts.
+        let upgrade = upgrade::settle(&client, &own.cell).await;
+        if let Some(outcome) = upgrade.as_ref().filter(|_| !self.node.json) {
+            print(outcome)?;
+        }
+
         let mut packed = Packed { errors, ..Packed::default() };
         if let Some(mut writer) = writer {
             packed.pack_all(&client, &mut writer, answers).await;
         }
         if self.node.json {
             print_json(
-                &serde_json::json!({ "taken": taken, "packed": packed.reports, "errors": packed.errors }),
+                &serde_json::json!({ "taken": taken, "upgrade": upgrade, "packed": packed.reports, "errors": packed.errors }),
             )?;
         } else {
             print(&packed.text())?;

@@ -24,6 +24,12 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("operator ls", &["wattle operator ls"]),
     ("token", &["wattle token --operator-key me.key --for 8h --read-only --out token"]),
     ("id", &["wattle id"]),
+    (
+        "upgrade",
+        &["wattle upgrade wattle-x86_64 wattle-aarch64", "wattle upgrade new/wattle --cell north"],
+    ),
+    ("upgrade status", &["wattle upgrade status"]),
+    ("upgrade cancel", &["wattle upgrade cancel"]),
     ("rotate-key", &["wattle rotate-key --data FOLDER"]),
     (
         "bundle pack",

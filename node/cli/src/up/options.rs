@@ -155,7 +155,10 @@ pub(super) struct Options {
     trace_by_proxy: bool,
     /// Time for calls in progress to finish when the node stops, in seconds.
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = duration(SECONDS, 0..=3600))]
-    drain: Duration,
+    pub(super) drain: Duration,
+    /// Ignore `wattle upgrade`, and always run the installed program. For machines that a package manager updates.
+    #[arg(long)]
+    pub(super) no_upgrades: bool,
     /// Maximum total size of the durable messages that wait for subscribers, in MiB.
     #[arg(long, value_name = "MIB", default_value = "256", value_parser = size(MIB, 1..=1_048_576))]
     outbox_size: u64,
@@ -240,6 +243,7 @@ impl Options {
             metrics: self.metrics,
             otlp,
             drain: self.drain,
+            upgrades: !self.no_upgrades,
             audit_limit: self.audit_size,
             outbox: OutboxConfig {
                 max_bytes: self.outbox_size,

@@ -100,9 +100,8 @@ impl<'a> Needs<'a> {
         if *method == Method::GET || *method == Method::HEAD {
             return match what {
                 "nodes" | "apps" | "history" | "links" | "config" | "publishers" | "metrics"
-                | "secrets" | "operators" | "outbox" | "stores" | "survive" | "bundles" => {
-                    Self::Viewer
-                }
+                | "secrets" | "operators" | "outbox" | "stores" | "survive" | "upgrade"
+                | "bundles" => Self::Viewer,
                 "logs" | "stamps" | "prints" => Self::Deployer,
                 "calls" => of(rest),
                 _ => Self::Owner,

@@ -59,6 +59,7 @@ mod secrets;
 mod stores;
 mod survive;
 mod trust;
+mod upgrade;
 
 /// The state of the API. A handler extracts only the services that it uses.
 #[derive(Clone)]
@@ -140,6 +141,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .route("/v1/stores/{app}/{name}/home", post(stores::plan_move))
         .route("/v1/stores/{app}/{name}/copy", post(stores::plan_copy))
         .route("/v1/survive", get(survive::survive))
+        .route("/v1/upgrade", get(upgrade::status))
         .route("/v1/metrics", get(metrics))
         .route("/metrics", get(metrics_page))
         .route("/v1/leave", post(leave))

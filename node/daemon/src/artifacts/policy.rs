@@ -13,6 +13,7 @@ use wattle_node_storage::audit::Audit;
 
 use crate::apps::Running;
 use crate::state::NodeState;
+use crate::upgrades::declared;
 
 /// The reason why a signed file may not run on this node.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +55,13 @@ impl PublisherPolicy {
     /// All trusted publishers: those of this node and those of the mesh.
     pub(crate) fn publishers(&self) -> Vec<PublisherKey> {
         self.state.desired().publishers().keys(&self.trusted)
+    }
+
+    /// The publishers whose files this node stores: the trusted ones, and those that an admin has named in an upgrade.
+    pub(crate) fn signers_to_store(&self) -> Vec<PublisherKey> {
+        let upgrade = self.state.mesh().and_then(|mesh| declared(&mesh.records()));
+        let named = upgrade.into_iter().flat_map(|(_, upgrade)| upgrade.publishers());
+        self.publishers().into_iter().chain(named).collect()
     }
 
     /// Checks that a file signed by `publisher` may run here as `component`.

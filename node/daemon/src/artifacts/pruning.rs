@@ -38,7 +38,7 @@ impl ArtifactLoader {
     }
 
     /// The files of earlier versions that stay: those that a revert of a declared app may need, and the latest of the others
-    /// up to [`MAX_VERSION_BYTES`].
+    /// up to [`MAX_VERSION_BYTES`]. So do the programs of the declared upgrade.
     fn artifacts_of_versions(&self) -> BTreeSet<Digest> {
         let Some(mesh) = self.state.mesh() else { return BTreeSet::new() };
         let records = mesh.records();
@@ -56,6 +56,8 @@ impl ArtifactLoader {
             |digest| if needed.contains(&digest) { Some(0) } else { self.artifacts.size(digest) };
         let mut kept = within(MAX_VERSION_BYTES, files, size);
         kept.extend(needed);
+        let upgrade = crate::upgrades::declared(&records).into_iter();
+        kept.extend(upgrade.flat_map(|(_, upgrade)| upgrade.programs).map(|(_, file)| file.digest));
         kept
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::bundle::{RecordBatch, Tag};
 use wattle_contracts::id::{Digest, PublisherKey};
-use wattle_contracts::record::{RecordBody, RecordKey};
+use wattle_contracts::record::{RecordBody, RecordKey, Upgrade};
 use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::bundles::Tags;
 use wattle_mesh_core::rights::Rights;
@@ -109,7 +109,11 @@ impl Files {
             }
             _ => None,
         });
-        let known = self.policy.publishers().into_iter();
+        let upgrades = carried.current.iter().filter(|record| {
+            Upgrade::is_key(&record.key) && record.verify().is_ok() && rights.check(record).is_ok()
+        });
+        let added = added.chain(upgrades.filter_map(Upgrade::of).flat_map(Upgrade::publishers));
+        let known = self.policy.signers_to_store().into_iter();
         known.chain(self.processes.publishers().iter().copied()).chain(added).collect()
     }
 

@@ -51,7 +51,7 @@ impl Bundles {
         request: &PackRequest,
         out: &Sender<PackEvent>,
     ) -> Result<PackReport, BundleError> {
-        let _busy = self.wait(self.busy.lock())?;
+        let _busy = self.begin_work()?;
         self.finish_committed()?;
         let (mesh, now) = (self.mesh()?, WallClock::default().now());
         if now < EARLIEST_TIME {

@@ -75,7 +75,7 @@ impl Bundles {
     /// The routes to all offline sites; at such a site, only its own.
     pub(super) fn routes(&self) -> Result<Vec<Route>, BundleError> {
         let (cell, records) = (self.own_cell()?, self.mesh()?.records());
-        let route = |(site, declared)| Route { is_at_site: site == cell, site, declared };
+        let route = |site| Route::new(&cell, site, &|key: &_| records.get(key));
         let mut routes: Vec<Route> =
             records.iter().filter_map(OfflineSite::of).map(route).collect();
         if routes.iter().any(|route| route.is_at_site) {

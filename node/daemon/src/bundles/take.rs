@@ -50,7 +50,7 @@ impl Bundles {
         self: &Arc<Self>,
         upload: &mut impl Read,
     ) -> Result<CheckReply, BundleError> {
-        let _busy = self.wait(self.busy.lock())?;
+        let _busy = self.begin_work()?;
         let (_, accepted) = self.receive_head(upload)?;
         let own = self.mesh()?.records();
         let changes = accepted.records.current.iter().filter(|record| {
@@ -70,7 +70,7 @@ impl Bundles {
         self: &Arc<Self>,
         upload: &mut impl Read,
     ) -> Result<TakeReport, BundleError> {
-        let _busy = self.wait(self.busy.lock())?;
+        let _busy = self.begin_work()?;
         let (mut staged, accepted) = self.receive_head(upload)?;
         if accepted.arrival != Arrival::New {
             return Ok(Tally::default().into_report(&staged, accepted.arrival));
@@ -82,7 +82,7 @@ impl Bundles {
 
     /// Finishes the bundle that a crash or a stop has interrupted.
     pub(crate) fn resume(self: &Arc<Self>) {
-        if let Err(error) = self.wait(self.busy.lock()).and_then(|_busy| self.finish_committed()) {
+        if let Err(error) = self.begin_work().and_then(|_busy| self.finish_committed()) {
             tracing::warn!(%error, "failed to finish taking a bundle; the next `wattle bundle` command tries again");
         }
     }

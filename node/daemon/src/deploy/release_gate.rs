@@ -17,10 +17,10 @@ const MAX_NAMED_NODES: usize = 8;
 pub(crate) enum ReleaseError {
     /// Some members would ignore a setting.
     #[error(
-        "this manifest has settings that need Wattle 0.3 on every node of the mesh, so nothing was changed. These \
-         nodes are not known to have it: {0}; update them, or revoke those that are gone for good (wattle revoke NODE)"
+        "{what} Wattle 0.3 on every node of the mesh, so nothing was changed. These \
+         nodes are not known to have it: {nodes}; update them, or revoke those that are gone for good (wattle revoke NODE)"
     )]
-    OldNodes(String),
+    OldNodes { what: &'static str, nodes: String },
     /// The client has read the app without its newer settings, and would drop them.
     #[error(
         "`{0}` has settings of Wattle 0.3, which this command line can't see and would drop, so nothing was changed: \
@@ -42,6 +42,12 @@ impl Deployer {
                 request.reads < RELEASE_0_3 && is_misread(&mesh.records(), &app.name, request);
             return if drops { Err(ReleaseError::OldClient(app.name.clone())) } else { Ok(()) };
         }
+        self.check_members("this manifest has settings that need").await
+    }
+
+    /// Checks that all members run 0.3 or later. `what` begins the error.
+    pub(super) async fn check_members(&self, what: &'static str) -> Result<(), ReleaseError> {
+        let Some(mesh) = self.state.mesh() else { return Ok(()) };
         let behind = members_behind(mesh, RELEASE_0_3).await;
         if behind.is_empty() {
             return Ok(());
@@ -56,7 +62,7 @@ impl Deployer {
         if behind.len() > MAX_NAMED_NODES {
             nodes += &format!(" and {} more", behind.len() - MAX_NAMED_NODES);
         }
-        Err(ReleaseError::OldNodes(nodes))
+        Err(ReleaseError::OldNodes { what, nodes })
     }
 }
 

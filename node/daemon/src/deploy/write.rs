@@ -1,7 +1,7 @@
 //! Writing records for an operator. When these functions return, the records are durable and in effect on this node.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use wattle_contracts::record::{Record, RecordBody, RecordKey};
+use wattle_contracts::record::{Record, RecordBody, RecordKey, Upgrade};
 use wattle_mesh_net::{Mesh, PutError};
 use wattle_node_api::Draft;
 
@@ -44,6 +44,10 @@ impl Deployer {
                     self.keep_version(name, record.app()).await;
                 }
                 Some(held)
+            }
+            key if Upgrade::is_key(key) => {
+                self.check_members("`wattle upgrade` needs").await?;
+                None
             }
             _ => None,
         };

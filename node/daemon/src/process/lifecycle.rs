@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
+use futures::FutureExt as _;
 use libp2p::Multiaddr;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_contracts::audit::AuditEvent;
@@ -30,6 +30,7 @@ use wattle_node_storage::audit::{self, Audit, Folder};
 use wattle_node_storage::state::RecordTable;
 
 use super::credentials::{self, NodeCredentials};
+use super::signals::StopSignals;
 use super::systemd;
 use super::threads::Threads;
 use crate::api;
@@ -40,6 +41,7 @@ use crate::gateway::{Gateway, GatewayOptions};
 use crate::inbound::NodeService;
 use crate::node::{Node, NodeSettings};
 use crate::telemetry::Telemetry;
+use crate::upgrades::{OwnProgram, Upgrader};
 
 /// The options of `wattle up`.
 #[derive(Debug, Clone)]
@@ -96,30 +98,41 @@ pub struct UpOptions {
     pub audit_limit: u64,
     /// The size and retention limits of the outbox.
     pub outbox: OutboxConfig,
+    /// Whether it switches to the release that an admin names.
+    pub upgrades: bool,
+}
+
+/// The reason why a node has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ended {
+    /// It was told to stop.
+    Stopped,
+    /// It is to start again, with a new program.
+    Switching,
 }
 
 /// Runs a node on threads of its own, and blocks until it has stopped. Calls `ready` once the node serves.
 // Neither generic nor `async`: the body of such a function, and every task that it spawns, is compiled in the caller's crate.
-pub fn run(options: UpOptions, ready: &dyn Fn()) -> Result<()> {
+pub fn run(options: UpOptions, ready: &dyn Fn()) -> Result<Ended> {
     let threads = Threads::start()?;
-    threads.block_on(serve(threads.work(), options, ready))
+    // Handlers first: a signal during a slow start must stop the node as well.
+    let mut signals = threads.block_on(async { StopSignals::new() })?;
+    let ended = threads.block_on(serve(threads.work(), options, &mut signals, ready))?;
+    drop(threads);
+    Ok(if ended == Ended::Switching && signals.is_pending()? { Ended::Stopped } else { ended })
 }
 
 /// `work` has the threads for requests from outside and for long computations.
-async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()> {
-    // Handlers first: a signal during a slow start must stop the node as well.
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
-    // A process that was started with nohup keeps running.
-    let mut hangup = if ignores_hangup() { None } else { Some(signal(SignalKind::hangup())?) };
-    let hung_up = async {
-        match &mut hangup {
-            Some(hangup) => _ = hangup.recv().await,
-            None => std::future::pending().await,
-        }
-    };
+async fn serve(
+    work: Handle,
+    options: UpOptions,
+    signals: &mut StopSignals,
+    ready: &dyn Fn(),
+) -> Result<Ended> {
     let data_dir = DataDir::open(&options.data)?;
-    let lock = Arc::new(data_dir.lock()?);
+    let own = OwnProgram::load(data_dir.root(), !options.upgrades)?;
+    let fallback = own.fallback().and_then(|version| data_dir::release(&version));
+    let lock = Arc::new(data_dir.lock_on_trial(fallback)?);
     let key = Arc::new(data_dir.node_key()?);
     let id = data_dir::node_id(&key);
     let mut options = options;
@@ -222,14 +235,27 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     ready();
     systemd::ready();
 
-    let signal = tokio::select! {
-        _ = interrupt.recv() => "SIGINT",
-        _ = terminate.recv() => "SIGTERM",
-        () = hung_up => "SIGHUP",
-        () = node.leave.notified() => "wattle leave",
+    let upgrader = Upgrader {
+        state: node.state.clone(),
+        loader: node.loader.clone(),
+        providers: node.providers.clone(),
+        running: node.running.clone(),
+        replicas: node.replicas.clone(),
+        mesh: mesh.clone(),
+        lock: Arc::clone(&lock),
+        socket: data_dir.socket(),
+        own,
+    };
+    let (signal, switch) = tokio::select! {
+        signal = signals.next() => (signal, None),
+        () = node.leave.notified() => ("wattle leave", None),
+        Ok(Some(switch)) = tasks.spawn(upgrader.run()) => ("wattle upgrade", Some(switch)),
     };
     tracing::info!(signal, "stopping: draining calls in flight");
-    systemd::stopping(options.drain);
+    // For systemd, the service runs all through an upgrade.
+    if switch.is_none() {
+        systemd::stopping(options.drain);
+    }
     audit.note(AuditEvent::Stopped { by: signal.into() });
     node.state.stopping().cancel();
     // Stop from the outside in: first new requests and messages, then new calls, then everything.
@@ -255,7 +281,7 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
                 );
             }
         }
-        _ = interrupt.recv() => tracing::warn!("second interrupt: stopping without draining"),
+        () = signals.interrupted() => tracing::warn!("second interrupt: stopping without draining"),
     }
     mesh.leave(rest()).await;
     node.providers.stop_processes(rest()).await;
@@ -264,11 +290,17 @@ async fn serve(work: Handle, options: UpOptions, ready: &dyn Fn()) -> Result<()>
     if tokio::time::timeout(Duration::from_secs(2), tasks.wait()).await.is_err() {
         tracing::warn!("some tasks did not stop in time");
     }
+    let is_switching = switch.is_some() && node.leave.notified().now_or_never().is_none();
     drop(node);
     audit.close();
+    if let Some((mut own, trial)) = switch
+        && let Err(error) = own.change(|programs| programs.begin(trial))
+    {
+        tracing::error!("can't begin the trial of the new program: {error:#}");
+    }
     drop(lock);
     tracing::info!("stopped");
-    Ok(())
+    Ok(if is_switching { Ended::Switching } else { Ended::Stopped })
 }
 
 async fn start_mesh(
@@ -375,14 +407,6 @@ impl RecordStore for DiskRecords {
             .and_then(|()| self.desired.persist(writes))
             .map_err(|error| StoreError(format!("{error:#}")))
     }
-}
-
-/// Whether this process was started with SIGHUP ignored (proc_pid_status(5)).
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 == 1)
 }
 
 /// Raises the limit of open files to the maximum. Each connection is a file, and the gateway may need more than the

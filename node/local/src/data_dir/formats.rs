@@ -40,8 +40,19 @@ const OWN: [(&str, u32); 15] = [
 
 /// Checks that all formats in the folder can be read, and records the formats in use.
 pub(super) fn check(root: &Path) -> Result<()> {
-    let path = root.join(FILE);
-    let text = read_lines(&path)?;
+    let (text, others) = read(root)?;
+    if !text.starts_with(CHECKSUMS) {
+        drop_sql_checksums(&root.join(PROVIDERS), 3)
+            .context("can't delete outdated checksums of SQL databases")?;
+    }
+    let own: String = OWN.iter().map(|(name, number)| format!("{name} {number}\n")).collect();
+    let now = own + &others;
+    if now == text { Ok(()) } else { replace_file(&root.join(FILE), now.as_bytes()) }
+}
+
+/// Checks that all formats in the folder can be read. Returns the text of the file, and its lines about other data.
+pub(super) fn read(root: &Path) -> Result<(String, String)> {
+    let text = read_lines(&root.join(FILE))?;
     let mut others = String::new();
     for line in text.lines() {
         let own = line.split_once(' ').and_then(|(name, number)| {
@@ -60,13 +71,7 @@ pub(super) fn check(root: &Path) -> Result<()> {
             None => others.extend([line, "\n"]),
         }
     }
-    if !text.starts_with(CHECKSUMS) {
-        drop_sql_checksums(&root.join(PROVIDERS), 3)
-            .context("can't delete outdated checksums of SQL databases")?;
-    }
-    let own: String = OWN.iter().map(|(name, number)| format!("{name} {number}\n")).collect();
-    let now = own + &others;
-    if now == text { Ok(()) } else { replace_file(&path, now.as_bytes()) }
+    Ok((text, others))
 }
 
 /// Deletes the checksum files `depth` folders below `folder`. Version 0.2 writes to databases without updating them.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
-use super::{make_private_folder, replace_file};
+use super::{formats, make_private_folder, replace_file};
 
 const LOCK: &str = "lock";
 
@@ -35,6 +35,8 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct DataDirLock {
     root: PathBuf,
     held: Mutex<Vec<File>>,
+    /// The release that must still be able to open the folder, while the running program is on trial.
+    fallback: Mutex<Option<Release>>,
 }
 
 impl DataDirLock {
@@ -50,7 +52,11 @@ impl DataDirLock {
         };
         let file = opened.with_context(|| format!("can't open {}", path.display()))?;
         match lock_soon(&file) {
-            Ok(()) => Ok(Self { root: root.into(), held: Mutex::new(vec![file]) }),
+            Ok(()) => Ok(Self {
+                root: root.into(),
+                held: Mutex::new(vec![file]),
+                fallback: Mutex::default(),
+            }),
             Err(rustix::io::Errno::WOULDBLOCK) => bail!(
                 "another node runs on the data folder {}; stop it, or name another folder with --data",
                 root.display()
@@ -59,12 +65,28 @@ impl DataDirLock {
         }
     }
 
+    /// Checks the folder's formats, and holds back those that `fallback` can't read.
+    pub(super) fn begin_trial(&self, fallback: Release) -> Result<()> {
+        *self.fallback.lock().unwrap_or_else(PoisonError::into_inner) = Some(fallback);
+        formats::read(&self.root).map(drop)
+    }
+
+    /// Allows and records the formats of this release, which has proven itself.
+    pub fn end_trial(&self) -> Result<()> {
+        *self.fallback.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        formats::check(&self.root)
+    }
+
     /// Makes versions before `release` refuse the folder. Call it before writing anything that they can't read.
     pub fn require(&self, release: Release) -> Result<()> {
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
         let (path, name) = (self.root.join(LOCK), format!("{NEEDS}{}.{}", release.0, release.1));
         if path.join(&name).exists() {
             return Ok(());
+        }
+        let fallback = *self.fallback.lock().unwrap_or_else(PoisonError::into_inner);
+        if fallback.is_some_and(|fallback| fallback < release) {
+            bail!("this program is on trial, and can't write what the previous one can't read yet");
         }
         let text = "This data folder holds what earlier versions of Wattle can't read.\n";
         if path.is_dir() {
@@ -128,7 +150,8 @@ pub fn release(version: &str) -> Option<Release> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-fn lock_soon(file: &File) -> rustix::io::Result<()> {
+/// Locks `file`, waiting briefly for a process that is about to exit.
+pub fn lock_soon(file: &File) -> rustix::io::Result<()> {
     let begun = Instant::now();
     loop {
         match flock(file, FlockOperation::NonBlockingLockExclusive) {
@@ -161,6 +184,19 @@ mod tests {
         let lock = DataDirLock::take(folder.path(), OWN).unwrap();
         lock.require(OWN).unwrap();
         assert!(is_taken());
+    }
+
+    #[test]
+    fn a_program_on_trial_does_not_lock_its_fallback_out() {
+        let folder = tempfile::tempdir().unwrap();
+        let lock = DataDirLock::take(folder.path(), (0, 4)).unwrap();
+        lock.begin_trial((0, 3)).unwrap();
+        lock.require((0, 3)).unwrap();
+        assert!(lock.require((0, 4)).unwrap_err().to_string().contains("on trial"));
+        assert!(!folder.path().join("formats").exists());
+        lock.end_trial().unwrap();
+        lock.require((0, 4)).unwrap();
+        assert!(folder.path().join("formats").exists());
     }
 
     #[test]

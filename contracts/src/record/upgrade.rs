@@ -1,0 +1,240 @@
+//! Upgrades of Wattle itself: the release that an admin has named, and each node's report about it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right};
+use crate::id::{CellName, Digest, LocalName, NodeId, PublisherKey};
+
+/// The names of the two kinds of records.
+const KIND: &str = "upgrade";
+const REPORT_KIND: &str = "upgrade-report";
+
+/// The release that nodes are to run. It gives code execution on them, so only admins and the authority may write it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Upgrade {
+    /// The version of its programs.
+    pub version: ReleaseVersion,
+    /// The signed program for each processor.
+    pub programs: BTreeMap<String, ReleaseFile>,
+    /// The cells that it is for; empty for all.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub cells: BTreeSet<CellName>,
+    /// Whether it also replaces the same version, or a later one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_forced: bool,
+    /// The time for which the new program must be healthy, in seconds.
+    pub healthy_seconds: u32,
+    /// The time from its start within which it must have proven itself, in seconds.
+    pub deadline_seconds: u32,
+}
+
+/// The signed program of a release.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReleaseFile {
+    /// The digest of the artifact.
+    pub digest: Digest,
+    /// The publisher that has signed it.
+    pub publisher: PublisherKey,
+}
+
+/// A version of Wattle, ordered as in Semantic Versioning.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct ReleaseVersion(semver::Version);
+
+/// A node's progress with an upgrade.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpgradeReport {
+    /// The time of the upgrade's record, which identifies it.
+    pub upgrade: Hlc,
+    /// The node's state.
+    pub state: UpgradeState,
+    /// The reason for that state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The version that the node runs.
+    pub version: ReleaseVersion,
+    /// The node's processor.
+    pub processor: String,
+    /// The node's cell.
+    pub cell: CellName,
+    /// The node's name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+}
+
+/// The state of a node in an upgrade.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum UpgradeState {
+    /// No upgrade is declared for it.
+    Idle,
+    /// It is about to stop, or is starting the new program.
+    Switching,
+    /// It runs the new program, which has yet to prove itself.
+    OnTrial,
+    /// It runs the release, or a later one.
+    Done,
+    /// The new program has failed, and the previous one runs again.
+    RolledBack,
+    /// Its owner has turned upgrades off.
+    OptedOut,
+    /// The release has no program that it may run.
+    Unable,
+    /// It has yet to switch. States that later versions add are read as this one.
+    #[serde(other)]
+    Waiting,
+}
+
+impl Upgrade {
+    /// The processor of a program that runs on all of them: a script.
+    pub const ANY_PROCESSOR: &str = "any";
+
+    /// The key of the mesh's one record of this kind.
+    pub fn key() -> RecordKey {
+        let (kind, name) = (LocalName::fixed(KIND), "wattle".into());
+        RecordKey::Other(Box::new(OtherKey {
+            kind,
+            right: Right::Admin,
+            kept: Kept::History,
+            name,
+        }))
+    }
+
+    /// Whether `key` is that key.
+    pub fn is_key(key: &RecordKey) -> bool {
+        matches!(key, RecordKey::Other(other) if other.kind.as_str() == KIND) && *key == Self::key()
+    }
+
+    /// The body of its record.
+    pub fn to_body(&self) -> RecordBody {
+        RecordBody::Open(Box::new(Open::new(LocalName::fixed(KIND), self)))
+    }
+
+    /// The upgrade that `record` declares, if any.
+    pub fn of(record: &Record) -> Option<Self> {
+        let RecordBody::Open(open) = &record.body else { return None };
+        Self::is_key(&record.key).then(|| serde_json::from_slice(&open.bytes).ok())?
+    }
+
+    /// Whether it is for the nodes of `cell`.
+    pub fn covers(&self, cell: &CellName) -> bool {
+        self.cells.is_empty() || self.cells.contains(cell)
+    }
+
+    /// The publishers of its programs.
+    pub fn publishers(self) -> impl Iterator<Item = PublisherKey> {
+        self.programs.into_values().map(|program| program.publisher)
+    }
+
+    /// The program for `processor`.
+    pub fn program(&self, processor: &str) -> Option<ReleaseFile> {
+        self.programs.get(processor).or_else(|| self.programs.get(Self::ANY_PROCESSOR)).copied()
+    }
+}
+
+impl UpgradeReport {
+    /// The key of the report of `node`.
+    pub fn key(node: NodeId) -> RecordKey {
+        let (kind, name) = (LocalName::fixed(REPORT_KIND), node.to_string());
+        RecordKey::Other(Box::new(OtherKey {
+            kind,
+            right: Right::Member,
+            kept: Kept::Latest,
+            name,
+        }))
+    }
+
+    /// The body of its record.
+    pub fn to_body(&self) -> RecordBody {
+        RecordBody::Open(Box::new(Open::new(LocalName::fixed(REPORT_KIND), self)))
+    }
+
+    /// Parses the writer's report from a record, if it is of this kind.
+    pub fn of(record: &Record) -> Option<Self> {
+        super::update_verdicts::own_report(record, REPORT_KIND)
+    }
+}
+
+impl UpgradeState {
+    /// Whether the node is having its turn.
+    pub fn has_turn(self) -> bool {
+        matches!(self, Self::Switching | Self::OnTrial)
+    }
+
+    /// Whether the node will do no more for this upgrade.
+    pub fn is_final(self) -> bool {
+        matches!(self, Self::Done | Self::RolledBack | Self::OptedOut | Self::Unable)
+    }
+}
+
+impl fmt::Display for UpgradeState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Idle => "idle",
+            Self::Waiting => "waiting",
+            Self::Switching => "switching",
+            Self::OnTrial => "on trial",
+            Self::Done => "done",
+            Self::RolledBack => "rolled back",
+            Self::OptedOut => "opted out",
+            Self::Unable => "unable",
+        })
+    }
+}
+
+impl FromStr for ReleaseVersion {
+    type Err = semver::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self)
+    }
+}
+
+impl TryFrom<String> for ReleaseVersion {
+    type Error = semver::Error;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<ReleaseVersion> for String {
+    fn from(version: ReleaseVersion) -> Self {
+        version.to_string()
+    }
+}
+
+impl fmt::Display for ReleaseVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key::SigningKey;
+    use crate::wire;
+
+    #[test]
+    fn only_the_record_that_needs_an_admin_declares_an_upgrade() {
+        let json = r#"{"version":"0.10.0","programs":{},"healthy_seconds":1,"deadline_seconds":2}"#;
+        let upgrade: Upgrade = serde_json::from_str(json).unwrap();
+        assert!(upgrade.version > "0.9.1".parse().unwrap());
+        let sign = |key: &str| {
+            let signer = SigningKey::from_seed([6; 32]).unwrap();
+            Record::sign(&signer, key.parse().unwrap(), Hlc::default(), upgrade.to_body()).unwrap()
+        };
+        let record = sign("other/upgrade/admin/history/wattle");
+        assert_eq!(Upgrade::of(&record).as_ref(), Some(&upgrade));
+        assert_eq!(record.needs(), wire::RELEASE_0_3);
+        assert_eq!(Upgrade::of(&sign("other/upgrade/mesh/history/wattle")), None);
+        let later: UpgradeState = serde_json::from_str("\"paused\"").unwrap();
+        assert_eq!(later, UpgradeState::Waiting);
+    }
+}

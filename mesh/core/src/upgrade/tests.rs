@@ -1,0 +1,221 @@
+use std::time::Duration;
+
+use proptest::prelude::*;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use wattle_contracts::id::{Digest, NodeId, PublisherKey};
+use wattle_contracts::record::{Hlc, ReleaseFile, ReleaseVersion, Upgrade, UpgradeState};
+
+use super::*;
+use crate::time::Time;
+
+const ID: Hlc = Hlc { millis: 7, counter: 0 };
+const DEADLINE: u32 = 8;
+
+/// The second after which no more faults begin, and the last one.
+const CALM: u64 = 60;
+const END: u64 = 200;
+
+fn version(text: &str) -> ReleaseVersion {
+    text.parse().unwrap()
+}
+
+fn release(text: &str) -> Release {
+    let digest = Digest::of(text.as_bytes());
+    Release { version: version(text), digest, checksum: digest }
+}
+
+fn upgrade(text: &str) -> Upgrade {
+    let publisher = PublisherKey::from_bytes([1; 32]);
+    Upgrade {
+        version: version(text),
+        programs: [("x86_64".into(), ReleaseFile { digest: release(text).digest, publisher })]
+            .into(),
+        cells: [].into(),
+        is_forced: false,
+        healthy_seconds: 2,
+        deadline_seconds: DEADLINE,
+    }
+}
+
+fn trial(text: &str) -> Trial {
+    Trial {
+        upgrade: ID,
+        release: release(text),
+        fallback: version("0.3.0"),
+        baseline: Baseline::default(),
+        healthy_seconds: 2,
+        deadline_seconds: DEADLINE,
+        starts: 0,
+        obstacle: None,
+    }
+}
+
+fn running(release: Option<&Release>) -> UpgradingNode {
+    UpgradingNode {
+        version: release.map_or(version("0.3.0"), |release| release.version.clone()),
+        digest: release.map(|release| release.digest),
+        processor: "x86_64",
+        is_opted_out: false,
+    }
+}
+
+/// A machine of a cell whose nodes all vote in one store.
+struct Machine {
+    id: NodeId,
+    programs: Programs,
+    /// Whether the new program hangs here.
+    is_broken: bool,
+    /// The second at which its process starts, or has started.
+    start: u64,
+    process: Option<(Option<Release>, Turns, Proof)>,
+    /// Its reports, each with the second at which the others get it.
+    reports: Vec<(u64, UpgradeState)>,
+}
+
+impl Machine {
+    fn is_alive(&self) -> bool {
+        self.process.as_ref().is_some_and(|(release, ..)| release.is_none() || !self.is_broken)
+    }
+
+    fn seen(&self, second: u64) -> Peer {
+        let report = self.reports.iter().rfind(|(arrival, _)| *arrival <= second);
+        Peer { node: self.id, is_alive: self.is_alive(), report: report.map(|one| (ID, one.1)) }
+    }
+
+    /// Runs for one second, and returns the state to report.
+    fn step(
+        &mut self,
+        second: u64,
+        upgrade: &Upgrade,
+        around: &Surroundings,
+    ) -> Option<UpgradeState> {
+        let now = Time::since_start(Duration::from_secs(second.checked_sub(self.start)?));
+        let (running_release, turns, proof) = self.process.get_or_insert_with(|| {
+            (self.programs.launch(&version("0.3.0"), false), Turns::new(self.id), Proof::default())
+        });
+        if let Some(trial) = self.programs.trial() {
+            if proof.observe(now, trial, !self.is_broken) {
+                self.programs.prove();
+            } else if now.elapsed().as_secs() >= DEADLINE.into() {
+                self.programs.fail("it hangs");
+                (self.process, self.start) = (None, second + 1);
+            }
+            return (!self.is_broken).then_some(UpgradeState::OnTrial);
+        }
+        let node = running(running_release.as_ref());
+        if let Standing::Final(state, _) = self.programs.standing(&node, ID, upgrade) {
+            return Some(state);
+        }
+        match turns.next(now, ID, upgrade, around) {
+            Turn::Wait(_) => return Some(UpgradeState::Waiting),
+            Turn::Claim => {}
+            Turn::Switch => {
+                self.programs.begin(trial("0.4.0"));
+                (self.process, self.start) = (None, second + 2);
+            }
+        }
+        Some(UpgradeState::Switching)
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    #[test]
+    fn nodes_switch_one_by_one_and_a_failure_stops_the_rest(
+        seed in any::<u64>(),
+        broken in prop::collection::vec(prop::bool::weighted(0.15), 1..=5),
+        has_power_cuts in any::<bool>(),
+    ) {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let machine = |(number, is_broken): (u8, bool)| Machine {
+            id: NodeId::from_bytes([number; 32]),
+            programs: Programs::default(),
+            is_broken,
+            start: 0,
+            process: None,
+            reports: Vec::new(),
+        };
+        let mut cell: Vec<Machine> = (0..).zip(broken).map(machine).collect();
+        let (all, upgrade) = (cell.len(), upgrade("0.4.0"));
+        // Only a peer that comes and goes makes the order depend on timely reports.
+        let max_delay = if has_power_cuts { 1 } else { 10 };
+        for (second, me) in (0..END).flat_map(|second| (0..all).map(move |me| (second, me))) {
+            if has_power_cuts && second < CALM && rng.random_bool(0.03) {
+                (cell[me].process, cell[me].start) = (None, second + rng.random_range(1..30));
+            }
+            let others = cell.iter().filter(|other| other.id != cell[me].id);
+            let peers: Vec<Peer> = others.map(|other| other.seen(second)).collect();
+            let working = peers.iter().filter(|peer| peer.is_alive).count();
+            let around = Surroundings {
+                has_failed: peers.iter().any(|peer| peer.report == Some((ID, UpgradeState::RolledBack))),
+                stores: vec![Voters { store: "shop/orders".parse().unwrap(), all, working }],
+                is_busy: second < CALM && rng.random_bool(0.1),
+                peers,
+            };
+            let was_on_trial = cell[me].programs.trial().is_some();
+            if let Some(state) = cell[me].step(second, &upgrade, &around)
+                && cell[me].reports.last().is_none_or(|last| last.1 != state)
+            {
+                cell[me].reports.push((second + rng.random_range(0..=max_delay), state));
+            }
+            if !was_on_trial && cell[me].programs.trial().is_some() {
+                prop_assert_eq!(cell.iter().filter(|one| one.programs.trial().is_some()).count(), 1);
+                prop_assert!(cell.iter().all(|one| one.programs.failure(ID).is_none()));
+                prop_assert!(2 * working > all || (all <= 2 && working == all - 1));
+                prop_assert!(!around.is_busy);
+            }
+        }
+        let failures = cell.iter().filter(|one| one.programs.failure(ID).is_some()).count();
+        prop_assert!(failures <= 1);
+        prop_assert!(failures == 0 || has_power_cuts || cell.iter().any(|one| one.is_broken));
+        for one in &cell {
+            prop_assert!(one.is_alive() && one.programs.trial().is_none());
+            prop_assert!(failures == 1 || one.reports.last().unwrap().1 == UpgradeState::Done);
+        }
+    }
+}
+
+#[test]
+fn a_trial_survives_one_power_cut_and_is_rolled_back_after_two() {
+    let (mut programs, installed) = (Programs::default(), version("0.3.0"));
+    programs.begin(trial("0.4.0"));
+    programs.prove();
+    programs.begin(trial("0.5.0"));
+    let starts = [(); 3].map(|()| programs.launch(&installed, false).unwrap());
+    assert_eq!(starts, ["0.5.0", "0.5.0", "0.4.0"].map(release));
+    assert!(programs.failure(ID).unwrap().contains("interrupted"));
+}
+
+#[test]
+fn a_newly_installed_program_wins_unless_it_is_older() {
+    let mut programs = Programs::default();
+    programs.begin(trial("0.4.0"));
+    assert_eq!(programs.launch(&version("0.4.1"), false), Some(release("0.4.0")));
+    programs.prove();
+    assert_eq!(programs.launch(&version("0.4.1"), true), None);
+    for (installed, is_replaced) in [("0.4.1", true), ("0.3.9", true), ("0.4.0", false)] {
+        assert_eq!(programs.launch(&version(installed), false).is_some(), is_replaced);
+    }
+}
+
+#[test]
+fn a_version_only_rises_unless_it_is_forced() {
+    let state = |node: &UpgradingNode, text, is_forced| match Programs::default().standing(
+        node,
+        ID,
+        &Upgrade { is_forced, ..upgrade(text) },
+    ) {
+        Standing::Due(_) => UpgradeState::Waiting,
+        Standing::Final(state, _) => state,
+    };
+    let node = running(Some(&release("0.4.0")));
+    assert_eq!(state(&node, "0.3.9", false), UpgradeState::Done);
+    assert_eq!(state(&node, "0.3.9", true), UpgradeState::Waiting);
+    assert_eq!(state(&node, "0.4.0", true), UpgradeState::Done);
+    let other = UpgradingNode { processor: "aarch64", ..node.clone() };
+    assert_eq!(state(&other, "0.5.0", false), UpgradeState::Unable);
+    let opted_out = UpgradingNode { is_opted_out: true, ..node };
+    assert_eq!(state(&opted_out, "0.5.0", true), UpgradeState::OptedOut);
+}

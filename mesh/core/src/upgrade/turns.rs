@@ -1,0 +1,145 @@
+//! The order in which nodes switch to a new program.
+//!
+//! A node waits until every live peer with a lower id has reported a final state. Those states never change, so two
+//! nodes that see each other don't switch together, however late their reports arrive. A claim before the switch covers
+//! a peer that has only just come back.
+
+use std::time::Duration;
+
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{Hlc, Upgrade, UpgradeState};
+
+use crate::time::Time;
+
+/// Time for a claim to reach the peers before the node stops.
+const CLAIM_TIME: Duration = Duration::from_secs(2);
+
+/// Time after its start within which a node expects to find its peers.
+const JOIN_TIME: Duration = Duration::from_secs(15);
+
+/// Decides when this node switches.
+#[derive(Debug)]
+pub struct Turns {
+    me: NodeId,
+    /// The upgrade, and the time at which this node was first ready for it.
+    ready: Option<(Hlc, Time)>,
+    claimed: Option<Time>,
+}
+
+/// The facts that decide on a turn.
+#[derive(Debug, Default)]
+pub struct Surroundings {
+    /// The other nodes of the cell, and those that share a replicated store with this one, if the upgrade covers them.
+    pub peers: Vec<Peer>,
+    /// Whether any node of the mesh has rolled this upgrade back.
+    pub has_failed: bool,
+    /// The stores in which this node votes.
+    pub stores: Vec<Voters>,
+    /// Whether this node is taking or packing a bundle.
+    pub is_busy: bool,
+}
+
+/// A node with which this one takes turns.
+#[derive(Debug, Clone, Copy)]
+pub struct Peer {
+    /// Its id.
+    pub node: NodeId,
+    /// Whether it is alive.
+    pub is_alive: bool,
+    /// The upgrade and state in its last report.
+    pub report: Option<(Hlc, UpgradeState)>,
+}
+
+/// The voters of a replicated store.
+#[derive(Debug, Clone)]
+pub struct Voters {
+    /// The store.
+    pub store: ComponentId,
+    /// Their number, including this node.
+    pub all: usize,
+    /// The number of others that work.
+    pub working: usize,
+}
+
+/// The next step of a node that has the new program.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Turn {
+    /// Report that it waits.
+    Wait(Delay),
+    /// Report that it is switching, and keep running.
+    Claim,
+    /// Drain, and start the trial.
+    Switch,
+}
+
+/// The reason why a node does not switch now.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Delay {
+    /// A failure stops the upgrade everywhere.
+    #[error("another node has rolled the upgrade back")]
+    Failed,
+    /// Another node is switching, or goes first.
+    #[error("it is not its turn yet")]
+    Turn,
+    /// Too few other voters work.
+    #[error("the store {0} would lose its majority")]
+    Majority(ComponentId),
+    /// A restart would interrupt the exchange of a bundle.
+    #[error("it is exchanging a bundle")]
+    Busy,
+}
+
+impl Turns {
+    /// The turns of the node `me`. Its clock starts with the process.
+    pub fn new(me: NodeId) -> Self {
+        Self { me, ready: None, claimed: None }
+    }
+
+    /// The next step in the upgrade `id`.
+    pub fn next(&mut self, now: Time, id: Hlc, upgrade: &Upgrade, around: &Surroundings) -> Turn {
+        let ready = match self.ready {
+            Some((known, since)) if known == id => since,
+            _ => {
+                (self.ready, self.claimed) = (Some((id, now)), None);
+                now
+            }
+        };
+        // A node that died in the trial of an earlier upgrade must not hold up all later ones.
+        let is_recent = now.since(ready).as_secs() <= u64::from(upgrade.deadline_seconds);
+        if let Some(delay) = self.delay(now, id, is_recent, around) {
+            self.claimed = None;
+            return Turn::Wait(delay);
+        }
+        let claimed = *self.claimed.get_or_insert(now);
+        if now.since(claimed) < CLAIM_TIME { Turn::Claim } else { Turn::Switch }
+    }
+
+    fn delay(&self, now: Time, id: Hlc, is_recent: bool, around: &Surroundings) -> Option<Delay> {
+        let goes_first = |peer: &Peer| match peer.report {
+            Some((of, state)) if state.has_turn() && (of >= id || is_recent || peer.is_alive) => {
+                true
+            }
+            // This node's record of the upgrade is outdated.
+            Some((of, _)) if of > id => peer.is_alive,
+            Some((of, state)) if of == id && state.is_final() => false,
+            _ if peer.is_alive => peer.node < self.me,
+            _ => now.elapsed() < JOIN_TIME,
+        };
+        if around.has_failed {
+            Some(Delay::Failed)
+        } else if around.peers.iter().any(goes_first) {
+            Some(Delay::Turn)
+        } else if let Some(voters) = around.stores.iter().find(|voters| !voters.can_spare_one()) {
+            Some(Delay::Majority(voters.store.clone()))
+        } else {
+            around.is_busy.then_some(Delay::Busy)
+        }
+    }
+}
+
+impl Voters {
+    /// One or two voters can never spare one, so there it is enough that all of them work.
+    fn can_spare_one(&self) -> bool {
+        2 * self.working > self.all || self.working + 1 == self.all
+    }
+}

@@ -1,0 +1,203 @@
+//! `wattle upgrade`.
+
+mod progress;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::{Args, Subcommand};
+use wattle_contracts::artifact;
+use wattle_contracts::id::{CellName, Digest};
+use wattle_contracts::record::{RecordBody, ReleaseFile, ReleaseVersion, Upgrade};
+use wattle_node_api::{ArtifactReply, Client, UpgradeReply};
+use wattle_node_daemon::ReleaseIdentity;
+
+pub(crate) use self::progress::{notice, settle};
+use super::operator::{Signer, put};
+use super::output::{notes, print, print_json};
+use super::units::{SECONDS, duration};
+use super::{NodeArgs, sign};
+
+const PATH: &str = "/v1/upgrade";
+
+/// Upgrade Wattle itself on all nodes, one by one.
+///
+/// Each node fetches the signed program, waits for its turn, finishes its calls and starts the new program. If that
+/// fails, the node rolls back and the others stay as they are. Offline sites follow with their next bundle. This needs
+/// an admin's key or the mesh's.
+#[derive(Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+pub(super) struct UpgradeArgs {
+    #[command(subcommand)]
+    verb: Option<UpgradeVerb>,
+    /// The `wattle` program of the release, signed with `wattle sign`: one file for each processor.
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// Upgrade only this cell. Repeatable.
+    #[arg(long = "cell", value_name = "CELL")]
+    cells: Vec<CellName>,
+    /// Also replace a later version, or another build of the same one.
+    #[arg(long)]
+    force: bool,
+    /// The time for which the new program must be healthy on a node, in seconds or with a unit.
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = duration(SECONDS, 1..=86_400))]
+    healthy_after: Duration,
+    /// The time from its start after which a node rolls back a program that has not proven itself.
+    #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = duration(SECONDS, 2..=86_400))]
+    deadline: Duration,
+    /// The time without any progress after which this command gives up. The upgrade continues.
+    #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = duration(SECONDS, 1..=86_400))]
+    timeout: Duration,
+    /// Return once the upgrade is declared.
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    signer: Signer,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+#[derive(Subcommand)]
+enum UpgradeVerb {
+    /// Show the declared upgrade, and each node's version and state.
+    Status(UpgradeStatus),
+    /// Withdraw the upgrade. Nodes that have switched keep the new program.
+    Cancel(Cancel),
+}
+
+#[derive(Args)]
+struct UpgradeStatus {
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+#[derive(Args)]
+struct Cancel {
+    #[command(flatten)]
+    signer: Signer,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+impl UpgradeArgs {
+    pub(super) async fn run(mut self) -> Result<()> {
+        match self.verb.take() {
+            None => self.declare().await,
+            Some(UpgradeVerb::Status(UpgradeStatus { node })) => {
+                let reply: UpgradeReply = node.client()?.get(PATH).await?;
+                if node.json { print_json(&reply) } else { print(&progress::overview(&reply)) }
+            }
+            Some(UpgradeVerb::Cancel(verb)) => verb.run().await,
+        }
+    }
+
+    async fn declare(self) -> Result<()> {
+        let healthy_seconds = u32::try_from(self.healthy_after.as_secs())?;
+        let deadline_seconds = u32::try_from(self.deadline.as_secs())?;
+        ensure!(
+            healthy_seconds < deadline_seconds,
+            "--deadline must be longer than --healthy-after ({healthy_seconds} s), or every node would roll back"
+        );
+        let (client, key) = (self.node.client()?, self.signer.read(&self.node)?);
+        let (version, files) = read_release(&self.files)?;
+        let mut upgrade = Upgrade {
+            version,
+            programs: BTreeMap::new(),
+            cells: self.cells.iter().cloned().collect(),
+            is_forced: self.force,
+            healthy_seconds,
+            deadline_seconds,
+        };
+        check(&upgrade, &client.get(PATH).await?)?;
+        for (processor, (path, file)) in files {
+            let file = upload(&client, file).await;
+            let file = file.with_context(|| format!("can't upload {}", path.display()))?;
+            upgrade.programs.insert(processor.into(), file);
+        }
+        put(&client, &key, Upgrade::key(), upgrade.to_body()).await?;
+
+        let (mut reply, mut outcome) = (client.get(PATH).await?, Ok(()));
+        if !self.no_wait {
+            (reply, outcome) = progress::follow(&client, reply, self.timeout).await;
+        }
+        if self.node.json {
+            print_json(&reply)?;
+        } else if self.no_wait {
+            print(&format!("declared Wattle {}; see: wattle upgrade status\n", upgrade.version))?;
+        } else if outcome.is_ok() {
+            print(&(progress::summary(&reply) + &notes(&progress::absentees(&reply))))?;
+        }
+        outcome
+    }
+}
+
+impl Cancel {
+    async fn run(self) -> Result<()> {
+        let (client, key) = (self.node.client()?, self.signer.read(&self.node)?);
+        let before: UpgradeReply = client.get(PATH).await?;
+        let version = before.upgrade.context("no upgrade is declared")?.release.version;
+        put(&client, &key, Upgrade::key(), RecordBody::Tombstone).await?;
+        if self.node.json {
+            return print_json(&client.get::<UpgradeReply>(PATH).await?);
+        }
+        print(&format!(
+            "withdrew the upgrade to Wattle {version}; nodes that have switched keep it\n"
+        ))
+    }
+}
+
+/// The signed files of a release by their processors, each with its path.
+type ReleaseFiles<'a> = BTreeMap<&'static str, (&'a Path, Vec<u8>)>;
+
+/// Reads the programs of one release, and returns them with their version.
+fn read_release(paths: &[PathBuf]) -> Result<(ReleaseVersion, ReleaseFiles<'_>)> {
+    let (mut version, mut files) = (None, ReleaseFiles::new());
+    for path in paths {
+        let (file, name) = (sign::read(path)?, path.display());
+        let program = artifact::program(&file).filter(|program| artifact::is_program(program));
+        let program = program.with_context(|| {
+            format!("{name} is not a program: expected the file `wattle` from a release's archive")
+        })?;
+        let found = ReleaseIdentity::of(program).with_context(|| format!("can't use {name}"))?;
+        ensure!(
+            !artifact::signers(&file)?.is_empty(),
+            "{name} is not signed; sign it as a trusted publisher: wattle sign {name}"
+        );
+        let first = version.get_or_insert_with(|| found.version.clone());
+        ensure!(
+            *first == found.version,
+            "{name} is Wattle {}, but another file {first}",
+            found.version
+        );
+        if files.insert(found.processor, (path.as_path(), file)).is_some() {
+            bail!("{name} is the second program for {}: name one for each", found.processor);
+        }
+    }
+    Ok((version.context("name the program of a release")?, files))
+}
+
+/// Refuses an upgrade that would do nothing: one for an unknown cell, or a downgrade without `--force`.
+fn check(upgrade: &Upgrade, now: &UpgradeReply) -> Result<()> {
+    let cells = now.nodes.iter().map(|node| &node.cell).chain(&now.offline_sites);
+    let cells: BTreeSet<&CellName> = cells.collect();
+    if let Some(cell) = upgrade.cells.iter().find(|cell| !now.partial && !cells.contains(cell)) {
+        bail!("this node knows no cell `{cell}`; see: wattle nodes");
+    }
+    let covered = now.nodes.iter().filter(|node| upgrade.covers(&node.cell));
+    match covered.map(|node| node.version.as_ref()).min().flatten() {
+        Some(oldest) if *oldest > upgrade.version && !upgrade.is_forced => bail!(
+            "this is Wattle {}, but the nodes run {oldest} or later; to downgrade them, add --force",
+            upgrade.version
+        ),
+        _ => Ok(()),
+    }
+}
+
+async fn upload(client: &Client, file: Vec<u8>) -> Result<ReleaseFile> {
+    let digest = Digest::of(&file);
+    let reply: ArtifactReply = client.put(&format!("/v1/artifacts/{digest}"), file.into()).await?;
+    let publisher = *reply.publishers.first().context("no trusted publisher has signed it")?;
+    Ok(ReleaseFile { digest, publisher })
+}

@@ -1,0 +1,19 @@
+//! Upgrades of Wattle itself: `/v1/upgrade`. An admin declares one through `/v1/records`.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+
+use super::failure;
+use crate::state::NodeState;
+use crate::upgrades;
+
+pub(super) async fn status(State(state): State<Arc<NodeState>>) -> Response {
+    match state.mesh() {
+        Some(mesh) => Json(upgrades::describe(mesh)).into_response(),
+        None => failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting"),
+    }
+}

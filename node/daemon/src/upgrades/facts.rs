@@ -1,0 +1,114 @@
+//! Gathers the facts on which this node's turn and its trial depend.
+
+use std::collections::BTreeSet;
+
+use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{Hlc, Upgrade, UpgradeReport, UpgradeState};
+use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::upgrade::{Baseline, Peer, Surroundings, Voters};
+use wattle_mesh_net::{NodeStatus, View};
+use wattle_node_api::{Client, Status, UpgradeReply};
+
+use super::{Upgrader, report_of};
+
+impl Upgrader {
+    /// The state of the other nodes in the upgrade `id`, and of the stores that this node shares with them.
+    pub(super) fn surroundings(&self, id: Hlc, upgrade: &Upgrade) -> Surroundings {
+        let (view, records, rights) = (self.mesh.view(), self.mesh.records(), self.mesh.rights());
+        let (me, cell) = (self.state.id(), self.cell());
+        let is_alive =
+            |node: NodeId| view.node(node).is_some_and(|it| it.status == NodeStatus::Alive);
+        let (mut stores, mut partners) = (Vec::new(), BTreeSet::<NodeId>::new());
+        for replica in self.providers.replicas().statuses() {
+            let voters = replica.status.members.iter().filter(|one| one.member.is_voter);
+            let mut others: BTreeSet<_> =
+                voters.map(|one| rights.present(one.member.node)).collect();
+            if !others.remove(&me) || !is_sound(&replica.status) {
+                continue;
+            }
+            let store = replica.instance.store;
+            let fails =
+                |node| view.node(node).is_some_and(|it| it.runs.failing.contains_key(&store));
+            let working = others.iter().filter(|node| is_alive(**node) && !fails(**node)).count();
+            stores.push(Voters { store, all: others.len() + 1, working });
+            partners.extend(others);
+        }
+        let reports =
+            records.iter().filter_map(|one| Some((one.version.writer, UpgradeReport::of(one)?)));
+        let reports: Vec<_> = reports.filter(|(node, _)| !rights.is_revoked(*node)).collect();
+        // A peer that is having its turn may be missing from the view.
+        let known = view.others().map(|node| (node.id, &node.cell));
+        let known = known.chain(reports.iter().map(|(node, report)| (*node, &report.cell)));
+        let peers = known.filter(|(node, of)| {
+            (**of == cell || partners.contains(node)) && upgrade.covers(of) && *node != me
+        });
+        let peers: BTreeSet<NodeId> = peers.map(|(node, _)| node).collect();
+        let peer = |node: NodeId| Peer {
+            node,
+            is_alive: is_alive(node),
+            report: report_of(&records, node).map(|report| (report.upgrade, report.state)),
+        };
+        Surroundings {
+            peers: peers.into_iter().filter(|node| !rights.is_revoked(*node)).map(peer).collect(),
+            has_failed: reports.iter().any(|(_, report)| {
+                report.upgrade == id && report.state == UpgradeState::RolledBack
+            }),
+            stores,
+            is_busy: !self.state.restart_holds().is_empty(),
+        }
+    }
+
+    /// The work that this node does now.
+    pub(super) fn baseline(&self) -> Baseline {
+        let view = self.mesh.view();
+        let own = view.node(self.state.id()).into_iter();
+        let served = own.flat_map(|own| own.runs.components.keys());
+        Baseline {
+            had_peers: has_peers(&view),
+            served: served.filter(|id| self.fault_of(&view, id).is_none()).cloned().collect(),
+        }
+    }
+
+    /// The reason why this node is not as healthy as it was at `baseline`, if there is one.
+    pub(super) async fn obstacle(&self, baseline: &Baseline) -> Option<String> {
+        // Without its API, a site could not take the bundle that repairs it.
+        if let Err(error) = Client::new(&self.socket, None).get::<UpgradeReply>("/v1/upgrade").await
+        {
+            return Some(format!("its API fails: {error}"));
+        }
+        let view = self.mesh.view();
+        if baseline.had_peers && !has_peers(&view) {
+            return Some("it has not rejoined the mesh".into());
+        }
+        baseline.served.iter().find_map(|id| self.fault_of(&view, id))
+    }
+
+    /// The fault of a component or provider, unless it works here, has moved, or is no longer wanted.
+    fn fault_of(&self, view: &View, id: &ComponentId) -> Option<String> {
+        match self.state.desired().target(id).ok()? {
+            Target::Component(spec) if self.replicas.scaled(id, spec).replicas == 0 => return None,
+            _ => {}
+        }
+        let mut replicas = self.providers.replicas().statuses().into_iter();
+        if let Some(failure) = view.node(self.state.id()).and_then(|own| own.runs.failing.get(id)) {
+            Some(format!("{id} fails: {}", failure.why))
+        } else if replicas.any(|replica| replica.storage == *id && !is_sound(&replica.status)) {
+            Some(format!("its replica of {id} is not in sync"))
+        } else if matches!(self.running.statuses().get(id), Some(Status::Starting))
+            || !view.alive().any(|node| node.runs.components.contains_key(id))
+        {
+            Some(format!("{id} does not run"))
+        } else {
+            None
+        }
+    }
+}
+
+fn has_peers(view: &View) -> bool {
+    view.others().any(|node| node.connected)
+}
+
+fn is_sound(replica: &ReplicaStatus) -> bool {
+    matches!(replica.state, ReplicaState::Leader | ReplicaState::Follower)
+}
