@@ -97,6 +97,16 @@ impl Stick {
         Parts(self.folder().join(PARTS))
     }
 
+    /// The folder that holds the parts. Every stick that has had a bundle has it.
+    pub fn parts_folder(&self) -> PathBuf {
+        self.parts().0
+    }
+
+    /// The cell that has packed the index with this lower-case file name, if it is the name of one.
+    pub fn named_sender(name: &str) -> Option<CellName> {
+        name.strip_suffix(INDEX_SUFFIX)?.split('.').next()?.parse().ok()
+    }
+
     /// The indexes, by name.
     pub fn indexes(&self) -> Result<Vec<FoundIndex>, StickError> {
         let mut files = self.files_in(&self.folder(), INDEX_SUFFIX)?;

@@ -1,14 +1,19 @@
 //! `wattle bundle`: carries apps, data and logs across an air gap.
 
+mod new_site;
+mod offline;
 mod pack;
+mod setup;
 mod show;
 mod sync;
 mod transfer;
+mod watch;
 
 use anyhow::Result;
 use clap::Subcommand;
 use wattle_node_api::CargoCount;
 
+pub(crate) use self::watch::watch;
 use crate::output::shown;
 
 #[derive(Subcommand)]
@@ -16,6 +21,7 @@ pub(super) enum BundleVerb {
     Pack(Box<pack::Pack>),
     Show(show::Show),
     Sync(Box<sync::SyncVerb>),
+    Setup(Box<setup::Setup>),
 }
 
 impl BundleVerb {
@@ -24,6 +30,7 @@ impl BundleVerb {
             Self::Pack(verb) => verb.run().await,
             Self::Show(verb) => verb.run().await,
             Self::Sync(verb) => verb.run().await,
+            Self::Setup(verb) => verb.run().await,
         }
     }
 }

@@ -173,9 +173,11 @@ impl Up {
             let (value, file) = (values.join(" "), file.display());
             tracing::info!(value, %file, "using the remembered setting --{name}; `--{name}=off` removes it");
         }
+        let watched = options.watch_bundles.clone();
         let options = options.read()?;
         let data = options.data.clone();
         process::run(options, &|| {
+            crate::bundle::watch(&watched, &data);
             if let Err(error) = settings::remember(&data.join(FILE), settings.told(&known)) {
                 let error = format!("{error:#}");
                 tracing::warn!(error, "failed to save this node's settings for its next start");
@@ -190,9 +192,7 @@ impl Up {
         let told = self.flags.get("data").and_then(|values| values.last());
         match told {
             Some(data) => data.into(),
-            None if self.flags.contains_key("detach") && background::is_service_of_machine() => {
-                SERVICE_DATA.into()
-            }
+            None if self.flags.contains_key("detach") => background_data(),
             None => DataDir::default_root(),
         }
     }
@@ -226,6 +226,11 @@ impl FromArgMatches for Up {
         *self = Self::from_arg_matches(matches)?;
         Ok(())
     }
+}
+
+/// The default data folder of `wattle up -d`.
+pub(super) fn background_data() -> PathBuf {
+    if background::is_service_of_machine() { SERVICE_DATA.into() } else { DataDir::default_root() }
 }
 
 /// The parser of flags and settings together.

@@ -4,6 +4,7 @@
 
 mod cargo;
 mod cell;
+mod certificates;
 mod contents;
 mod error;
 mod exchanges;

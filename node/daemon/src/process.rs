@@ -7,6 +7,6 @@ mod signals;
 mod systemd;
 mod threads;
 
-pub use credentials::admit;
+pub use credentials::{admit, join_offline};
 pub use launcher::{Launcher, end_with_parent};
 pub use lifecycle::{DEFAULT_PORT, Ended, UpOptions, run};

@@ -182,6 +182,13 @@ impl Exchange {
         self.advance();
     }
 
+    /// Forgets what the peer holds, so that bundles have everything until its next inventory arrives.
+    pub fn forget_inventory(&mut self) {
+        (self.their_tags, self.their_holdings, self.their_absent_nodes) = Default::default();
+        (self.has_their_base, self.declined) = (false, Tags::new());
+        self.advance();
+    }
+
     /// Records that a bundle was taken. The counts of an earlier attempt at the same one are added.
     pub fn finish(&mut self, mut trip: Trip) {
         let earlier = self.last.take().filter(|last| last.index == trip.index);

@@ -30,6 +30,9 @@ pub struct OfflineSiteInfo {
     pub last: Option<LastBundle>,
     /// The number of records that the other side lacks, by its last inventory.
     pub waiting_records: Option<u64>,
+    /// The certificates of either side that end before the next trip, with the remedies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 /// A bundle that was taken.
@@ -91,6 +94,9 @@ pub struct PackRequest {
     pub clear: bool,
     /// If no answer can come back: the age in seconds up to which messages and logs are sent again.
     pub one_way_seconds: Option<u64>,
+    /// Whether the receiver is an empty machine, whatever the last inventory of its cell says.
+    #[serde(default)]
+    pub from_nothing: bool,
 }
 
 /// The end of packing.

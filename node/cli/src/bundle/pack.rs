@@ -10,6 +10,7 @@ use wattle_contracts::id::CellName;
 use wattle_node_api::{BundlesReply, Client, PackReport, PackRequest};
 use wattle_node_bundle::{Stick, StickWriter};
 
+use super::new_site::NewSite;
 use super::{labelled, listed, transfer};
 use crate::output::{print, print_json};
 use crate::store::bytes;
@@ -36,6 +37,8 @@ pub(crate) struct Pack {
     options: PackOptions,
     #[command(flatten)]
     node: NodeArgs,
+    #[command(flatten)]
+    new_site: NewSite,
 }
 
 /// The flags of every command that packs.
@@ -55,19 +58,29 @@ pub(crate) struct PackOptions {
 impl Pack {
     pub(super) async fn run(self) -> Result<()> {
         let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
-        let mut cells = self.cells.clone();
+        let (mut cells, new_cell) = (self.cells.clone(), self.new_site.cell.as_ref());
+        cells.extend(new_cell.filter(|cell| !self.cells.contains(cell)).cloned());
         if cells.is_empty() {
             cells = peers(&client.get("/v1/bundles").await?)?;
         }
+        let mut writer = stick.writer()?;
+        let prepared = self.new_site.prepare(&client, &stick, self.options.clear).await?;
         let one_way_seconds = self.one_way.then_some(self.since.as_secs());
-        let requests =
-            cells.into_iter().map(|to| PackRequest { one_way_seconds, ..self.options.request(to) });
+        let requests = cells.into_iter().map(|to| {
+            let from_nothing = Some(&to) == new_cell;
+            PackRequest { one_way_seconds, from_nothing, ..self.options.request(to) }
+        });
         let mut packed = Packed::default();
-        packed.pack_all(&client, &mut stick.writer()?, requests.collect()).await;
+        packed.pack_all(&client, &mut writer, requests.collect()).await;
+        let prepared =
+            prepared.filter(|_| packed.reports.iter().any(|report| Some(&report.to) == new_cell));
         if self.node.json {
-            print_json(&serde_json::json!({ "packed": packed.reports, "errors": packed.errors }))?;
+            let Packed { reports, errors } = &packed;
+            print_json(
+                &serde_json::json!({ "packed": reports, "new_site": prepared, "errors": errors }),
+            )?;
         } else {
-            print(&packed.text())?;
+            print(&(packed.text() + &prepared.map(|site| site.text()).unwrap_or_default()))?;
         }
         fail_with(packed.errors)
     }
@@ -76,7 +89,7 @@ impl Pack {
 impl PackOptions {
     pub(super) fn request(&self, to: CellName) -> PackRequest {
         let Self { max_size, part_size, clear } = *self;
-        PackRequest { to, max_size, part_size, clear, one_way_seconds: None }
+        PackRequest { to, max_size, part_size, clear, one_way_seconds: None, from_nothing: false }
     }
 }
 

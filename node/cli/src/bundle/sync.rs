@@ -56,9 +56,10 @@ impl SyncVerb {
             if !self.node.json {
                 print(&text(&report))?;
             }
+            let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
             taken.push(report);
-            // Guards that have read a bundle will read its answer too.
-            let clear = self.options.clear || bundle.index.is_clear;
+            // Guards that have read a bundle will read its answer too. A lost old one must not have that effect.
+            let clear = self.options.clear || (bundle.index.is_clear && is_current);
             answers.extend(
                 is_answered(bundle)
                     .then(|| PackRequest { clear, ..self.options.request(from.clone()) }),
@@ -87,7 +88,7 @@ impl SyncVerb {
 }
 
 /// The bundles on `stick` that are for the responding node's cell. Damaged ones are added to `errors`.
-fn addressed(
+pub(super) fn addressed(
     stick: &Stick,
     path: &Path,
     own: &BundlesReply,
@@ -124,7 +125,7 @@ fn addressed(
     Ok(bundles)
 }
 
-async fn take(client: &Client, bundle: &Bundle) -> Result<TakeReport> {
+pub(super) async fn take(client: &Client, bundle: &Bundle) -> Result<TakeReport> {
     let arrival = bundle.check(client).await?.arrival;
     if arrival == BundleArrival::New {
         return bundle.take(client).await;
@@ -134,7 +135,7 @@ async fn take(client: &Client, bundle: &Bundle) -> Result<TakeReport> {
     Ok(TakeReport { from, packed, arrival, contents, failures, warnings })
 }
 
-fn text(report: &TakeReport) -> String {
+pub(super) fn text(report: &TakeReport) -> String {
     let bundle = format!("the bundle that {} packed at {}", report.from, rfc3339(report.packed));
     let outcome = match report.arrival {
         BundleArrival::New => format!("took {bundle}: {}\n", listed(&report.contents)),
@@ -144,7 +145,7 @@ fn text(report: &TakeReport) -> String {
     outcome + &labelled("warning", &report.warnings)
 }
 
-fn errors_of(report: &TakeReport) -> Vec<String> {
+pub(super) fn errors_of(report: &TakeReport) -> Vec<String> {
     let from = &report.from;
     if let BundleArrival::Outdated { last } = report.arrival {
         let (packed, last) = (rfc3339(report.packed), rfc3339(last));

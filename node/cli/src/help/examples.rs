@@ -35,9 +35,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "bundle pack",
         &[
             "wattle bundle pack /media/stick --for ship",
-            "wattle bundle pack /media/stick --max-size 2GB",
+            "wattle bundle pack /media/stick --new-site ship --labels role=till --uses 2",
         ],
     ),
+    ("bundle setup", &["wattle bundle setup /media/stick -- --watch-bundles /media"]),
     ("bundle show", &["wattle bundle show /media/stick"]),
     ("bundle sync", &["wattle bundle sync /media/stick"]),
     ("backup", &["wattle backup /mnt/backup/wattle"]),

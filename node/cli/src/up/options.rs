@@ -174,6 +174,9 @@ pub(super) struct Options {
     /// Maximum size of the audit log, in MiB; the oldest entries are deleted first.
     #[arg(long, value_name = "MIB", default_value = "256", value_parser = size(MIB, 16..=1_048_576))]
     audit_size: u64,
+    /// Run `wattle bundle sync` for each stick that is mounted at this folder, or up to two levels below it. Repeatable.
+    #[arg(long, value_name = "FOLDER")]
+    pub(super) watch_bundles: Vec<PathBuf>,
     /// Log in JSON.
     #[arg(long)]
     pub(super) log_json: bool,

@@ -13,8 +13,8 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{RecordKey, SealedKey};
 use wattle_contracts::secret::{self, SecretError};
-use wattle_mesh_core::bundles::{Exchange, Route, Tags, recipients};
-use wattle_mesh_net::NodeStatus;
+use wattle_mesh_core::bundles::{Exchange, Route, Tags, open_invitations, recipients};
+use wattle_mesh_net::{NodeStatus, WallClock};
 use wattle_node_bundle::BundleKey;
 
 use super::cargo::{Frames, Known, Turn};
@@ -122,12 +122,19 @@ impl Bundles {
         gathered
     }
 
-    /// The nodes that may read a bundle for the other end.
+    /// The nodes that may read a bundle for the other end, and the invitations that stand in for new ones.
     pub(super) fn recipients(&self, route: &Route, exchange: &Exchange) -> BTreeSet<NodeId> {
         let Some(mesh) = self.state.mesh() else { return BTreeSet::new() };
         let (records, cell) = (mesh.records(), route.peer());
         let signer = exchange.last().map(|last| last.signer);
-        recipients(cell, records.get(&RecordKey::Cell(cell.clone())), signer, &mesh.rights())
+        let (rights, now) = (mesh.rights(), WallClock::default().now());
+        let mut all =
+            recipients(cell, records.get(&RecordKey::Cell(cell.clone())), signer, &rights);
+        if !route.is_at_site {
+            let invitations = open_invitations(cell, &route.declared, &rights, now);
+            all.extend(invitations.into_iter().map(|invitation| invitation.recipient()));
+        }
+        all
     }
 
     /// The turn of one kind of cargo.

@@ -59,6 +59,9 @@ impl Bundles {
         }
         let (route, to) = (self.route_to(&request.to)?, request.to.clone());
         let mut exchange = self.wait(self.newest_exchange(&to))?;
+        if request.from_nothing {
+            exchange.forget_inventory();
+        }
         let gathered = self.wait(self.gather(&route, &mut exchange))?;
         let records = mesh.records();
         let mut tags = record_tags(&route, records.iter().chain(records.all_lost()));
@@ -97,7 +100,7 @@ impl Bundles {
             contents,
             left_out,
             failures,
-            warnings: away.collect(),
+            warnings: away.chain(self.certificate_warnings(&route)).collect(),
         };
         let writer = BundleWriter::new(key, request.part_size.min(Index::MAX_PART), room);
         let mut packer =

@@ -45,6 +45,11 @@ impl Bundles {
                 }
             }
         }
+        for route in &routes {
+            if let Some((_, info)) = sites.get_mut(&route.site) {
+                info.warnings = self.certificate_warnings(route);
+            }
+        }
         let sites = sites.into_values().map(|(_, info)| info).collect();
         Ok(BundlesReply { mesh: self.mesh()?.mesh_id(), cell, sites })
     }
@@ -93,5 +98,6 @@ fn unknown(route: &Route) -> OfflineSiteInfo {
         is_known: false,
         last: None,
         waiting_records: None,
+        warnings: Vec::new(),
     }
 }

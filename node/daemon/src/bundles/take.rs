@@ -171,6 +171,11 @@ impl Bundles {
             .warnings
             .extend(index.omitted.iter().map(|what| format!("{} has left out {what}", index.from)));
 
+        // Otherwise the report of the answer has them.
+        if index.is_one_way {
+            tally.warnings.extend(self.certificate_warnings(route));
+        }
+
         exchange.take_inventory(index, inventory, review.declined.clone());
         self.wait(self.gather(route, &mut exchange))?;
         let one_way = index.is_one_way.then_some(Duration::ZERO);

@@ -1,6 +1,7 @@
 //! Obtains a node's certificate: from the mesh key, an invitation, a file, a newly created mesh, or its own data
 //! folder.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
@@ -41,6 +42,15 @@ pub fn admit(options: &mut UpOptions) -> Result<NodeCertificate> {
         );
     }
     Ok(belonging.certificate)
+}
+
+/// Gives a stopped node its certificate by the invitation to an offline site, and keeps the invitation's key.
+pub fn join_offline(data: &Path, token: &Token) -> Result<NodeCertificate> {
+    let data_dir = DataDir::open(data)?;
+    let _lock = data_dir.lock()?;
+    // The certificate comes last: a node that has it is not asked for the invitation again.
+    data_dir.keep_invitation_key(&token.key()?)?;
+    by_invitation(&data_dir, token, &data_dir.node_key()?, WallClock::default().now())
 }
 
 /// The node's certificate: a new one if the options name a source, otherwise the stored one. An invitation's join

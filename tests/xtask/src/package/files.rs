@@ -10,7 +10,7 @@ use super::{Binary, made, write};
 use crate::{command, paths};
 
 /// The systemd unit.
-pub(super) const UNIT: &str = include_str!("wattle.service");
+pub(super) const UNIT: &str = include_str!("../../../../node/cli/src/up/wattle.service");
 
 /// The path of each shell's completion script.
 const COMPLETIONS: [(&str, &str); 3] = [

@@ -1,0 +1,182 @@
+//! `wattle bundle pack --new-site`: adds what an empty machine needs to a stick.
+
+mod code;
+mod kit;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use serde::Serialize;
+use wattle_contracts::id::{CellName, Digest, InviteKey, Labels};
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::SiteInvitation;
+use wattle_contracts::trust::{
+    AuthoritySigner as _, Invitation, InvitationBody, Invited, Token, UnixMillis,
+};
+use wattle_mesh_core::bundles::renewal_lead;
+use wattle_node_api::{BundlesReply, Client, OperatorsReply};
+use wattle_node_bundle::Stick;
+use wattle_node_local::{data_dir, timestamp};
+
+pub(super) use self::code::SetupCode;
+use self::kit::Program;
+pub(super) use self::kit::{Kit, write_file};
+use super::offline::{declare, declared_or_new};
+use crate::output::rfc3339;
+use crate::units::lifetime;
+use crate::up::label;
+use crate::user_keys::usual_mesh_key;
+
+/// Minimum default lifetime of an invitation.
+const MIN_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// Maximum number of invitations that a site's declaration lists. The oldest is dropped first.
+const MAX_INVITATIONS: usize = 8;
+
+/// The flags of `pack` for a new site.
+#[derive(Args)]
+#[command(next_help_heading = "A new site")]
+pub(crate) struct NewSite {
+    /// Declare this cell offline, and add the program, an invitation and a setup script. Needs the mesh's key.
+    #[arg(long = "new-site", value_name = "CELL")]
+    pub(super) cell: Option<CellName>,
+    /// Labels for its machines, which they can't override: KEY=VALUE[,KEY=VALUE…]. Repeatable.
+    #[arg(long, value_name = "LABELS", value_delimiter = ',', value_parser = label, requires = "cell")]
+    labels: Vec<(String, String)>,
+    /// Number of machines that may be set up from the stick. Default: 1.
+    #[arg(long, value_name = "COUNT", requires = "cell", value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
+    uses: Option<u32>,
+    /// The longest expected time between two bundles, such as 30d.
+    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "cell")]
+    expect: Option<Duration>,
+    /// Time within which the machines must be set up. Default: 90d, or twice --expect if that is longer.
+    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "cell")]
+    expires: Option<Duration>,
+    /// Lifetime of their certificates. Default: no expiry. See: wattle mesh renewer.
+    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "cell")]
+    papers: Option<Duration>,
+    /// The program to install, such as one for another processor. Repeatable. Default: this one.
+    #[arg(long = "program", value_name = "FILE", requires = "cell")]
+    programs: Vec<PathBuf>,
+    /// The mesh's private key. Default: `mesh.key` in this folder, or else the one that `wattle up -d` created.
+    #[arg(long, value_name = "FILE", requires = "cell")]
+    key: Option<PathBuf>,
+}
+
+/// What was added to a stick for a new site.
+#[derive(Serialize)]
+pub(super) struct Prepared {
+    cell: CellName,
+    invitation: InviteKey,
+    uses: u32,
+    expires: UnixMillis,
+    /// `None` if the invitation is not encrypted.
+    code: Option<String>,
+    /// The digest of the program for each processor.
+    programs: Vec<(&'static str, Digest)>,
+    warnings: Vec<String>,
+}
+
+impl NewSite {
+    /// Declares the site, and writes all but its bundle. Does nothing without `--new-site`.
+    pub(super) async fn prepare(
+        &self,
+        client: &Client,
+        stick: &Stick,
+        is_clear: bool,
+    ) -> Result<Option<Prepared>> {
+        let Some(cell) = &self.cell else { return Ok(None) };
+        let key_file = self.key.clone().unwrap_or_else(usual_mesh_key);
+        let (authority, programs) =
+            (data_dir::read_authority(&key_file)?, Program::all(&self.programs)?);
+        let own: BundlesReply = client.get("/v1/bundles").await?;
+        let known: OperatorsReply = client.get("/v1/operators").await?;
+        ensure!(
+            authority.mesh() == own.mesh && *known.authority.as_bytes() == authority.key().public(),
+            "{} is not the current key of this node's mesh; name that with --key",
+            key_file.display()
+        );
+        ensure!(
+            *cell != own.cell,
+            "{cell} is the cell of this node; a new site needs a name of its own"
+        );
+        let mut site = declared_or_new(client, cell).await?;
+        ensure!(
+            site.via == own.cell,
+            "{cell} exchanges bundles with the cell {}: run this there",
+            site.via
+        );
+        site.expect_seconds = self.expect.map(|time| time.as_secs()).or(site.expect_seconds);
+
+        let mut labels: Labels = self.labels.iter().cloned().collect();
+        let other = labels.insert(CellName::LABEL.into(), cell.to_string());
+        ensure!(
+            other.is_none_or(|other| other == cell.as_str()),
+            "--new-site sets the label `cell`: leave it out of --labels"
+        );
+        let (key, issued) = (SigningKey::generate()?, timestamp::now());
+        let body = InvitationBody {
+            mesh: own.mesh,
+            key: InviteKey::from_bytes(key.public()),
+            invited: Invited::Node,
+            labels,
+            uses: self.uses.unwrap_or(1),
+            issued,
+            expires: issued.plus(self.expires.unwrap_or(renewal_lead(&site).max(MIN_LIFETIME))),
+            certificate_lifetime: self.papers,
+        };
+        let token = Token::new(Invitation::sign(&authority, body.clone())?, &key, Vec::new())?;
+        let code = (!is_clear).then(SetupCode::generate).transpose()?;
+
+        let mut warnings = Vec::new();
+        if let Some(earlier) = site.invitations.last().filter(|earlier| earlier.expires > issued) {
+            let key = earlier.key;
+            warnings.push(format!("the previous invitation to {cell} has not expired; if its stick is lost: wattle revoke {key}"));
+        }
+        if self.papers.is_some_and(|lifetime| lifetime < renewal_lead(&site)) {
+            warnings.push("--papers is less than twice the time between two bundles, so the certificates may expire on the way".into());
+        }
+        let kit = Kit::on(stick);
+        let programs = kit.write_programs(&programs)?;
+        site.invitations.drain(..site.invitations.len().saturating_sub(MAX_INVITATIONS - 1));
+        site.invitations.push(SiteInvitation::of(&body));
+        declare(client, cell, &site).await?;
+        kit.write_invitation(cell, &token, code.as_ref())?;
+        let (cell, code) = (cell.clone(), code.map(|code| code.to_string()));
+        Ok(Some(Prepared {
+            cell,
+            invitation: body.key,
+            uses: body.uses,
+            expires: body.expires,
+            code,
+            programs,
+            warnings,
+        }))
+    }
+}
+
+impl Prepared {
+    pub(super) fn text(&self) -> String {
+        let Self { cell, invitation, uses, .. } = self;
+        let programs = self
+            .programs
+            .iter()
+            .map(|(processor, digest)| format!("added the program for {processor} ({digest})\n"));
+        let protection = match &self.code {
+            Some(code) => format!(
+                "it asks for this code, which is shown only now. Send it by another way than the stick:\n\n  {code}\n\n\
+                 if both get lost"
+            ),
+            None => "the invitation is not encrypted, so whoever finds the stick can join. If it gets lost".into(),
+        };
+        format!(
+            "{}{}to set up {uses} machine(s) of {cell}, run this on each before {}:\n\n  sh STICK/wattle/setup\n\n\
+             {protection}: wattle revoke {invitation}\n",
+            programs.collect::<String>(),
+            super::labelled("warning", &self.warnings),
+            rfc3339(self.expires.0),
+        )
+    }
+}
