@@ -1,6 +1,8 @@
 //! An office and a ship that can't reach each other, and the stick between them.
 
 mod bad_input;
+mod certificates;
+mod new_site;
 mod trips;
 
 use std::ffi::OsStr;

@@ -141,7 +141,7 @@ impl Watcher {
     fn sync(&self, path: &Path, stick: &Stick, own: &CellName, is_inserted: bool) -> bool {
         let report = |text: &str| {
             let text = format!("{text}\n{own}, {}\n", rfc3339(now().0));
-            write_file(&stick.folder().join(format!("result-{own}.txt")), &mut text.as_bytes())
+            write_file(&stick.folder().join(format!("result-{own}.txt")), text.as_bytes())
         };
         // A read-only stick is reported below.
         let _ =

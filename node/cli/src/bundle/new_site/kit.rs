@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::trust::Token;
 use wattle_node_bundle::Stick;
+use wattle_node_daemon::ReleaseIdentity;
 use wattle_node_local::input::read_file;
 
 use super::SetupCode;
@@ -24,12 +25,12 @@ const MACHINES: &str = "machines";
 /// Maximum size of these two files, in bytes.
 const MAX_FILE: usize = 1 << 20;
 
-/// Size of the pieces in which a program is hashed, in bytes.
-const CHUNK: u64 = 1 << 20;
+/// Maximum size of a program, in bytes.
+const MAX_PROGRAM: usize = 1 << 30;
 
 /// A program to install.
 pub(super) struct Program {
-    path: PathBuf,
+    bytes: Vec<u8>,
     /// Its processor, as the script names it.
     processor: &'static str,
 }
@@ -40,32 +41,13 @@ impl Program {
         let files = if files.is_empty() { vec![std::env::current_exe()?] } else { files.into() };
         let mut seen = BTreeSet::new();
         let read = |path: PathBuf| {
-            let mut head = Vec::new();
-            let read = File::open(&path).and_then(|file| file.take(20).read_to_end(&mut head));
-            read.with_context(|| format!("can't read the program {}", path.display()))?;
-            let processor = processor_of(&head).with_context(|| {
-                format!("{} is not a Linux program for a known processor; name `bin/wattle` of an unpacked release", path.display())
-            })?;
+            let unusable = || format!("can't use the program {}", path.display());
+            let bytes = read_file(&path, MAX_PROGRAM).with_context(unusable)?;
+            let processor = ReleaseIdentity::of(&bytes).with_context(unusable)?.processor;
             ensure!(seen.insert(processor), "--program names two programs for {processor}");
-            Ok(Self { path, processor })
+            Ok(Self { bytes, processor })
         };
         files.into_iter().map(read).collect()
-    }
-}
-
-/// The processor of a little-endian ELF file. A launcher script is for this machine's.
-fn processor_of(head: &[u8]) -> Option<&'static str> {
-    match *head {
-        [b'#', b'!', ..] => Some(std::env::consts::ARCH),
-        [0x7f, b'E', b'L', b'F', class, 1, .., machine, 0] => match (machine, class) {
-            (3, 1) => Some("x86"),
-            (40, 1) => Some("arm"),
-            (62, 2) => Some("x86_64"),
-            (183, 2) => Some("aarch64"),
-            (243, 2) => Some("riscv64"),
-            _ => None,
-        },
-        _ => None,
     }
 }
 
@@ -90,19 +72,18 @@ impl Kit {
         );
         fs::create_dir_all(&folder)
             .with_context(|| format!("can't create {}", folder.display()))?;
-        let write = |Program { path, processor }: &Program| {
-            let digest = digest_of(path)
-                .with_context(|| format!("can't read the program {}", path.display()))?;
-            let copy = folder.join(processor);
-            if !copy.is_file() || digest_of(&copy).ok() != Some(digest) {
-                write_file(&copy, &mut File::open(path)?)?;
+        let write = |Program { bytes, processor }: &Program| {
+            let (copy, digest) = (folder.join(processor), Digest::of(bytes));
+            // A stick reads much faster than it writes.
+            if !copy.is_file() || !read_file(&copy, bytes.len()).is_ok_and(|old| old == *bytes) {
+                write_file(&copy, bytes)?;
             }
             let sum = format!("{}  {processor}\n", digest.hex());
-            write_file(&copy.with_extension("sha256"), &mut sum.as_bytes())?;
+            write_file(&copy.with_extension("sha256"), sum.as_bytes())?;
             Ok((*processor, digest))
         };
         let digests = programs.iter().map(write).collect::<Result<_>>()?;
-        write_file(&self.0.join("setup"), &mut SCRIPT.replace("@UNIT@\n", UNIT).as_bytes())?;
+        write_file(&self.0.join("setup"), SCRIPT.replace("@UNIT@\n", UNIT).as_bytes())?;
         Ok(digests)
     }
 
@@ -115,8 +96,8 @@ impl Kit {
     ) -> Result<()> {
         let text = token.to_text()? + "\n";
         let file = code.map(|code| code.encrypt(text.as_bytes())).transpose()?;
-        write_file(&self.path(cell, INVITATION), &mut file.as_deref().unwrap_or(text.as_bytes()))?;
-        write_file(&self.path(cell, MACHINES), &mut io::empty())
+        write_file(&self.path(cell, INVITATION), file.as_deref().unwrap_or(text.as_bytes()))?;
+        write_file(&self.path(cell, MACHINES), &[])
     }
 
     /// The site to set up: `wanted`, or else the only one that has an invitation here.
@@ -174,7 +155,7 @@ impl Kit {
         nodes: &[NodeId],
     ) -> Result<()> {
         let text: String = nodes.iter().map(|node| format!("{node}\n")).collect();
-        write_file(&self.machines_path(cell), &mut text.as_bytes())
+        write_file(&self.machines_path(cell), text.as_bytes())
     }
 
     pub(in crate::bundle) fn machines_path(&self, cell: &CellName) -> PathBuf {
@@ -186,23 +167,14 @@ impl Kit {
     }
 }
 
-fn digest_of(path: &Path) -> io::Result<Digest> {
-    let file = File::open(path)?;
-    Digest::of_parts(std::iter::from_fn(|| {
-        let mut chunk = Vec::new();
-        let read = (&file).take(CHUNK).read_to_end(&mut chunk);
-        read.map(|size| (size > 0).then_some(chunk)).transpose()
-    }))
-}
-
 /// Replaces a file on a stick atomically, and follows no link in its place.
-pub(in crate::bundle) fn write_file(path: &Path, content: &mut dyn Read) -> Result<()> {
+pub(in crate::bundle) fn write_file(path: &Path, content: &[u8]) -> Result<()> {
     let draft = path.with_added_extension("tmp");
-    let mut write = || {
+    let write = || {
         fs::remove_file(&draft)
             .or_else(|why| if why.kind() == ErrorKind::NotFound { Ok(()) } else { Err(why) })?;
         let mut file = File::create_new(&draft)?;
-        io::copy(content, &mut file)?;
+        file.write_all(content)?;
         // FAT has no permissions, and some file systems can't sync a folder.
         let _ = file.set_permissions(Permissions::from_mode(0o644));
         file.sync_all()?;
@@ -212,19 +184,4 @@ pub(in crate::bundle) fn write_file(path: &Path, content: &mut dyn Read) -> Resu
     };
     let written = write().inspect_err(|_| _ = fs::remove_file(&draft));
     written.with_context(|| format!("can't write {}", path.display()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_program_is_filed_under_its_processor() {
-        assert_eq!(Program::all(&[]).unwrap()[0].processor, std::env::consts::ARCH);
-        let elf =
-            |class, machine| [b"\x7fELF".as_slice(), &[class, 1], &[0; 12], &[machine, 0]].concat();
-        assert_eq!(processor_of(&elf(2, 183)), Some("aarch64"));
-        assert_eq!(processor_of(&elf(1, 183)), None);
-        assert_eq!(processor_of(b"\x1f\x8b an archive"), None);
-    }
 }

@@ -33,6 +33,7 @@ elif ! can_set_up "$program"; then
     processor=$(uname -m)
     case $processor in arm64) processor=aarch64 ;; armv*) processor=arm ;; i?86) processor=x86 ;; esac
     source=$here/programs/$processor
+    [ -f "$source.sha256" ] || source=$here/programs/any
     if [ ! -f "$source.sha256" ]; then
         others=$(cd "$here/programs" 2>/dev/null && ls | sed -n 's/\.sha256$//p' | xargs)
         fail "this machine's processor is $processor, but the stick has the program for: ${others:-none}.
