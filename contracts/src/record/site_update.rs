@@ -50,6 +50,9 @@ impl fmt::Display for RolloutUnit {
 pub struct SitePlan {
     /// The label whose values are the sites.
     pub label: String,
+    /// The offline cells that are units of their own, whatever their value of that label is.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub offline: BTreeSet<String>,
     /// The known pilots, for which the other units wait; `None` if nobody waits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pilots: Option<BTreeSet<RolloutUnit>>,
@@ -76,6 +79,7 @@ impl SitePlan {
     pub fn new(label: String, previous_id: String) -> Self {
         Self {
             label,
+            offline: BTreeSet::new(),
             pilots: None,
             is_released: false,
             retries: BTreeMap::new(),

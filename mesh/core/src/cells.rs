@@ -23,6 +23,9 @@
 //!
 //! That holds between hubs. A leaf ([`role`]) connects only to hubs, and knows no other leaf (`leaves`).
 //!
+//! A cell across an [air gap](crate::offline) is never dialled, and its summary is no evidence of liveness. Records are
+//! still exchanged over a connection that it opens.
+//!
 //! A summary is trusted if its writer is in that cell, as far as this node can know
 //! ([`Cells::hear`]).
 //!
@@ -53,6 +56,7 @@ use wattle_contracts::record::{CellMember, Summary, Version};
 use wattle_contracts::trust::UnixMillis;
 
 use super::membership::reach::{self, ReachReport};
+use super::offline::OfflineSites;
 use super::time::Time;
 pub use leaves::MAX_SOUGHT_LEAVES;
 use plan_inputs::PlanInputs;
@@ -115,7 +119,9 @@ pub struct CellPlan {
     pub is_stranded: bool,
     /// The other cells that are leaves. A leaf counts every cell among them that it does not know as a hub.
     pub leaves: BTreeSet<CellName>,
-    /// The known other cells, each with whether this cell reaches it.
+    /// The known cells that an air gap separates from this one.
+    pub across_gap: BTreeSet<CellName>,
+    /// The other known cells, each with whether this cell reaches it.
     pub cells: BTreeMap<CellName, bool>,
     /// Nodes of other cells with which this one exchanges records.
     pub remote_peers: BTreeSet<NodeId>,
@@ -150,6 +156,7 @@ pub struct Cells {
     cell: CellName,
     config: Config,
     is_leaf: bool,
+    offline_sites: OfflineSites,
     known: BTreeMap<CellName, KnownCell>,
     /// The cell of each node in a summary, keyed by the short id that reports use.
     names: BTreeMap<u64, CellName>,
@@ -192,6 +199,7 @@ impl Cells {
             cell,
             config,
             is_leaf: false,
+            offline_sites: OfflineSites::default(),
             known: BTreeMap::new(),
             names: BTreeMap::new(),
             unreached: BTreeMap::new(),
@@ -206,6 +214,20 @@ impl Cells {
         &self.cell
     }
 
+    /// The cells that are declared offline.
+    pub fn offline_sites(&self) -> &OfflineSites {
+        &self.offline_sites
+    }
+
+    /// Sets the cells that are declared offline.
+    pub fn set_offline_sites(&mut self, sites: OfflineSites) {
+        if self.offline_sites != sites {
+            self.offline_sites = sites;
+            self.called.clear();
+            self.summaries_changed();
+        }
+    }
+
     /// The members of other cells, from the summaries that are recent enough to be trusted.
     pub fn believed(&self, wall: UnixMillis) -> impl Iterator<Item = (&CellName, &CellMember)> {
         let young = self.young(wall);
@@ -214,7 +236,7 @@ impl Cells {
 
     /// The summaries that are recent enough to be trusted, by cell.
     pub fn young(&self, wall: UnixMillis) -> impl Iterator<Item = (&CellName, &Arc<Summary>)> {
-        let young = self.known.iter().filter(move |(_, known)| wall <= self.believed_until(known));
+        let young = self.known.iter().filter(move |(cell, known)| self.is_young(cell, known, wall));
         young.map(|(cell, known)| (cell, &known.summary))
     }
 
@@ -225,8 +247,12 @@ impl Cells {
             summary: &known.summary,
             writer: known.version.writer,
             written: at(known.version),
-            is_young: wall <= self.believed_until(known),
+            is_young: self.is_young(cell, known, wall),
         })
+    }
+
+    fn is_young(&self, cell: &CellName, known: &KnownCell, wall: UnixMillis) -> bool {
+        wall <= self.believed_until(known) && !self.offline_sites.separates(&self.cell, cell)
     }
 
     fn believed_until(&self, known: &KnownCell) -> UnixMillis {
@@ -279,9 +305,16 @@ impl Cells {
         self.unreached.retain(|cell, _| remote_cells.contains_key(cell));
         (plan.is_leaf, plan.is_stranded) = (self.is_leaf, self.is_leaf);
         let (mut leaves, mut hub_step) = (Vec::new(), None::<usize>);
+        let mut uninvited = BTreeSet::<NodeId>::new();
         for (cell, remote) in &remote_cells {
             let reached = !remote.linked.is_empty() || !remote.holders.is_empty();
             let is_leaf = remote.members.is_leaf || (self.is_leaf && !remote.members.has_summary);
+            if self.offline_sites.separates(&self.cell, cell) {
+                plan.across_gap.insert((*cell).clone());
+                plan.leaves.extend(is_leaf.then(|| (*cell).clone()));
+                uninvited.extend(&remote.linked);
+                continue;
+            }
             if reached || !(is_leaf && self.is_leaf) {
                 plan.cells.insert((*cell).clone(), reached);
             }
@@ -298,6 +331,7 @@ impl Cells {
             }
         }
         plan.wanted.extend(&plan.remote_peers);
+        plan.remote_peers.extend(uninvited);
         if self.is_leaf {
             self.plan_as_leaf(hub_step, &leaves, &mut plan);
         } else {

@@ -33,6 +33,8 @@ pub struct ObservedNode<'a> {
     pub labels: &'a Labels,
     /// Its status, as the observer sees it.
     pub status: NodeStatus,
+    /// Whether an air gap separates it from the observer.
+    pub is_offline: bool,
     /// Whether it is a gateway for HTTP requests.
     pub serves_http: bool,
     /// Its report of what it runs.
@@ -271,6 +273,12 @@ impl<'a> Deployment<'a> {
     /// Whether any node of `site` is alive.
     pub fn has_contact(&self, site: SiteRef<'a>) -> bool {
         self.nodes_at(site).iter().any(|node| node.is_alive())
+    }
+
+    /// Whether only bundles tell of `site`.
+    pub fn is_offline(&self, site: SiteRef<'a>) -> bool {
+        let nodes = self.nodes_at(site);
+        !nodes.is_empty() && nodes.iter().all(|node| node.is_offline && !node.is_alive())
     }
 
     /// The components and providers of `app`.

@@ -2,6 +2,7 @@
 //! sees them. It is read on each call, and replaced when a record changes.
 
 mod elected;
+mod offline;
 mod replaced_links;
 mod settings;
 mod updates;
@@ -338,11 +339,6 @@ impl DesiredState {
     /// The publishers whose components may run.
     pub fn publishers(&self) -> &Publishers {
         &self.publishers
-    }
-
-    /// The cells that are declared offline.
-    pub fn offline_sites(&self) -> &OfflineSites {
-        &self.offline_sites
     }
 
     /// The configuration overrides.

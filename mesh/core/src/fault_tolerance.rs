@@ -64,6 +64,11 @@ impl<'a> FaultTolerance<'a> {
 
     fn add_parts(&mut self, deployment: &Deployment<'a>, app: &App, holds: HoldsFile<'_>) {
         for (id, part) in deployment.parts_of(&app.name) {
+            // The other side of an air gap assesses its own parts.
+            let mut eligible = part.instances.values().flat_map(|one| &one.eligible).peekable();
+            if eligible.peek().is_some() && eligible.all(|node| node.is_offline) {
+                continue;
+            }
             let need = match part.spec {
                 PartSpec::Component(spec) if spec.replicas == 0 => continue,
                 PartSpec::Component(spec) => {
@@ -308,6 +313,7 @@ pub(crate) mod tests {
                 cell: &cell,
                 labels: if *carries { &store } else { &plain },
                 status: NodeStatus::Alive,
+                is_offline: false,
                 serves_http: *http,
                 runs: &runs,
                 backlog: &backlog,

@@ -33,6 +33,19 @@ pub enum ServiceState {
     Starting,
     /// Every component runs, and has what it needs.
     Serving,
+    /// The site is across an air gap, and its last bundle tells what it ran.
+    Offline,
+}
+
+impl ServiceState {
+    /// Whether nothing needs to be done about it.
+    pub fn is_fine(self) -> bool {
+        matches!(self, Self::Serving | Self::Offline)
+    }
+
+    fn is_silent(self) -> bool {
+        matches!(self, Self::NoContact | Self::Offline)
+    }
 }
 
 /// The effect of a finding, worst first.
@@ -96,7 +109,7 @@ pub struct SiteHealth<'a> {
 impl SiteHealth<'_> {
     /// Whether it does not serve, or has a warning.
     pub fn needs_attention(&self) -> bool {
-        self.state != ServiceState::Serving || has_warning(&self.findings)
+        !self.state.is_fine() || has_warning(&self.findings)
     }
 }
 

@@ -14,6 +14,7 @@ mod contact;
 mod dialling;
 mod hole_punching;
 mod liveness;
+mod offline;
 mod own_summary;
 mod remote_members;
 mod roles;

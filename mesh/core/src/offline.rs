@@ -1,10 +1,16 @@
 //! The cells that are declared offline. Each exchanges [bundles](crate::bundles) with one connected cell, and has no
 //! other contact with the mesh.
 
+mod apps;
+
 use std::collections::BTreeMap;
 
-use wattle_contracts::id::{CellName, Labels};
-use wattle_contracts::record::{OfflineSite, Record};
+use wattle_contracts::id::{CellName, Labels, NodeId};
+use wattle_contracts::record::{OfflineSite, Record, Summary};
+use wattle_contracts::trust::UnixMillis;
+
+use crate::cells::listing;
+pub(crate) use apps::is_confined_to;
 
 /// The declared offline sites, by cell.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -72,6 +78,26 @@ impl OfflineSites {
     /// Whether an air gap lies between two cells.
     pub fn separates(&self, one: &CellName, other: &CellName) -> bool {
         one != other && (self.contains(one) || self.contains(other))
+    }
+
+    /// Whether `cell` exchanges the bundles of any site.
+    pub fn is_via(&self, cell: &CellName) -> bool {
+        self.0.values().any(|site| site.via == *cell)
+    }
+
+    /// Whether the node `me` is all of the offline site `cell`, by the site's `summary` and its invitations. Such a node
+    /// has nobody to look for, and sends nothing.
+    pub fn is_lone_node(
+        &self,
+        (me, cell): (NodeId, &CellName),
+        summary: Option<&Summary>,
+        wall: UnixMillis,
+    ) -> bool {
+        let Some(OfflineSite { invitations, .. }) = self.get(cell) else { return false };
+        let uses: u64 = invitations.iter().map(|one| u64::from(one.uses)).sum();
+        let may_grow = uses > 1 && invitations.iter().any(|one| wall <= one.expires);
+        let listed = summary.map(|summary| listing::entries(summary, wall)).unwrap_or_default();
+        !may_grow && listed.iter().all(|(member, _)| member.node == me)
     }
 
     /// Checks that `cell` may be declared as `site`. Sites form a star around connected cells.

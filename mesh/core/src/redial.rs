@@ -109,6 +109,8 @@ pub struct Redial {
     linked: BTreeSet<NodeId>,
     /// Nodes that are not dialled.
     resting: Arc<BTreeSet<NodeId>>,
+    /// Further targets that are not dialled.
+    barred: BTreeSet<DialTarget>,
     /// The times at which the nodes were lost that have just returned after failed attempts.
     back: BTreeSet<Time>,
     /// The current limit of concurrent attempts, which is lowered while this node is late.
@@ -125,6 +127,7 @@ impl Redial {
             dialling: BTreeSet::new(),
             linked: BTreeSet::new(),
             resting: Arc::default(),
+            barred: BTreeSet::new(),
             back: BTreeSet::new(),
             at_once: config.at_once,
         }
@@ -145,6 +148,16 @@ impl Redial {
     /// Sets the nodes that are remembered but not dialled.
     pub fn rest(&mut self, nodes: Arc<BTreeSet<NodeId>>) {
         self.resting = nodes;
+    }
+
+    /// Sets the targets that are not dialled, whichever node they lead to. Returns whether they have changed.
+    pub fn bar(&mut self, targets: BTreeSet<DialTarget>) -> bool {
+        std::mem::replace(&mut self.barred, targets) != self.barred
+    }
+
+    /// All targets, each with its most trustworthy source.
+    pub fn targets(&self) -> impl Iterator<Item = (&DialTarget, HintSource)> {
+        self.targets.iter().map(|(target, entry)| (target, entry.source()))
     }
 
     /// A connection to `node` is needed now: it is dialled at once, unless that has just failed.
@@ -383,6 +396,7 @@ impl Redial {
             DialTarget::Address(_) => entry.led_to(),
         };
         !leads_to.is_some_and(|node| self.resting.contains(&node))
+            && !self.barred.contains(target)
             && !self.is_linked(target, entry)
             && entry.has_addresses()
             && !self.dialling.contains(target)

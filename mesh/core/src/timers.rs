@@ -20,6 +20,9 @@
 //! The timer of a per-site component runs at each site on its own: only that site's nodes and runs count
 //! ([`per_site`]).
 //!
+//! The members across an air gap don't count. An offline site therefore has a majority of its own, and uses it only
+//! for the timers of components that can't run anywhere else.
+//!
 //! Bounds: [`TimerSpec::MAX_PER_APP`] timers of each app, and one run of each on each node.
 //!
 //! [`DuringPartition`]: wattle_contracts::record::DuringPartition
@@ -40,6 +43,7 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::desired_state::DesiredState;
 use super::live_nodes::LiveNodes;
+use super::offline::is_confined_to;
 use super::placement::{Candidate, rank};
 use super::time::Time;
 use members::Members;
@@ -97,6 +101,8 @@ pub struct Timers {
     recorded_sites: BTreeMap<AppName, BTreeMap<NodeId, Labels>>,
     timers: BTreeMap<TimerId, Timer>,
     unknown: BTreeSet<TimerId>,
+    /// At an offline site: the components that may run outside it too.
+    shared: BTreeSet<ComponentId>,
     /// The last run of each timer on each node. Those of this node are ahead of the records.
     runs: BTreeMap<TimerId, BTreeMap<NodeId, TimerRun>>,
     /// The apps whose runs this node has yet to store, each with the time of the next write.
@@ -116,6 +122,7 @@ impl Timers {
             recorded_sites: BTreeMap::new(),
             timers: BTreeMap::new(),
             unknown: BTreeSet::new(),
+            shared: BTreeSet::new(),
             runs: BTreeMap::new(),
             unwritten: BTreeMap::new(),
             wakes: Time::NEVER,
@@ -132,6 +139,13 @@ impl Timers {
     pub fn handle_desired(&mut self, desired: &DesiredState, out: &mut Vec<Output>) {
         let declared_at = |app: &App| Some(desired.version(&app.name)?.at.written());
         self.handle_apps(desired.apps().filter_map(|app| Some((app, declared_at(app)?))), out);
+        let is_shared = |id: &ComponentId| {
+            let spec = desired.app(&id.app).and_then(|app| app.components.get(&id.name));
+            let both = spec.zip(desired.own_offline_site());
+            both.is_some_and(|(spec, site)| !is_confined_to(&spec.on, site))
+        };
+        let components = self.timers.values().map(|timer| timer.component.clone());
+        self.shared = components.filter(is_shared).collect();
     }
 
     /// Does the work that is due. Call it after every other input, and no later than at
@@ -273,13 +287,14 @@ impl Timers {
         out: &mut Vec<Output>,
     ) {
         self.wall = Some(wall);
-        let Self { me, members, site_members, timers, runs, .. } = self;
+        let Self { me, members, site_members, timers, runs, shared, .. } = self;
         let (me, mut changed, mut wakes) = (*me, BTreeSet::new(), Time::NEVER);
         for (id, timer) in timers {
             let runs = runs.entry(id.clone()).or_default();
             let members = site_members.get(id).unwrap_or(members);
             let has_joined = members.has_joined(now);
-            let runs_here = runs_on(me, &timer.component);
+            let is_left_to_others = timer.needs_majority() && shared.contains(&timer.component);
+            let runs_here = runs_on(me, &timer.component) && !is_left_to_others;
             let is_first = runs_here
                 && has_joined
                 && first(id, members.alive().filter(|node| runs_on(*node, &timer.component)))

@@ -67,6 +67,11 @@ impl Behaviour {
             streams: streams::Behaviour::default(),
         }
     }
+
+    /// Turns mDNS off. Call it before the swarm is polled: the tasks that it starts then can't be stopped.
+    pub(super) fn disable_mdns(&mut self) {
+        (self.mdns, self.mdns_ipv6) = (None.into(), None.into());
+    }
 }
 
 /// Creates the mDNS behaviour for either IPv4 or IPv6. mDNS announces every listen address, so it

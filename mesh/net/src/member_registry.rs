@@ -380,10 +380,11 @@ impl Host for MemberRegistry {
     }
 
     fn missing_membership(&self, record: &Record) -> Option<(RecordKey, RecordBody)> {
-        if let RecordKey::Other(key) = &record.key
-            && key.right == Right::Member
-            && record.version.writer == self.me
-        {
+        let is_report = match &record.key {
+            RecordKey::Other(key) => key.right == Right::Member,
+            key => matches!(key, RecordKey::Cell(_)),
+        };
+        if is_report && record.version.writer == self.me {
             // No peer has recorded a node that never connected, and it can't write records until it
             // is recorded.
             let own = self.unwritten(self.me)?;

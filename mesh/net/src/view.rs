@@ -31,6 +31,8 @@ pub struct View {
     pub is_partial: bool,
     /// The other cells that are known to be leaves.
     pub leaves: BTreeSet<CellName>,
+    /// The known cells that an air gap separates from this node.
+    pub across_gap: BTreeSet<CellName>,
 }
 
 impl NodeView {
@@ -96,6 +98,11 @@ impl View {
     pub fn has_lost(&self, node: NodeId) -> bool {
         let known = self.node(node).or_else(|| self.departed.get(&node));
         known.is_some_and(|known| known.last_contact.is_some())
+    }
+
+    /// Whether only bundles tell of `node`.
+    pub fn is_offline(&self, node: &NodeView) -> bool {
+        self.across_gap.contains(&node.cell) && !node.connected
     }
 
     /// The nodes other than this one.

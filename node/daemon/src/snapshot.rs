@@ -51,7 +51,7 @@ impl MeshSnapshot<'_> {
     /// Calls `read` with the apps laid over the nodes.
     pub(crate) fn with_deployment<T>(&self, read: impl FnOnce(&Deployment<'_>) -> T) -> T {
         let nodes = described(self.view).chain(of_closed_sites(self.view, self.apps));
-        let nodes: Vec<ObservedNode<'_>> = nodes.map(observed).collect();
+        let nodes: Vec<ObservedNode<'_>> = nodes.map(|node| observed(self.view, node)).collect();
         let links =
             self.desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
         read(&Deployment::new(self.apps, links, &nodes, self.homes))
@@ -146,13 +146,14 @@ pub(crate) fn of_closed_sites<'a>(view: &'a View, apps: &[App]) -> Vec<&'a NodeV
     closed.into_values().collect()
 }
 
-fn observed(node: &NodeView) -> ObservedNode<'_> {
+fn observed<'a>(view: &View, node: &'a NodeView) -> ObservedNode<'a> {
     ObservedNode {
         id: node.id,
         name: node.name.as_deref(),
         cell: &node.cell,
         labels: &node.about.labels,
         status: node.status,
+        is_offline: view.is_offline(node),
         serves_http: node.about.http.is_some(),
         runs: &node.runs,
         backlog: &node.backlog,

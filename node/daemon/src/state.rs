@@ -14,7 +14,7 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::Candidate as Home;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::time::Time;
-use wattle_mesh_net::{Mesh, Messenger, View};
+use wattle_mesh_net::{Mesh, Messenger, View, WallClock};
 
 tokio::task_local! {
     /// The desired state that a probe sees: it has the new version's links before they count for other calls.
@@ -118,6 +118,13 @@ impl NodeState {
     /// Whether only operators declare, and call through other nodes.
     pub(crate) fn has_operators(&self) -> bool {
         self.mesh().is_some_and(|mesh| mesh.rights().has_operators())
+    }
+
+    /// Whether this node can expect no other to connect: there is none, or only across an air gap.
+    pub(crate) fn is_only_member(&self) -> bool {
+        let Some(mesh) = self.mesh() else { return false };
+        let (members, records) = (mesh.members(WallClock::default().now()), mesh.records());
+        self.published().is_only_member(self.now(), members, |key| records.get(key))
     }
 
     /// Whether the home of a store was revoked, under the key that it has now.

@@ -94,7 +94,7 @@ struct Driver {
     read: Option<BTreeMap<RecordKey, Version>>,
     /// This node's labels at that time. They select the reports of its own site.
     labels: Labels,
-    /// The members of the mesh, according to the records.
+    /// The members of the mesh on this side of any air gap, according to the records.
     members: BTreeSet<NodeId>,
     calls: JoinSet<Result<(), CallError>>,
     firings: HashMap<Id, Firing>,
@@ -151,10 +151,10 @@ impl Driver {
         if self.timers.is_empty() {
             return self.perform(out).await;
         }
-        self.members = self.mesh.members(self.clock.now()).into_iter().collect();
+        let (members, records) = (self.mesh.members(self.clock.now()), self.mesh.records());
+        self.members = desired.on_this_side(members, |key| records.get(key)).collect();
         let is_first = self.read.is_none();
         let read = self.read.get_or_insert_default();
-        let records = self.mesh.records();
         for record in records.iter().filter(|record| matches!(record.key, RecordKey::Other(_))) {
             if read.get(&record.key) == Some(&record.version) {
                 continue;

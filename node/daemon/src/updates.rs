@@ -101,7 +101,7 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
             (stats.calls, stats.failures)
         },
         has_files: &|spec| spec.artifacts().all(|(digest, _)| driver.loader.holds(digest)),
-        is_only_member: &|| mesh.members(wall).iter().all(|member| *member == driver.state.id()),
+        is_only_member: &|| driver.state.is_only_member(),
     };
     let has_joined = inputs.has_joined(driver.state.now());
     driver.updates.with(|rollouts| {

@@ -65,7 +65,7 @@ impl Machine {
             desired: &self.desired,
             known: &known,
             peers: &peers,
-            is_only_member: self.members.len() <= 1 || is_alone,
+            is_only_member: self.is_only_member(cx.now) || is_alone,
             local: &LocalStores { empty, ..LocalStores::default() },
         };
         let (problems, mut out) = (self.home_problems(), Vec::new());

@@ -2,7 +2,7 @@
 
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{Hlc, HomeClaims, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{Hlc, HomeClaims, OfflineSite, Record, RecordBody, RecordKey};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::outbox::Subscriptions;
 use wattle_mesh_core::records::{Output as SetOutput, RecordScope, Records};
@@ -19,6 +19,16 @@ impl Machine {
     /// The records, unless the disk has failed.
     pub(crate) fn records(&self) -> Option<&Records> {
         self.replicator.records()
+    }
+
+    /// The current record of `key`.
+    pub(super) fn record_of(&self, key: &RecordKey) -> Option<&Record> {
+        self.records()?.get(key).map(|record| &**record)
+    }
+
+    /// Whether this node can expect no other to connect.
+    pub(super) fn is_only_member(&self, now: Time) -> bool {
+        self.desired.is_only_member(now, self.members.iter().copied(), |key| self.record_of(key))
     }
 
     /// The hash of all records of this node.
@@ -208,7 +218,7 @@ impl Machine {
                     let version = current.map(|record| record.version);
                     let is_tombstone = current.is_some_and(|record| record.is_tombstone());
                     declares |= matches!(key, RecordKey::App(_) | RecordKey::Link(_));
-                    declares |= HomeClaims::is_key(&key);
+                    declares |= HomeClaims::is_key(&key) || OfflineSite::cell_of(&key).is_some();
                     has_new_summaries |= matches!(key, RecordKey::Cell(_));
                     if matches!(key, RecordKey::Other(_)) {
                         reports.push(key.clone());

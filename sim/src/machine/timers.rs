@@ -76,13 +76,15 @@ impl Machine {
             return;
         }
         let (members, nodes) = if self.is_broken(Mutant::RunAlone) {
-            (&BTreeSet::new(), LiveNodes::new(self.me, []))
+            (BTreeSet::new(), LiveNodes::new(self.me, []))
         } else {
-            (&*self.members, self.node.live_nodes())
+            let members = self.members.iter().copied();
+            let members = self.desired.on_this_side(members, |key| self.record_of(key));
+            (members.collect(), self.node.live_nodes())
         };
         let mut out = std::mem::take(&mut self.timers.pending);
         let serves = |id: &_| self.scheduler.replicas.serving.contains_key(id);
-        self.timers.timers.advance((cx.now, cx.wall), members, &nodes, serves, &mut out);
+        self.timers.timers.advance((cx.now, cx.wall), &members, &nodes, serves, &mut out);
         let due = self.timers.timers.next_deadline();
         if due < self.timers.wakes {
             self.timers.wakes = due;

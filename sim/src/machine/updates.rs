@@ -36,7 +36,8 @@ impl Machine {
         let nodes = known.iter().map(|node| (node.labels(), node.is_alive()));
         let nodes: Vec<_> = nodes.chain([(&*self.labels, true)]).collect();
         let (only, now) = (&LabelSelector::new(), cx.wall);
-        let request = UpdateRequest { policy, is_paused: false, only, nodes: &nodes, now };
+        let offline = self.desired.offline_sites();
+        let request = UpdateRequest { policy, is_paused: false, only, nodes: &nodes, offline, now };
         let update =
             self.updates.rollouts.plan(record, app, &request).filter(|_| self.mixed.is_none());
         drop(known);
@@ -98,6 +99,7 @@ impl Machine {
         if self.desired.updates().next().is_none() {
             return;
         }
+        let is_only_member = self.is_only_member(cx.now);
         let inputs = RolloutInputs {
             desired: &self.desired,
             nodes: &self.node.live_nodes(),
@@ -111,7 +113,7 @@ impl Machine {
             },
             // Fetching is only the time that it takes.
             has_files: &|_| true,
-            is_only_member: &|| self.members.len() <= 1,
+            is_only_member: &|| is_only_member,
         };
         let rollouts = &mut self.updates.rollouts;
         let out = inputs.advance(rollouts, cx.now, cx.wall, inputs.has_joined(cx.now));

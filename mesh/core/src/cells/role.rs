@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels, NodeId};
 use wattle_contracts::record::{
-    App, ProviderSpec, Record, RecordBody, RecordKey, Replication, Summary,
+    App, OfflineSite, ProviderSpec, Record, RecordBody, RecordKey, Replication, Summary,
 };
 
 /// The hidden label in which a summary states its cell's role. The encoding of a summary can't gain a field.
@@ -80,9 +80,10 @@ pub struct Workloads {
 }
 
 impl Workloads {
-    /// Whether the record with this key matters for [`Workloads::of`].
+    /// Whether the record with this key matters for [`Workloads::of`], or otherwise for the role of a cell.
     pub fn depends_on(key: &RecordKey) -> bool {
         matches!(key, RecordKey::App(_) | RecordKey::NodeKeyRotation(_))
+            || OfflineSite::cell_of(key).is_some()
     }
 
     /// The workloads that `records` declare.

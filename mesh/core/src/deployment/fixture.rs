@@ -55,6 +55,8 @@ pub(crate) struct Chain {
     pub(crate) vanished: Vec<&'static str>,
     /// The shops whose store is unusable, each with the reason.
     pub(crate) unusable: Vec<(&'static str, &'static str)>,
+    /// The cells across an air gap.
+    pub(crate) offline: Vec<&'static str>,
     links: Vec<(ComponentId, ContractId, ComponentId)>,
 }
 
@@ -94,6 +96,7 @@ impl Chain {
             nodes: Vec::new(),
             vanished: Vec::new(),
             unusable: Vec::new(),
+            offline: Vec::new(),
             links: Vec::new(),
         };
         for (from, to) in [("till", "shop"), ("till", "sales"), ("office", "books")] {
@@ -159,6 +162,7 @@ impl Chain {
             cell: &node.cell,
             labels: &node.labels,
             status: node.status,
+            is_offline: self.offline.contains(&node.cell.as_str()),
             serves_http: node.serves_http,
             runs: &node.runs,
             backlog: &node.backlog,

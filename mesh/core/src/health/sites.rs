@@ -30,6 +30,8 @@ struct Assessor<'d, 'a> {
     app: &'a App,
     /// The findings that a part which the update adds has not started. They don't apply to a site that is behind.
     premature: BTreeSet<HealthFinding>,
+    /// The failures that offline sites have reported in their last bundles.
+    carried: BTreeMap<Site<'a>, BTreeSet<HealthFinding>>,
     /// The obstacle of each instance, so that a shared one is assessed once and not for each site.
     obstacles: BTreeMap<(&'d ComponentId, Site<'a>), Option<HealthFinding>>,
 }
@@ -45,6 +47,7 @@ pub(super) fn assess<'a>(
         findings: BTreeSet::new(),
         app,
         premature: BTreeSet::new(),
+        carried: BTreeMap::new(),
         obstacles: BTreeMap::new(),
     };
     for (id, part) in deployment.parts_of(&app.name) {
@@ -65,12 +68,13 @@ pub(super) fn assess<'a>(
         matches!(part.spec, PartSpec::Component(_))
             && part.instances.values().any(|instance| !instance.serving.is_empty())
     });
-    let Assessor { sites, findings, premature, .. } = assessor;
+    let Assessor { sites, findings, premature, mut carried, .. } = assessor;
     let mut sites: Vec<SiteHealth<'a>> = sites.into_values().collect();
     for health in &mut sites {
-        if health.state == ServiceState::NoContact {
+        if health.state.is_silent() {
             // Whatever it reported is outdated, unlike what the records say.
             health.findings.retain(|finding| recorded.contains(finding));
+            health.findings.extend(carried.remove(&health.site).unwrap_or_default());
             // No contact can return to a site whose last node has left it with its data.
             let is_empty = health.site.is_some_and(|site| deployment.nodes_at(site).is_empty());
             if is_empty && !health.findings.is_empty() {
@@ -88,7 +92,7 @@ pub(super) fn assess<'a>(
         health.findings.extend(parked(health.backlog, ""));
         health.findings.extend(health.site.and_then(observer.update));
         health.state = match health.findings.first().map(|worst| worst.level) {
-            _ if health.state == ServiceState::NoContact => ServiceState::NoContact,
+            _ if health.state.is_silent() => health.state,
             Some(Failure) => ServiceState::Failing,
             Some(Waiting) => ServiceState::Waiting,
             Some(Starting) => ServiceState::Starting,
@@ -107,7 +111,11 @@ impl<'d, 'a> Assessor<'d, 'a> {
             let nodes = silent.map_or(&[][..], |site| deployment.nodes_at(site));
             SiteHealth {
                 site,
-                state: silent.map_or(ServiceState::Serving, |_| ServiceState::NoContact),
+                state: match silent {
+                    Some(site) if deployment.is_offline(site) => ServiceState::Offline,
+                    Some(_) => ServiceState::NoContact,
+                    None => ServiceState::Serving,
+                },
                 declarations: BTreeSet::new(),
                 last_contact: nodes.iter().filter_map(|node| node.last_contact).max(),
                 backlog: Backlog::default(),
@@ -151,6 +159,13 @@ impl<'d, 'a> Assessor<'d, 'a> {
         for (site, instance) in &part.instances {
             let obstacle = self.obstacle(id, part.spec, (*site, instance));
             let hosts = self.hosts(id, part.spec, (*site, instance));
+            for (node, error) in instance.failing.iter().filter(|(node, _)| node.is_offline) {
+                let (at, reported) =
+                    (Some(site.unwrap_or(node.cell_site())), fails_on(id, node, error));
+                let level = if reported.level == Failure { Warning } else { Info };
+                self.site(at);
+                self.carried.entry(at).or_default().insert(HealthFinding { level, ..reported });
+            }
             if let Some(obstacle) = &obstacle {
                 let nowhere = hosts.is_empty().then_some(*site);
                 for at in hosts.keys().map(|at| Some(*at)).chain(nowhere) {
@@ -265,8 +280,8 @@ impl<'d, 'a> Assessor<'d, 'a> {
         for node in &instance.serving {
             let at = Some(site.unwrap_or(node.cell_site()));
             let Some(health) = self.sites.get_mut(&at) else { continue };
-            let is_last_word = health.state == ServiceState::NoContact
-                && is_same_contact(node.last_contact, health.last_contact);
+            let is_last_word =
+                health.state.is_silent() && is_same_contact(node.last_contact, health.last_contact);
             let said = node.runs.components.get(id).filter(|_| node.is_alive() || is_last_word);
             // The default stands for any earlier declaration.
             health

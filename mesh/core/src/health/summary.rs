@@ -1,6 +1,6 @@
 //! The health of an app in a few words.
 
-use super::ServiceState::{Failing, NoContact, Serving, Starting, Waiting};
+use super::ServiceState::{Failing, NoContact, Offline, Serving, Starting, Waiting};
 use super::{AppHealth, SiteHealth};
 
 /// Maximum number of names in a list.
@@ -26,7 +26,8 @@ pub(super) fn of(health: &AppHealth<'_>) -> String {
         let sites = health.sites.iter().filter(|site| is_one(site));
         sites.filter_map(|site| Some(site.site?.name)).collect()
     };
-    let total = names(&|_| true).len();
+    let offline = names(&|site| site.state == Offline);
+    let total = names(&|site| site.state != Offline).len();
     let [failing, silent, waiting, starting, serving] =
         [Failing, NoContact, Waiting, Starting, Serving].map(|state| names(&|s| s.state == state));
     let named = |sites: &[&str]| match sites.len() {
@@ -54,11 +55,20 @@ pub(super) fn of(health: &AppHealth<'_>) -> String {
         Waiting => (serves, Some(format!("waiting for machines at {}", named(&waiting)))),
         Starting if serving.is_empty() => (format!("is starting{}", at(&starting)), None),
         Starting => (serves, Some(format!("starting at {}", named(&starting)))),
-        Serving if !health.needs_attention() => (serves, None),
+        Offline => {
+            let but = if health.needs_attention() { ", and needs attention" } else { "" };
+            (format!("runs offline at {}{but}", named(&offline)), None)
+        }
+        Serving if !health.needs_attention() => {
+            let is = if offline.len() == 1 { "is" } else { "are" };
+            (serves, (!offline.is_empty()).then(|| format!("{} {is} offline", named(&offline))))
+        }
         Serving => {
             let troubled = names(&|site| site.needs_attention());
             return match troubled.len() {
-                count if count == 0 || total == 1 => format!("{serves}, but needs attention"),
+                count if count == 0 || total + offline.len() == 1 => {
+                    format!("{serves}, but needs attention")
+                }
                 1 => format!("{serves}, but {} needs attention", named(&troubled)),
                 _ => format!("{serves}, but {} need attention", named(&troubled)),
             };

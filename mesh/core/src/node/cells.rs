@@ -15,6 +15,7 @@ use crate::cells::{CellPlan, Cells, Config, Near};
 use crate::live_nodes::{LiveNode, LiveNodes};
 use crate::membership::probe::Probed;
 use crate::membership::{self, Evidence, NodeStatus};
+use crate::offline::OfflineSites;
 use crate::redial::{DialTarget, HintSource};
 use crate::statement::Runs;
 use crate::time::Time;
@@ -65,6 +66,17 @@ impl RemoteCells {
         if self.announced.get(&node) != Some(cell) {
             self.announced.insert(node, cell.clone());
         }
+    }
+
+    /// Sets the offline sites. A cell at either end of a gap writes its summary, although it meets no other.
+    pub(super) fn set_offline_sites(&mut self, sites: OfflineSites) {
+        self.is_alone &= sites.is_empty();
+        self.cells.set_offline_sites(sites);
+    }
+
+    /// Whether unread summaries may show that a node is across an air gap.
+    pub(super) fn delays_dialling(&self) -> bool {
+        self.news.is_some() && !self.cells.offline_sites().is_empty()
     }
 
     pub(super) fn is_near(&self, node: NodeId) -> bool {
@@ -198,7 +210,7 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// Records a call to a node. A node of another cell then gets a direct connection.
     pub fn handle_called(&mut self, node: NodeId) {
-        if self.remote_member(node).is_some() {
+        if self.remote_member(node).is_some() && !self.is_across_gap(node) {
             self.cells.called.insert(node);
         }
     }
@@ -241,6 +253,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let changed = self.cells.merge_summaries(wall);
         self.has_changed |= !changed.is_empty();
         self.unobserved.extend(changed);
+        self.confine_dialling(wall);
         if self.release_moved_neighbours(now) {
             // The plan has counted them among this cell's bridges and authors.
             self.has_changed = true;

@@ -101,6 +101,13 @@ impl Dialling {
         }
     }
 
+    /// Sets the targets that are not dialled, because they may be across an air gap.
+    pub(super) fn bar(&mut self, targets: BTreeSet<DialTarget>) {
+        if self.redial.bar(targets) {
+            self.due = Time::ZERO;
+        }
+    }
+
     /// Has the addresses stored again, if the nodes to remember have changed.
     pub(super) fn remember_again(&mut self) {
         self.has_news = true;
@@ -181,7 +188,7 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Begins the attempts that are due.
     pub fn dial_due(&mut self, now: Time, rng: &mut impl Rng) {
         let dialling = &mut self.dialling;
-        if dialling.has_stopped || now < dialling.due {
+        if dialling.has_stopped || now < dialling.due || self.cells.delays_dialling() {
             return;
         }
         self.out.extend(dialling.redial.due(now, rng).into_iter().map(Output::Dial));

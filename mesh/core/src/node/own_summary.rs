@@ -131,14 +131,21 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Writes the summary of this node's cell, if that is this node's task and is due.
     pub(super) fn write_summary(&mut self, now: Time, wall: UnixMillis, host: &impl Host<C>) {
         self.own_summary.for_older_author = self.details_for_older_author(now, wall, host);
-        let is_author = self.cell_plan().is_author(self.own_summary.record.is_some());
-        if !is_author || !host.may_write_records() {
+        let (offline, own) = (self.cells.cells.offline_sites(), &self.config.cell);
+        let is_carried = offline.contains(own) || offline.is_via(own);
+        let is_author = self.cell_plan().is_author(is_carried || self.own_summary.record.is_some());
+        if !is_author || !(is_carried || host.may_write_records()) {
             return;
         }
         let Some(role) = self.roles.decided() else { return };
         let nodes = self.list_cell(now, wall, host);
         let (mut mine, bytes) = author::draft(&self.config.cell, self.config.id, nodes);
         role.mark(&mut mine);
+        // Only connected cells take a recent summary for a sign of life.
+        let is_same = || self.own_summary.current().is_some_and(|current| *current.summary == mine);
+        if is_carried && self.cell_plan().cells.is_empty() && is_same() {
+            return;
+        }
         if self.own_summary.author.is_due(now, wall, self.own_summary.current(), &mine, bytes) {
             self.own_summary.author.wrote(now);
             self.out.push_back(Output::WriteSummary(mine));

@@ -10,6 +10,7 @@ use wattle_contracts::record::{Record, RecordBody, RecordKey};
 use super::{Host, MeshNode};
 use crate::cells::role::{CellRole, OtherHub, RoleInputs, Workloads};
 use crate::membership::MemberState;
+use crate::offline::OfflineSites;
 use crate::redial::{DialTarget, HintSource};
 use crate::time::Time;
 
@@ -55,6 +56,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let declared: Vec<Arc<Record>> = declared.cloned().collect();
         let roles = &mut self.roles;
         if !declared.iter().map(Arc::as_ptr).eq(roles.declared.iter().map(Arc::as_ptr)) {
+            self.cells.set_offline_sites(OfflineSites::of(declared.iter().map(Arc::as_ref)));
             (roles.declared, roles.workloads) = (declared, None);
         }
     }
@@ -141,7 +143,12 @@ impl<C: Copy + Ord> MeshNode<C> {
         if self.connections.peers().any(|peer| !self.cells.is_near(peer)) {
             first_link.get_or_insert(now);
         }
+        let (offline, own) = (self.cells.cells.offline_sites(), &self.config.cell);
+        let (is_offline, is_via) = (offline.contains(own), offline.is_via(own));
         self.roles.decided = match self.decide_role(now, host) {
+            // No other site needs the reports of an offline one, and the cell that carries them must hold them.
+            _ if is_offline => Some(CellRole::Leaf),
+            _ if is_via => Some(CellRole::Hub),
             Some(CellRole::Leaf) if self.is_relay(now) => Some(CellRole::Relay),
             decided => decided,
         };
@@ -170,7 +177,9 @@ impl<C: Copy + Ord> MeshNode<C> {
             own.filter(|node| host.is_member(*node) && is_known(*node)).collect();
         let joined = |node: NodeId| host.joined_at(node).map_or(u64::MAX, |at| at.0);
         let age = (own.iter().copied().map(joined).min().unwrap_or(u64::MAX), &self.config.cell);
-        let hubs = self.cells.cells.hubs().map(|(cell, summary)| {
+        let offline = self.cells.cells.offline_sites();
+        let hubs = self.cells.cells.hubs().filter(|(cell, _)| !offline.contains(cell));
+        let hubs = hubs.map(|(cell, summary)| {
             let members = || summary.members.iter();
             let oldest = members().map(|member| joined(member.node)).min().unwrap_or(u64::MAX);
             OtherHub {

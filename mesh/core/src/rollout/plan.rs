@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{LabelCondition as _, LabelSelector, Labels};
+use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{
     App, Hlc, Record, RolloutUnit, SitePlan, SiteVersion, Update, UpdatePolicy, VersionHealth,
 };
@@ -15,6 +15,7 @@ use super::kept::version_id;
 use super::unit::{can_run, is_host, per_label, unit_of};
 use super::{Outcome, Rollouts, needs_trial, on_trial};
 use crate::app_versions::is_same_version;
+use crate::offline::OfflineSites;
 
 /// An operator's request for an update.
 #[derive(Debug, Clone, Copy)]
@@ -27,6 +28,8 @@ pub struct UpdateRequest<'a> {
     pub only: &'a LabelSelector,
     /// The labels of all known nodes, each with whether the node is alive.
     pub nodes: &'a [(&'a Labels, bool)],
+    /// The cells that are offline.
+    pub offline: &'a OfflineSites,
     /// The current time.
     pub now: UnixMillis,
 }
@@ -56,10 +59,14 @@ impl Rollouts {
             let plan = declared.update.as_ref().and_then(|update| update.sites.as_ref());
             per_label(declared).or(plan.filter(|_| is_open).map(|plan| plan.label.as_str()))
         });
-        if let Some(label) = per_label(app).or(former) {
-            return Some(self.plan_sites(record, app, label, request));
+        let UpdateRequest { policy, is_paused, only, nodes, offline, now } = *request;
+        // An offline site is always late, so it needs a trial of its own even in an app without sites.
+        let labels: Vec<&Labels> = nodes.iter().map(|(labels, _)| *labels).collect();
+        let offline = offline.needing_units(app, &labels);
+        let cells = (!offline.is_empty()).then_some(CellName::LABEL);
+        if let Some(label) = per_label(app).or(former).or(cells) {
+            return Some(self.plan_sites(record, (app, label, offline), request));
         }
-        let UpdateRequest { policy, is_paused, only, nodes, now } = *request;
         let mut update = self.begin(record?, app, policy, is_paused || !only.is_empty(), now)?;
         if self.outcome(&app.name, &update) == Outcome::UnderWay {
             update.pilots = able_pilots(app, &update, nodes);
@@ -91,8 +98,7 @@ impl Rollouts {
     fn plan_sites(
         &self,
         record: Option<&Record>,
-        app: &App,
-        label: &str,
+        (app, label, offline): (&App, &str, BTreeSet<String>),
         request: &UpdateRequest<'_>,
     ) -> Update {
         let UpdateRequest { policy, nodes, now, .. } = *request;
@@ -112,7 +118,7 @@ impl Rollouts {
             policy: policy.clone(),
             deadline: deadline(policy, now),
             only,
-            sites: Some(SitePlan { pilots, ..plan }),
+            sites: Some(SitePlan { pilots, offline, ..plan }),
             ..update
         }
     }
@@ -223,6 +229,7 @@ fn confinement(app: &App, label: &str, request: &UpdateRequest<'_>) -> LabelSele
         return request.policy.first.clone();
     }
     let hosts = request.nodes.iter().filter(|(labels, _)| is_host(app, labels));
+    let hosts = hosts.filter(|(labels, _)| request.offline.site_of(labels).is_none());
     let sites = hosts.filter_map(|(labels, is_alive)| {
         let is_shared = unit_of(app, label, labels) == RolloutUnit::SHARED;
         Some((is_shared, !is_alive, labels.get(label)?))

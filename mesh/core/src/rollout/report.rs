@@ -75,6 +75,8 @@ pub struct UnitNode<'a> {
     pub labels: &'a Labels,
     /// Whether it responds.
     pub is_alive: bool,
+    /// Whether it is across an air gap.
+    pub is_offline: bool,
     /// Its report of what it runs.
     pub runs: &'a Runs,
     /// The time of the last contact, if it is not alive and that is known.
@@ -92,6 +94,8 @@ pub struct UnitStatus {
     pub nodes: usize,
     /// Whether any of those is alive.
     pub is_reachable: bool,
+    /// Whether all of those are across an air gap.
+    pub is_offline: bool,
     /// The time of the last contact, if it is unreachable and that is known.
     pub last_contact: Option<UnixMillis>,
     /// Whether the operator's last command was meant for it.
@@ -273,6 +277,7 @@ impl SiteReport<'_> {
             update: self.of_unit(&unit, &labelled),
             nodes: hosts.len(),
             is_reachable,
+            is_offline: hosts.iter().all(|node| node.is_offline),
             last_contact: last_contact.filter(|_| !is_reachable),
             is_selected: self.is_selected(&labelled),
             serves,
@@ -348,7 +353,10 @@ impl SitesOverview {
         let silent = self.units.iter().filter(|one| {
             !one.is_reachable && matches!(one.update, SiteUpdate::Unseen | SiteUpdate::Updating)
         });
-        let silent = named(silent.map(|one| one.unit.to_string()).collect());
+        let (offline, silent): (Vec<_>, Vec<_>) = silent.partition(|one| one.is_offline);
+        let [offline, silent] = [offline, silent]
+            .map(|all| named(all.iter().map(|one| one.unit.to_string()).collect()));
+        parts.extend(offline.map(|sites| format!("no bundle from {sites} has reported on it yet")));
         let is_named = matches!(self.gate, SiteGate::Waiting(_));
         parts.extend(silent.filter(|_| !is_named).map(|sites| format!("no contact with {sites}")));
         let waits = |(name, labels)| format!("{name} waits for nodes with {labels}");

@@ -33,7 +33,7 @@ pub(super) struct SiteTrial {
     pub(super) labels: Labels,
     /// The versions that other units may run, each with whether it is the newest.
     pub(super) others: Vec<(App, bool)>,
-    /// The newest version, which defines the units.
+    /// The newest version, whose update defines the units.
     newest: App,
     label: String,
     target: SiteVersion,
@@ -230,7 +230,7 @@ impl<'a> Situation<'a> {
             at: new.at,
             labels: self.labels.clone(),
             others: self.others(&newest, shelf),
-            newest: self.app.alone(),
+            newest: self.app.clone(),
             label: label.into(),
             is_behind,
             pilot: planned.filter(|_| is_pilot).map(|pilots| pilots.contains(&unit)),

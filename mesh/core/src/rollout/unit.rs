@@ -32,6 +32,9 @@ pub(super) fn is_host(app: &App, labels: &Labels) -> bool {
 /// The unit of a node with `labels`: its site, unless it has none or may run only shared components. A node runs
 /// one version of an app, so shared components on a node of a site follow that site.
 pub(super) fn unit_of(app: &App, label: &str, labels: &Labels) -> RolloutUnit {
+    if let Some(unit) = offline_unit(app, labels) {
+        return unit;
+    }
     let runs = |is_shared: bool| {
         app.components.values().any(|spec| spec.per.is_none() == is_shared && can_run(spec, labels))
     };
@@ -39,6 +42,13 @@ pub(super) fn unit_of(app: &App, label: &str, labels: &Labels) -> RolloutUnit {
         Some(site) if runs(false) || !runs(true) => RolloutUnit::of_site(site),
         _ => RolloutUnit::SHARED,
     }
+}
+
+/// The unit of a node with `labels`, if the update of `app` sets its cell apart as an offline site.
+fn offline_unit(app: &App, labels: &Labels) -> Option<RolloutUnit> {
+    let offline = &app.update.as_ref()?.sites.as_ref()?.offline;
+    let cell = labels.get(CellName::LABEL).map_or(CellName::DEFAULT, String::as_str);
+    offline.contains(cell).then(|| RolloutUnit::of_site(cell))
 }
 
 /// The verdicts of the nodes of one unit.

@@ -11,9 +11,11 @@ use rand::rngs::SmallRng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{OfflineSite, RecordBody, RecordKey};
 use wattle_mesh_core::cells::CellPlan;
 use wattle_mesh_core::mux;
 use wattle_mesh_core::node::{Config as NodeConfig, MeshNode};
+use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::time::Time;
 
@@ -40,7 +42,7 @@ use crate::member_registry::MemberRegistry;
 use crate::mesh::Inner;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
-use crate::records;
+use crate::records::{self, RecordSnapshot};
 use crate::refusals::Refusals;
 use crate::relay::Relays;
 use crate::service::{PeerService, RecordStore};
@@ -182,6 +184,11 @@ pub(crate) async fn start(
     let mut summaries = records.clone();
     summaries.mark_changed();
     (driver.records, driver.puts) = (Some(summaries), Some(puts.clone()));
+    driver.read_summaries();
+    if is_lone_offline_node(&driver.config, &records.borrow())? {
+        tracing::info!("this node is all of an offline site, and looks for no others");
+        driver.swarm.behaviour_mut().disable_mdns();
+    }
     driver.listen().await?;
     driver.first_hints();
 
@@ -236,6 +243,17 @@ pub(crate) async fn start(
     let inputs = Inputs { commands, said, hints, heard, about: about_changes, _hints: hints_in };
     tokio::spawn(driver.run(inputs));
     Ok(inner)
+}
+
+/// Whether the node is all of an offline site.
+fn is_lone_offline_node(config: &MeshConfig, records: &RecordSnapshot) -> Result<bool, MeshError> {
+    let cell = config.cell()?;
+    let summary = match records.get(&RecordKey::Cell(cell.clone())).map(|record| &record.body) {
+        Some(RecordBody::Cell(summary)) => Some(summary),
+        _ => None,
+    };
+    let sites = OfflineSites::of(records.get(&OfflineSite::key(&cell)));
+    Ok(sites.is_lone_node((config.node(), &cell), summary, config.clock.now()))
 }
 
 /// Opens the host-local directory. A failure is only a warning for the default location, but an

@@ -34,6 +34,9 @@ pub struct SiteUpdateInfo {
     pub why: Option<String>,
     /// Whether any of its nodes responds.
     pub reachable: bool,
+    /// Whether it is across an air gap, so that versions and verdicts travel in bundles.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub offline: bool,
     /// The time of the last contact, in milliseconds since the Unix epoch, if it is unreachable and that is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_contact: Option<u64>,

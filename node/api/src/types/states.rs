@@ -64,6 +64,8 @@ open_enum! {
         Unreachable = "unreachable",
         /// It has announced that it leaves.
         Left = "left",
+        /// It is across an air gap.
+        Offline = "offline",
     }
 }
 
@@ -91,6 +93,15 @@ open_enum! {
         Starting = "starting",
         /// No machine has the labels of a component or provider.
         Waiting = "waiting",
+        /// The site is across an air gap, and its last bundle tells what it ran.
+        Offline = "offline",
+    }
+}
+
+impl HealthState {
+    /// Whether no node of the site can be asked.
+    pub fn is_silent(&self) -> bool {
+        matches!(self, Self::NoContact | Self::Offline)
     }
 }
 
@@ -102,6 +113,7 @@ impl From<ServiceState> for HealthState {
             ServiceState::NoContact => Self::NoContact,
             ServiceState::Starting => Self::Starting,
             ServiceState::Waiting => Self::Waiting,
+            ServiceState::Offline => Self::Offline,
         }
     }
 }

@@ -300,6 +300,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         | ApplyError::Changed { .. }
         | ApplyError::Unguarded(_)
         | ApplyError::NoSuchSite(_)
+        | ApplyError::OfflinePilot(_)
         | ApplyError::NotCounted(_) => StatusCode::CONFLICT,
         ApplyError::NoSuchApp(_) => StatusCode::NOT_FOUND,
         ApplyError::Node(_) => StatusCode::INTERNAL_SERVER_ERROR,

@@ -81,6 +81,12 @@ pub(crate) enum ApplyError {
         "no node that this one knows has the labels {0}, so nothing was changed; see `wattle nodes` (a node of a leaf cell knows no other leaf)"
     )]
     NoSuchSite(wattle_contracts::id::LabelSelector),
+    /// `first` selects an offline site.
+    #[error(
+        "`first` selects the offline site {0}, so every other site would wait for its bundles; nothing was changed. \
+         Choose a connected pilot, or try the version there with --only cell={0}"
+    )]
+    OfflinePilot(wattle_contracts::id::CellName),
     /// No app has this name.
     #[error("no app `{0}` is declared in this mesh")]
     NoSuchApp(AppName),
@@ -197,6 +203,7 @@ impl Deployer {
         }
         notes.extend(self.check_stores_for_apply(&app, request).await?);
         notes.extend(self.secrets.earlier_secrets(&app));
+        notes.extend(self.offline_warnings(desired.offline_sites(), [&app]));
         for earlier in desired.app(&app.name).into_iter().flat_map(|earlier| &earlier.timers) {
             notes.extend(app.timers.iter().filter_map(|timer| timer.change_from(earlier)));
         }

@@ -1,8 +1,9 @@
 //! Declares cells as offline sites, and as connected again.
 
 use wattle_contracts::id::CellName;
-use wattle_contracts::record::{OfflineSite, RecordBody};
+use wattle_contracts::record::{App, OfflineSite, RecordBody};
 use wattle_contracts::wire::RELEASE_0_3;
+use wattle_mesh_core::offline::OfflineSites;
 
 use super::Deployer;
 use super::versions::members_behind;
@@ -39,7 +40,20 @@ impl Deployer {
             )));
         }
         self.change(OfflineSite::key(cell), site.to_body()).await?;
-        Ok(Vec::new())
+        let sites: OfflineSites = [(cell.clone(), site.clone())].into_iter().collect();
+        let apps = desired.apps().filter_map(|app| desired.unlocalized(&app.name));
+        Ok(self.offline_warnings(&sites, apps))
+    }
+
+    /// Warnings about the parts of `apps` that work differently at the offline `sites`.
+    pub(super) fn offline_warnings<'a>(
+        &self,
+        sites: &OfflineSites,
+        apps: impl IntoIterator<Item = &'a App>,
+    ) -> Vec<String> {
+        let view = self.state.view().unwrap_or_default();
+        let nodes: Vec<_> = view.nodes.values().map(|node| &node.about.labels).collect();
+        apps.into_iter().flat_map(|app| sites.warnings(app, &nodes)).collect()
     }
 
     /// Ends the declaration, so that `cell` is dialled again.

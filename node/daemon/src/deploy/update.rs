@@ -39,6 +39,10 @@ pub(crate) enum Unguarded {
     NothingOnTrial,
     #[error("`first` and --only need Wattle 0.3 on every node, and these are not known to run it: {}", listed(.0))]
     NoStages(Vec<NodeId>),
+    #[error(
+        "it may run at an offline site, so it is updated cell by cell, and no connected node has a label `cell` to pause at"
+    )]
+    NoSiteToPause,
 }
 
 impl Deployer {
@@ -68,7 +72,14 @@ impl Deployer {
             return Err(ApplyError::NoSuchSite(unknown));
         }
         let record = records.get(&RecordKey::App(app.name.clone()));
-        let asked = UpdateRequest { policy, is_paused: request.pause, only, nodes: &nodes, now };
+        let (desired, is_paused) = (self.state.desired(), request.pause);
+        let offline = desired.offline_sites();
+        let labels: Vec<_> = nodes.iter().map(|(labels, _)| *labels).collect();
+        let pilots = offline.selected_by(&policy.first, &labels);
+        if let Some(site) = pilots.first().filter(|_| !policy.first.is_empty()) {
+            return Err(ApplyError::OfflinePilot((*site).clone()));
+        }
+        let asked = UpdateRequest { policy, is_paused, only, nodes: &nodes, offline, now };
         let update = self.updates.with(|rollouts| rollouts.plan(record, &app, &asked));
         let Some(mut update) = update else {
             let is_same =
@@ -78,6 +89,10 @@ impl Deployer {
             }
             return Err(ApplyError::Unguarded(Unguarded::NothingOnTrial));
         };
+        let runs_offline = update.sites.as_ref().is_some_and(|plan| !plan.offline.is_empty());
+        if is_paused && runs_offline && update.only.is_empty() {
+            return Err(ApplyError::Unguarded(Unguarded::NoSiteToPause));
+        }
         let is_staged = update.is_staged();
         let at_once = |app: App, why: Unguarded| {
             // A mesh with older members stays operable. Otherwise, a guard that was asked for is never dropped.

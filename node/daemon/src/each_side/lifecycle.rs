@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use futures::future::join_all;
 use wattle_mesh_core::merge::{Head, Layout, Stage, Summary, Vector};
-use wattle_mesh_net::WallClock;
 use wattle_node_providers::each_side::MergingStore;
 use wattle_node_storage::state::{Handoff, MergeStep, StoreGate};
 
@@ -189,9 +188,8 @@ impl LocalReplica {
     /// Whether no other node is known to have a replica, or unmerged data while this one has only `own`.
     async fn is_alone(&self, plan: &Plan, layout: &Layout, own: Holding) -> bool {
         let Some(mesh) = self.state.mesh() else { return false };
-        let is_only_member =
-            || mesh.members(WallClock::default().now()).iter().all(|node| *node == self.state.id());
-        if layout.has_holder || (self.state.uptime() < SETTLE_TIME && !is_only_member()) {
+        if layout.has_holder || (self.state.uptime() < SETTLE_TIME && !self.state.is_only_member())
+        {
             return false;
         }
         let Ok(holders) = self.store.tables().holders() else { return false };

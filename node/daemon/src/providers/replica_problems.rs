@@ -6,19 +6,26 @@ use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_net::NodeStatus;
+use wattle_mesh_core::routing::carries;
+use wattle_mesh_net::{NodeStatus, NodeView};
 
 use super::ProviderHost;
 
 impl ProviderHost {
     /// The replicas of this node's own site that don't work or have no quorum, each with the reason.
     pub(super) fn replica_problems(&self) -> Vec<(ComponentId, String)> {
-        let desired = self.state.desired();
+        let (desired, view) = (self.state.desired(), self.state.view().unwrap_or_default());
         let problems = self.replicas().statuses().into_iter().filter_map(|one| {
             let Ok(Target::Provider(spec)) = desired.target(&one.instance.store) else {
                 return None;
             };
-            let wants_tiebreaker = spec.replication.as_ref()?.tiebreaker.is_some();
+            // An offline site does without a tiebreaker in the office.
+            let wants_tiebreaker =
+                spec.replication.as_ref()?.tiebreaker.as_ref().is_some_and(|on| {
+                    let is_able =
+                        |node: &NodeView| carries(&node.about.labels, on) && !view.is_offline(node);
+                    desired.own_offline_site().is_none() || view.nodes.values().any(is_able)
+                });
             if one.status.is_tiebreaker || !one.instance.is_used_by(desired.labels()) {
                 return None;
             }
@@ -58,7 +65,7 @@ impl ProviderHost {
             (_, Some(problem)) => Reason::Degraded.with(problem),
             _ => Reason::Degraded.with(match tiebreaker {
                 None if wants_tiebreaker => "it has no tiebreaker",
-                Some(one) if !self.works(instance, status, &one.member) => {
+                Some(one) if wants_tiebreaker && !self.works(instance, status, &one.member) => {
                     "its tiebreaker can't be reached"
                 }
                 _ => return None,

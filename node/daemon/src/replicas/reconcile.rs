@@ -13,7 +13,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::{KnownNode, Placement};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_net::{Mesh, NodeStatus, NodeView, View, WallClock};
+use wattle_mesh_net::{Mesh, NodeStatus, NodeView, View};
 
 use super::group::{Command, Group, name_of};
 use super::{ReplicaHost, task};
@@ -39,7 +39,7 @@ pub(crate) async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationTo
             pace.run_throttled(|| host.step(&mesh, &desired, &view)).await;
         let is_pending = has_strays || !unfounded.is_empty();
         for instance in unfounded {
-            host.found(&mesh, &desired, &view, instance).await;
+            host.found(&desired, &view, instance).await;
         }
         host.forget_undeclared(&desired).await;
         // An update comes into force without a new record.
@@ -182,14 +182,13 @@ impl ReplicaHost {
     /// Makes this node's data the first replica of `instance`, unless another node may have one.
     async fn found(
         self: &Arc<Self>,
-        mesh: &Mesh,
         desired: &DesiredState,
         view: &View,
         instance: StoreInstance,
     ) -> Option<()> {
         let has_heard = view.others().any(|node| node.connected && !node.about.version.is_empty())
             || self.state.uptime() >= LISTEN_TIME
-            || mesh.members(WallClock::default().now()).iter().all(|node| *node == self.state.id());
+            || self.state.is_only_member();
         let is_elsewhere = announcers(view, &instance).any(|node| !self.state.is_gone(node.id));
         let store = instance.store.to_string();
         if !has_heard || is_elsewhere || self.tables.is_leaving(&store) {

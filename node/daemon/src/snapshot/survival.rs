@@ -10,7 +10,7 @@ use wattle_mesh_core::deployment::{Deployment, ObservedNode};
 use wattle_mesh_core::fault_tolerance::{
     FaultTolerance, Need, PartitionAnalysis, PartitionEffects, SideEffects, SiteNeed,
 };
-use wattle_mesh_core::health::{ServiceState, list};
+use wattle_mesh_core::health::list;
 use wattle_mesh_net::NodeStatus;
 use wattle_node_api::{CutInfo, CutSideInfo, FailureInfo, Loss, SurviveReply};
 
@@ -122,8 +122,7 @@ impl MeshSnapshot<'_> {
     /// A clause about the apps that don't serve everywhere or, without any, about the unreachable machines.
     fn already_down<'a>(&self, deployment: &Deployment<'a>, apps: &[&'a App]) -> Option<String> {
         let all = apps.iter().map(|app| (&app.name, self.assess(deployment, app)));
-        let mut down: Vec<_> =
-            all.filter(|(_, one)| one.state() != ServiceState::Serving).collect();
+        let mut down: Vec<_> = all.filter(|(_, one)| !one.state().is_fine()).collect();
         down.sort_by_key(|(_, health)| health.state());
         if let Some(((app, worst), others)) = down.split_first() {
             let more = match others.len() {
@@ -133,6 +132,7 @@ impl MeshSnapshot<'_> {
             return Some(format!("{app} {}{more}", worst.summary()));
         }
         let lost = deployment.nodes().filter(|n| !n.is_alive() && n.status != NodeStatus::Left);
+        let lost = lost.filter(|node| !node.is_offline);
         let lost: Vec<String> = lost.map(ObservedNode::display_name).collect();
         (!lost.is_empty()).then(|| format!("{} can't be reached", list(&lost)))
     }

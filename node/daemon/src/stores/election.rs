@@ -66,7 +66,7 @@ impl StoreAdmin {
         mesh: &Mesh,
         requests: &mut JoinSet<Response>,
     ) -> Instant {
-        let (mut election, me) = (self.election.lock().await, self.state.id());
+        let mut election = self.election.lock().await;
         let latest = Instant::now() + MAX_STEP_INTERVAL;
         let desired = self.refresher.fresh_desired_state();
         // The labels of an invitation can become known after the desired state was built.
@@ -87,7 +87,8 @@ impl StoreAdmin {
         let peers =
             view.others().filter(|node| node.connected).map(|node| (node.id, !node.from_summary));
         let (known, peers): (Vec<_>, Vec<_>) = (known.collect(), peers.collect());
-        let is_only_member = known.is_empty() && mesh.members(wall).iter().all(|node| *node == me);
+        let is_only_member =
+            view.others().all(|node| view.is_offline(node)) && self.state.is_only_member();
         let inputs = ElectionInputs {
             desired: &desired,
             known: &known,

@@ -33,6 +33,7 @@ pub(crate) fn describe_sites(
             id: node.id,
             labels: &node.about.labels,
             is_alive: node.status == NodeStatus::Alive,
+            is_offline: view.is_offline(node),
             runs: &node.runs,
             last_contact: node.last_contact,
         });
@@ -49,6 +50,7 @@ pub(crate) fn describe_sites(
             if with_reasons { names.in_text(why) } else { "the new version has failed".into() }
         }),
         reachable: status.is_reachable,
+        offline: status.is_offline,
         last_contact: status.last_contact.map(|at| at.0),
         selected: status.is_selected,
         serves: status.serves,

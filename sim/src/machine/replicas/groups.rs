@@ -232,7 +232,7 @@ impl Machine {
             return;
         }
         if cx.now.elapsed() < LISTEN_TIME
-            && self.members.len() > 1
+            && !self.is_only_member(cx.now)
             && self.node.peers().next().is_none()
         {
             return cx.wake(Time::since_start(LISTEN_TIME), Wake::Reconcile);

@@ -223,8 +223,14 @@ fn pilots_go_first_in_an_app_without_sites_and_only_confines_it() {
             (SigningKey::from_seed([1; 32]).unwrap(), RecordKey::App(old.name.clone()));
         let record = Record::sign(&key, about, Hlc::default(), RecordBody::of_app(old)).unwrap();
         let policy = &UpdatePolicy { first: cell("2"), ..probing() };
-        let request =
-            UpdateRequest { policy, is_paused: false, only, nodes: &[], now: UnixMillis(WALL) };
+        let request = UpdateRequest {
+            policy,
+            is_paused: false,
+            only,
+            nodes: &[],
+            offline: &Default::default(),
+            now: UnixMillis(WALL),
+        };
         let update = node.rollouts.plan(Some(&record), &shop(2, "a"), &request);
         App { update: update.map(Box::new), ..shop(2, "a") }
     };

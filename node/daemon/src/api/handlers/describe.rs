@@ -12,9 +12,9 @@ use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
 use wattle_mesh_core::timers::TimerId;
 use wattle_mesh_net::{AdmissionRefusal, Mesh, NodeStatus, NodeView, ReachReport, View, WallClock};
 use wattle_node_api::{
-    AppInfo, AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, MetricsReply,
-    NodeInfo, NodesReply, RefusalInfo, TimerInfo, TimerOutcome, TimerRunInfo, UpdateInfo,
-    UpdateState,
+    AppInfo, AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, MemberStatus,
+    MetricsReply, NodeInfo, NodesReply, RefusalInfo, TimerInfo, TimerOutcome, TimerRunInfo,
+    UpdateInfo, UpdateState,
 };
 use wattle_runtime::Allocator;
 
@@ -51,7 +51,13 @@ impl MeshSnapshot<'_> {
         certificate: &dyn Fn(NodeId) -> Option<CertificateInfo>,
     ) -> NodesReply {
         let ids = view.nodes.keys().map(|id| (reach::short(*id), *id)).collect();
-        let of = |node: &NodeView| describe(node, &ids, certificate(node.id));
+        let of = |node: &NodeView| {
+            let mut info = describe(node, &ids, certificate(node.id));
+            if view.is_offline(node) && node.status != NodeStatus::Left {
+                info.status = MemberStatus::Offline;
+            }
+            info
+        };
         NodesReply {
             mesh: String::new(),
             nodes: view.nodes.values().map(of).collect(),

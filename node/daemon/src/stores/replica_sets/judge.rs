@@ -174,7 +174,11 @@ impl Judge<'_> {
         if count < set.declared as usize {
             all.push(format!("it has {count} of {} replicas", set.declared));
         }
-        if ties == 0 && self.replication().is_some_and(|one| one.tiebreaker.is_some()) {
+        // An offline site does without a tiebreaker in the office.
+        let mut able = self.group.nodes.iter().filter(|node| self.group.role(node) == Some(true));
+        let is_out_of_reach = able.next().is_some_and(|node| self.view.is_offline(node));
+        let wants_one = self.replication().is_some_and(|one| one.tiebreaker.is_some());
+        if ties == 0 && wants_one && !is_out_of_reach {
             all.push("it has no tiebreaker".into());
         }
         (!all.is_empty()).then(|| format!("{instance} serves, but {}", all.join("; ")))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use wattle_contracts::id::{LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{AppVersion, PilotVerdicts};
+use wattle_mesh_core::offline::OfflineSites;
 
 use super::*;
 
@@ -70,6 +71,7 @@ pub(super) struct Chain {
     replaced: u64,
     pub(super) nodes: Vec<ChainNode>,
     pub(super) policy: UpdatePolicy,
+    pub(super) offline: OfflineSites,
     /// The cells whose line is down.
     pub(super) cut: BTreeSet<&'static str>,
     /// A node that reaches no other.
@@ -93,6 +95,7 @@ impl Chain {
             replaced: 0,
             nodes: CELLS.map(node).into(),
             policy: UpdatePolicy { deadline_millis: DEADLINE, first, ..UpdatePolicy::default() },
+            offline: OfflineSites::default(),
             cut: BTreeSet::new(),
             isolated: None,
             failures: BTreeSet::new(),
@@ -108,8 +111,14 @@ impl Chain {
         let nodes = self.nodes.iter().enumerate();
         let nodes: Vec<_> =
             nodes.map(|(number, node)| (&node.labels, self.sees(0, number))).collect();
-        let request =
-            UpdateRequest { policy: &self.policy, is_paused: false, only, nodes: &nodes, now };
+        let request = UpdateRequest {
+            policy: &self.policy,
+            is_paused: false,
+            only,
+            nodes: &nodes,
+            offline: &self.offline,
+            now,
+        };
         let update =
             office.rollouts.as_ref().unwrap().plan(office.record.as_deref(), &app, &request);
         let (key, about) =
