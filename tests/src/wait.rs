@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 /// The default timeout, which allows for a machine that is busy with other tests.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The polling interval.
-const INTERVAL: Duration = Duration::from_millis(50);
+/// The polling interval grows with the wait, between these bounds: most probes start a process.
+const MIN_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Polls `probe` until it returns a value. After `within`, fails the test with the last observation.
 pub async fn eventually<T>(
@@ -24,7 +25,7 @@ pub async fn eventually<T>(
                 "within {within:?} it did not come true that {what}; last seen: {seen}"
             ),
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep((begun.elapsed() / 8).clamp(MIN_INTERVAL, MAX_INTERVAL)).await;
     }
 }
 
