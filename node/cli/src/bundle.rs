@@ -19,7 +19,7 @@ use crate::output::shown;
 #[derive(Subcommand)]
 pub(super) enum BundleVerb {
     Pack(Box<pack::Pack>),
-    Show(show::Show),
+    Show(Box<show::Show>),
     Sync(Box<sync::SyncVerb>),
     Setup(Box<setup::Setup>),
 }

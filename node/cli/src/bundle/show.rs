@@ -108,7 +108,7 @@ async fn ask_node(
     own: Option<&BundlesReply>,
     bundle: &Bundle,
 ) -> Result<Option<CheckReply>> {
-    if !own.is_some_and(|own| own.cell == bundle.index.to) {
+    if own.is_none_or(|own| own.cell != bundle.index.to) {
         return Ok(None);
     }
     bundle.check(client).await.map(Some).map_err(|why| why.context("this node would refuse it"))
