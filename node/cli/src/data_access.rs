@@ -9,21 +9,24 @@ use clap::Args;
 use futures::TryStreamExt as _;
 use serde::Serialize;
 use tokio::time::sleep;
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::read_limited;
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
-use wattle_node_api::{DataLine, MemberStatus, NodeInfo, NodesReply};
+use wattle_node_api::{
+    BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, DataLine, KEY_VALUE_QUESTION, MemberStatus,
+    NodeInfo, NodesReply, SQL_QUESTION,
+};
 use wattle_node_local::input::read_file;
 
 use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::{SiteArgs, declared_app};
-use crate::store::find_store;
 use crate::store::replicas::serving_replica;
+use crate::store::{find_store, office_copy};
 
 /// The time for which a request is repeated while the store's leader changes, and the pause between two attempts.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,39 +78,35 @@ impl StoreArgs {
             bail!("no provider `{store}` is declared in this mesh; see: wattle apps");
         };
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let instance = self.site.instance(store, &Target::Provider(spec), &nodes);
-        // A site whose home has left it may have no node.
-        let found = instance.as_ref().ok().and_then(Option::as_ref);
-        let site = found.map(|found| found.site.clone()).or_else(|| self.site.named());
-        let wanted = StoreInstance { store: store.clone(), site: site.map(Into::into) };
-        let is_listed = spec.is_elected() || spec.replication.is_some();
-        let mut elected = if is_listed { find_store(&client, &wanted).await? } else { None };
-        let replicas = elected.as_mut().and_then(|one| one.replication.take());
-        let is_divided = elected.as_ref().is_some_and(|one| one.homes.len() > 1);
-        let problem = elected.and_then(|one| one.problem);
-        if let Some(why) = problem.as_deref().filter(|_| is_divided || instance.is_err()) {
-            bail!("{}", shown(why));
-        }
-        let (candidates, place) = match instance? {
-            Some(instance) => (instance.nodes, format!(" at {}", instance.site)),
-            None => (nodes.nodes.iter().collect(), String::new()),
-        };
-        let node = match &replicas {
-            Some(set) => serving_replica(set, &nodes),
-            None => serving_node(store, spec, &candidates),
-        };
-        let Some(node) = node else {
-            if let Some(why) = problem {
-                bail!("{}", shown(&why));
-            }
-            bail!("`{store}`{place} can't be reached now: no node that serves it responds");
-        };
-        let on_node = || format!("`{store}`{place} on {}", shown(&nodes.names().short(node.id)));
         let asker = Asker::new(&self.node, &nodes)?;
-        let lines = asker.ask::<DataLine, _>(node.id, store, question, arguments).await;
-        let not_running = Reason::NotRunning { target: store, node: node.id }.to_string();
+        let (node, target, place, is_replicated) = match self
+            .locate(&client, store, spec, &nodes)
+            .await
+        {
+            Ok((node, place, is_replicated)) => (node, store.clone(), place, is_replicated),
+            Err(error) if spec.office_copy => {
+                let instance = self.site.instance(store, &Target::Provider(spec), &nodes);
+                let site = self.site.named().or(instance.ok().flatten().map(|found| found.site));
+                let found =
+                    office_copy::find(&asker, &nodes, store, site.map(Into::into).as_ref()).await?;
+                let Some((node, copy)) = found else {
+                    bail!(
+                        "{error:#}; no bundle has brought a copy of it to a reachable node of this cell"
+                    );
+                };
+                if ![SQL_QUESTION, KEY_VALUE_QUESTION, BACKUP_STORE_QUESTION].contains(&question) {
+                    bail!("{} can't be reached, and {COPY_IS_READ_ONLY}", copy.instance);
+                }
+                eprintln!("wattle: using the {}", office_copy::origin(&copy));
+                (node, copy.name, String::new(), false)
+            }
+            Err(error) => return Err(error),
+        };
+        let on_node = || format!("`{store}`{place} on {}", shown(&nodes.names().short(node)));
+        let lines = asker.ask::<DataLine, _>(node, &target, question, arguments).await;
+        let not_running = Reason::NotRunning { target: store, node }.to_string();
         let has_moved = |why: &str| {
-            replicas.is_some()
+            is_replicated
                 && (why.ends_with(&Reason::NotLeading.to_string()) || why.ends_with(&not_running))
         };
         let mut lines = match lines {
@@ -132,6 +131,44 @@ impl StoreArgs {
                 }
             }
         }
+    }
+
+    /// The node that serves `store`, the words for its site, and whether it is replicated.
+    async fn locate(
+        &self,
+        client: &Client,
+        store: &ComponentId,
+        spec: &ProviderSpec,
+        nodes: &NodesReply,
+    ) -> Result<(NodeId, String, bool)> {
+        let instance = self.site.instance(store, &Target::Provider(spec), nodes);
+        // A site whose home has left it may have no node.
+        let found = instance.as_ref().ok().and_then(Option::as_ref);
+        let site = found.map(|found| found.site.clone()).or_else(|| self.site.named());
+        let wanted = StoreInstance { store: store.clone(), site: site.map(Into::into) };
+        let is_listed = spec.is_elected() || spec.replication.is_some();
+        let mut elected = if is_listed { find_store(client, &wanted).await? } else { None };
+        let replicas = elected.as_mut().and_then(|one| one.replication.take());
+        let is_divided = elected.as_ref().is_some_and(|one| one.homes.len() > 1);
+        let problem = elected.and_then(|one| one.problem);
+        if let Some(why) = problem.as_deref().filter(|_| is_divided || instance.is_err()) {
+            bail!("{}", shown(why));
+        }
+        let (candidates, place) = match instance? {
+            Some(instance) => (instance.nodes, format!(" at {}", instance.site)),
+            None => (nodes.nodes.iter().collect(), String::new()),
+        };
+        let node = match &replicas {
+            Some(set) => serving_replica(set, nodes),
+            None => serving_node(store, spec, &candidates),
+        };
+        let Some(node) = node else {
+            if let Some(why) = problem {
+                bail!("{}", shown(&why));
+            }
+            bail!("`{store}`{place} can't be reached now: no node that serves it responds");
+        };
+        Ok((node.id, place, replicas.is_some()))
     }
 }
 

@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod large_mesh;
 mod parts;
-mod sites;
+pub(crate) mod sites;
 
 use std::collections::BTreeSet;
 

@@ -7,6 +7,7 @@ mod conflicts;
 mod copy;
 mod ls;
 mod mv;
+pub(crate) mod office_copy;
 mod progress;
 pub(crate) mod replicas;
 mod rm;

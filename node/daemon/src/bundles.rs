@@ -6,6 +6,7 @@ mod cargo;
 mod cell;
 mod certificates;
 mod contents;
+mod each_side;
 mod error;
 mod exchanges;
 mod files;
@@ -14,6 +15,8 @@ mod pack;
 mod protocol;
 mod staging;
 mod status;
+mod store_copy;
+mod store_frames;
 mod take;
 
 use std::path::PathBuf;
@@ -30,12 +33,14 @@ use wattle_node_storage::audit::Audit;
 
 pub(crate) use self::cargo::Cargo;
 pub use self::contents::frame_as_json;
+pub(crate) use self::each_side::EachSideCargo;
 pub(crate) use self::error::BundleError;
 use self::exchanges::Exchanges;
 pub(crate) use self::files::Files;
 pub(crate) use self::messages::MessageCargo;
 pub(crate) use self::pack::STALL_TIMEOUT;
 pub(crate) use self::protocol::BUNDLES;
+pub(crate) use self::store_copy::StoreCopyCargo;
 use crate::state::NodeState;
 
 /// Packs and takes bundles, and supplies this node's share to the neighbour that does.

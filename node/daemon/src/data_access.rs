@@ -2,12 +2,14 @@
 
 mod conflicts;
 mod keyvalue;
+mod office_copy;
 mod sql;
 mod store_backup;
 
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _, stream};
+use tokio::sync::mpsc::Receiver;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_mesh_net::BodyStream;
@@ -15,16 +17,20 @@ use wattle_node_api::DataLine;
 use wattle_node_storage::audit::Audit;
 
 pub(crate) use self::store_backup::Uploads;
+pub(crate) use self::store_backup::format::Section;
+use crate::office_copies::OfficeCopies;
 use crate::peers::{Question, json_line};
 use crate::providers::ProviderHost;
 use crate::refresh::StateRefresher;
 
 /// Reads and changes the data of this node's stores for operators, whose rights the caller has checked.
+#[derive(Clone)]
 pub(crate) struct DataAccess {
     pub(crate) refresher: Arc<StateRefresher>,
     pub(crate) providers: Arc<ProviderHost>,
     pub(crate) audit: Arc<Audit>,
     pub(crate) uploads: Arc<Uploads>,
+    pub(crate) copies: OfficeCopies,
     /// Whether operators may reach this node other than through its own socket.
     pub(crate) remote_operators: bool,
 }
@@ -60,6 +66,11 @@ impl DataAccess {
 /// The response with these groups of lines. The work that produces them ends when the operator disconnects.
 fn response(groups: impl Stream<Item = Vec<DataLine>> + Send + 'static) -> BodyStream {
     BodyStream::new(groups.flat_map(stream::iter).map(|line| json_line(&line)))
+}
+
+/// The response with the lines of a task.
+fn channel_response(mut lines: Receiver<DataLine>) -> BodyStream {
+    response(stream::poll_fn(move |context| lines.poll_recv(context)).map(|line| vec![line]))
 }
 
 /// The error for a request that can't be executed as it is.

@@ -28,10 +28,11 @@ use wattle_node_providers::backends::Service;
 use wattle_node_providers::each_side::MergingStore;
 use wattle_node_storage::state::{KeyValueTables, KnownDamage, MergeSnapshot, ProviderFiles};
 
+pub(crate) use self::lifecycle::enter;
 use self::plan::Plan;
-pub(crate) use self::protocol::EACH_SIDE;
+pub(crate) use self::protocol::{EACH_SIDE, MAX_PART_BYTES};
 use self::protocol::{Request, Response, ask, unexpected};
-use self::replica::{LocalReplica, lock};
+pub(crate) use self::replica::{LocalReplica, lock};
 use crate::pace::Pace;
 use crate::refresh::StateRefresher;
 use crate::state::NodeState;
@@ -66,6 +67,16 @@ impl EachSideHost {
             .get(store)
             .filter(|replica| replica.serves())
             .map(|replica| replica.service())
+    }
+
+    /// This node's part in `store`, if that is declared.
+    pub(crate) fn replica(&self, store: &ComponentId) -> Option<Arc<LocalReplica>> {
+        self.replicas().get(store).cloned()
+    }
+
+    /// This node's part in each declared store.
+    pub(crate) fn all(&self) -> Vec<Arc<LocalReplica>> {
+        self.replicas().values().cloned().collect()
     }
 
     /// The stores that this node serves.
@@ -127,7 +138,7 @@ impl EachSideHost {
         let replica = open
             .unwrap_or_else(|| Arc::new(MergingStore::new(self.keyvalue.clone(), store.clone())));
         if replica.tables().head()?.is_some() {
-            lifecycle::enter(&replica, Stage::Erasing).await?;
+            enter(&replica, Stage::Erasing).await?;
             self.keyvalue.clear(&store.to_string()).await?;
             replica.erase(false).await?;
         }
@@ -142,8 +153,13 @@ impl EachSideHost {
         payload: Bytes,
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
-        let replica = self.replicas().get(store).cloned();
-        protocol::serve(&replica.ok_or_else(|| no_replica(store))?, caller, payload, body).await
+        protocol::serve(
+            &self.replica(store).ok_or_else(|| no_replica(store))?,
+            caller,
+            payload,
+            body,
+        )
+        .await
     }
 
     fn replicas(&self) -> RwLockReadGuard<'_, BTreeMap<ComponentId, Arc<LocalReplica>>> {
@@ -163,7 +179,7 @@ impl EachSideHost {
     async fn suspend(&self, store: &ComponentId) -> anyhow::Result<()> {
         let replica = MergingStore::new(self.keyvalue.clone(), store.clone());
         if replica.tables().head()?.is_some_and(|head| head.stage == Stage::Ready) {
-            lifecycle::enter(&replica, Stage::Adopting).await?;
+            enter(&replica, Stage::Adopting).await?;
         }
         Ok(())
     }
@@ -247,7 +263,7 @@ pub(crate) async fn run(
                     (&instance, spec.as_ref()),
                     damaged.contains_key(id),
                 );
-                let known = host.replicas().get(id).cloned();
+                let known = host.replica(id);
                 if let Some(replica) = known {
                     replica.set_plan(plan);
                     continue;

@@ -18,6 +18,7 @@ mod gateway;
 mod inbound;
 mod memory;
 mod node;
+mod office_copies;
 mod outbox;
 mod pace;
 mod peers;

@@ -29,7 +29,7 @@ use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
 use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
-use crate::bundles::{Bundles, Cargo, Files, MessageCargo};
+use crate::bundles::{Bundles, Cargo, EachSideCargo, Files, MessageCargo, StoreCopyCargo};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
 use crate::data_access::{DataAccess, Uploads};
 use crate::deploy::Deployer;
@@ -37,6 +37,7 @@ use crate::each_side;
 use crate::exporters::MetricSources;
 use crate::gateway::RequestHandler;
 use crate::inbound::InboundDispatcher;
+use crate::office_copies::OfficeCopies;
 use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
 use crate::prefetch::{self, Prefetcher};
@@ -239,18 +240,20 @@ impl Node {
             logs.clone(),
         ));
         let outbox = OutboxAdmin { state: state.clone(), audit: audit.clone() };
+        let data = DataAccess {
+            refresher: refresher.clone(),
+            providers: providers.clone(),
+            audit: audit.clone(),
+            uploads: Uploads::new(data_dir.root()),
+            copies: OfficeCopies::of(data_dir),
+            remote_operators,
+        };
         let questions = Arc::new(QuestionService::new(
             state.clone(),
             authorizer.clone(),
             peers.clone(),
             stores.clone(),
-            DataAccess {
-                refresher: refresher.clone(),
-                providers: providers.clone(),
-                audit: audit.clone(),
-                uploads: Uploads::new(data_dir.root()),
-                remote_operators,
-            },
+            data.clone(),
             outbox.clone(),
             running.clone(),
             logs.clone(),
@@ -259,8 +262,12 @@ impl Node {
         let cargo: Vec<Arc<dyn Cargo>> = vec![
             // secrets
             Arc::new(MessageCargo::new(state.clone())),
-            // each-side stores
-            // store copies
+            Arc::new(EachSideCargo {
+                state: state.clone(),
+                host: providers.each_side().clone(),
+                folder: data_dir.bundles(),
+            }),
+            Arc::new(StoreCopyCargo { state: state.clone(), data, folder: data_dir.bundles() }),
             // audit
             // logs
         ];

@@ -21,8 +21,9 @@ use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, ComponentCalls, KEY_VALUE_QUESTION, LogQuery,
-    MAX_ARGUMENTS, MIGRATIONS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION,
-    QUESTIONS, RESTORE_STORE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION,
+    MAX_ARGUMENTS, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OUTBOX_CHANGE_QUESTION,
+    OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS, RESTORE_STORE_QUESTION, SQL_QUESTION,
+    TAKE_OVER_QUESTION,
 };
 use wattle_node_providers::keyvalue::in_parts;
 use wattle_runtime::CallContext;
@@ -105,6 +106,7 @@ impl QuestionService {
             KEY_VALUE_QUESTION => self.data.answer_key_value(question),
             BACKUP_STORE_QUESTION => self.data.answer_backup(question),
             RESTORE_STORE_QUESTION => self.data.answer_restore(question),
+            OFFICE_COPIES_QUESTION => Ok(self.data.answer_copies(question)),
             CONFLICTS_QUESTION => self.data.answer_conflicts(question),
             MIGRATIONS_QUESTION => self.data.answer_migrations(question),
             unknown => {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{AppName, ComponentId, NodeId};
+use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, StoreInstance, StoreSite};
 use wattle_node_local::store_report::{Damage, StoreSize};
 
@@ -46,8 +46,33 @@ pub struct StoreInfo {
     /// The other nodes that are known to have replicas of the data, if no app declares it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_replicas: Vec<NodeId>,
+    /// Its origin, if it is the copy of an offline site's store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub office_copy: Option<OfficeCopy>,
     /// The size of the data.
     #[serde(flatten)]
+    pub size: StoreSize,
+}
+
+/// The question for a node's copies of a store, without arguments. Each line is an [`OfficeCopy`].
+pub const OFFICE_COPIES_QUESTION: &str = "office-copies";
+
+/// The refusal of a write to an [`OfficeCopy`].
+pub const COPY_IS_READ_ONLY: &str =
+    "the copy of an offline site's store is read-only: make the change at that site";
+
+/// The read-only copy of an offline site's store that a bundle has brought.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OfficeCopy {
+    /// The target of the questions that read it.
+    pub name: ComponentId,
+    /// The store.
+    pub instance: StoreInstance,
+    /// The offline cell.
+    pub cell: CellName,
+    /// The time at which it was taken, by the site's clock, in milliseconds since the Unix epoch.
+    pub taken_ms: u64,
+    /// The number of its keys, databases or objects, and the size of its backup.
     pub size: StoreSize,
 }
 
@@ -71,6 +96,8 @@ pub enum StoreState {
     Replica,
     /// A replica had it when a take-over fenced it. It may include writes that the store lacks.
     Fenced,
+    /// It is the copy of an offline site's store, which bundles keep up to date.
+    OfficeCopy,
 }
 
 /// The answer to a request for a check or a repair.

@@ -129,7 +129,7 @@ fn time_of_day(at: u64, now: u64) -> String {
     }
 }
 
-fn ago(at: u64, now: u64) -> String {
+pub(crate) fn ago(at: u64, now: u64) -> String {
     match now.saturating_sub(at) / 1000 {
         seconds @ 0..120 => format!("{seconds} s ago"),
         seconds @ 120..7200 => format!("{} min ago", seconds / 60),

@@ -12,9 +12,11 @@ use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{
-    AppsReply, ClientError, DeclaredStore, Names, NodesReply, STORES_OF_ALL, StoreInfo, StoreState,
+    AppsReply, ClientError, DeclaredStore, Names, NodesReply, OfficeCopy, STORES_OF_ALL, StoreInfo,
+    StoreState,
 };
 
+use super::office_copy;
 use super::replicas::ReplicaRow;
 use super::sites::StoreScope;
 use super::{bytes, is_there, name_unanswered};
@@ -49,7 +51,7 @@ pub(super) struct Row {
     pub(super) node: NodeId,
     /// Whether the node can be reached now.
     pub(super) reachable: bool,
-    /// `home`, `undeclared`, `arriving`, `copy`, `switched`, `disputed`, `replica` or `fenced`.
+    /// `home`, `undeclared`, `arriving`, `copy`, `switched`, `disputed`, `replica`, `fenced` or `office-copy`.
     pub(super) state: StoreState,
     /// The provider that it was switched to, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -66,6 +68,9 @@ pub(super) struct Row {
     /// The name under which the node keeps the data, if that is not the store's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kept_as: Option<ComponentId>,
+    /// Its origin, if it is the copy of an offline site's store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    office_copy: Option<OfficeCopy>,
     /// The other nodes with replicas of undeclared data.
     #[serde(skip)]
     pub(super) other_replicas: Vec<NodeId>,
@@ -83,8 +88,11 @@ impl Ls {
         let (mut rows, failed) = stored_in(&scope, &self.node, &nodes, self.app.as_ref()).await?;
         add_replicas(&mut rows, &replicated, &scope);
         // A declared store is listed even if its home does not respond, or has no data yet.
-        let mut known: BTreeSet<(ComponentId, NodeId)> =
-            rows.iter().map(|row| (row.store.clone(), row.node)).collect();
+        let mut known: BTreeSet<(ComponentId, NodeId)> = rows
+            .iter()
+            .filter(|row| row.office_copy.is_none())
+            .map(|row| (row.store.clone(), row.node))
+            .collect();
         let is_wanted = |store: &ComponentId| self.app.as_ref().is_none_or(|app| store.app == *app);
         let elected = || scope.elected.iter().filter(|one| is_wanted(&one.instance.store));
         let elected_homes = elected().flat_map(|one| {
@@ -153,10 +161,21 @@ pub(super) async fn stored_in(
     nodes: &NodesReply,
     app: Option<&AppName>,
 ) -> Result<(Vec<Row>, Vec<(NodeId, String)>)> {
-    let (mut rows, failed) = stored(args, nodes, app, |node| scope.has_node(node)).await?;
+    // The copies of an offline site's stores are outside of it.
+    let is_far =
+        !nodes.nodes.iter().any(|node| scope.has_node(node.id) && is_there(nodes, node.id));
+    let office: BTreeSet<NodeId> = office_copy::holders(nodes).filter(|_| is_far).collect();
+    let is_asked = |node| scope.has_node(node) || office.contains(&node);
+    let (mut rows, failed) = stored(args, nodes, app, is_asked).await?;
     let labels: BTreeMap<NodeId, _> =
         nodes.nodes.iter().map(|node| (node.id, &node.labels)).collect();
-    rows.retain(|row| scope.has_data(row.site.as_ref(), labels.get(&row.node).copied()));
+    rows.retain(|row| match &row.office_copy {
+        Some(copy) => scope.site.is_none() || office_copy::is_of(copy, scope.site.as_ref()),
+        None => {
+            scope.has_node(row.node)
+                && scope.has_data(row.site.as_ref(), labels.get(&row.node).copied())
+        }
+    });
     Ok((rows, failed))
 }
 
@@ -202,6 +221,7 @@ pub(super) async fn stored(
                      size,
                      kept_as,
                      other_replicas,
+                     office_copy,
                  }| {
                     let (entries, bytes) =
                         ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
@@ -218,6 +238,7 @@ pub(super) async fn stored(
                         bytes,
                         kept_as,
                         other_replicas,
+                        office_copy,
                         replica: None,
                     }
                 },
@@ -274,6 +295,7 @@ impl Row {
             bytes,
             kept_as,
             other_replicas: Vec::new(),
+            office_copy: None,
             replica,
         }
     }
@@ -296,7 +318,9 @@ impl Row {
             (StoreState::Copy, _) if self.only_copy => {
                 "unused data that no home has received".into()
             }
-            (StoreState::Copy, _) => "an old copy".into(),
+            (StoreState::Copy | StoreState::OfficeCopy, _) => {
+                self.office_copy.as_ref().map_or("an old copy".into(), office_copy::origin)
+            }
             (StoreState::Switched, _) => {
                 format!(
                     "an old copy: switched to {}",

@@ -56,7 +56,7 @@ pub(super) fn check_in_site(args: &SiteArgs, node: &NodeInfo, names: &Names) -> 
 
 /// The part of the mesh that a command covers: one site, or all.
 pub(super) struct StoreScope {
-    site: Option<StoreSite>,
+    pub(super) site: Option<StoreSite>,
     /// The site's nodes, and the nodes that have left it with its data.
     nodes: BTreeSet<NodeId>,
     /// The elected stores without replicas within the scope.

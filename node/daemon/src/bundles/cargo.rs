@@ -45,6 +45,8 @@ pub(crate) struct Known {
     pub(crate) ours: Vec<Holding>,
     /// The nodes of the other end.
     pub(crate) recipients: BTreeSet<NodeId>,
+    /// Those of them that did not respond for its last inventory.
+    pub(crate) away: Vec<NodeId>,
     /// If no answer can come back: the age up to which everything is sent again. Zero while such a bundle is taken.
     pub(crate) one_way: Option<Duration>,
 }

@@ -149,7 +149,16 @@ impl Bundles {
             |all: &[Holding]| all.iter().filter(|one| one.kind == kind).cloned().collect();
         let (theirs, ours) = (of_kind(exchange.their_holdings()), of_kind(exchange.our_holdings()));
         let recipients = self.recipients(route, exchange);
-        Turn { route: route.clone(), known: Known { theirs, ours, recipients, one_way } }
+        Turn {
+            route: route.clone(),
+            known: Known {
+                theirs,
+                ours,
+                recipients,
+                away: exchange.their_absent_nodes().to_vec(),
+                one_way,
+            },
+        }
     }
 
     /// The key of a bundle's encrypted sections, if it has any. A node that the sender did not know asks a neighbour.

@@ -14,6 +14,8 @@ pub fn frame_as_json(kind: CargoKind, frame: &[u8]) -> Option<Value> {
         CargoKind::INVENTORY => decoded::<Inventory>(frame),
         CargoKind::RECORDS => decoded::<RecordBatch>(frame),
         CargoKind::MESSAGES => messages(frame),
+        CargoKind::EACH_SIDE => super::each_side::describe(frame),
+        CargoKind::STORE_COPY => super::store_copy::describe(frame),
         _ => None,
     }
 }

@@ -21,7 +21,7 @@ use crate::providers::ProviderHost;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum number of buckets that are suggested instead of an empty one.
-const MAX_SUGGESTIONS: usize = 10;
+pub(super) const MAX_SUGGESTIONS: usize = 10;
 
 /// A bucket of a store that this node serves.
 pub(super) struct OperatorBucket {
@@ -33,6 +33,9 @@ pub(super) struct OperatorBucket {
 impl DataAccess {
     /// Executes a [`KeyValueQuery`]. A listing is read page by page, as fast as the operator takes it.
     pub(crate) fn answer_key_value(&self, question: &Question) -> Result<BodyStream, CallError> {
+        if let Some(copy) = self.copies.current(&question.target) {
+            return self.answer_key_value_of_copy(question, copy);
+        }
         let (KeyValueQuery { bucket, action }, store) = (question.read()?, question.target.clone());
         match self.refresher.fresh_desired_state().target(&store)? {
             Target::Provider(spec) if spec.kind.is_key_value() => {

@@ -16,8 +16,9 @@ use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{DataLine, SqlQuery};
-use wattle_node_providers::sql::{ScriptFailure, open_databases, run_script};
+use wattle_node_providers::sql::{Databases, ScriptFailure, open_databases, run_script};
 
+use super::office_copy::open_database;
 use super::{DataAccess, invalid, response};
 use crate::peers::Question;
 use crate::providers::ProviderHost;
@@ -35,6 +36,20 @@ impl DataAccess {
     /// Runs the statements of an [`SqlQuery`].
     pub(crate) fn answer_sql(&self, question: &Question) -> Result<BodyStream, CallError> {
         let (query, provider) = (question.read::<SqlQuery>()?, question.target.clone());
+        if let Some(copy) = self.copies.current(&provider) {
+            self.admit_to_copy(question, &copy, &query.database, "query")?;
+            return Ok(in_time(query.timeout_millis, async move {
+                let statements =
+                    split(SqlDialect::Sqlite, &query.script).map_err(|error| error.message)?;
+                let opened = open_database(copy, query.database.clone()).await;
+                execute(
+                    &*opened.map_err(|error| format!("{error:#}"))?,
+                    &query.database,
+                    &statements,
+                )
+                .await
+            }));
+        }
         let desired = self.refresher.fresh_desired_state();
         let (backend, is_declared) = match desired.target(&provider)? {
             Target::Provider(spec) if spec.kind.is_sql() => {
@@ -55,27 +70,40 @@ impl DataAccess {
                 .find(|known| statement.keyword().eq_ignore_ascii_case(known))
                 .unwrap_or("other")
         };
-        let kinds: BTreeSet<&str> = split(&backend, &query.script)?.iter().map(kind).collect();
+        let kinds: BTreeSet<&str> =
+            split(dialect_of(&backend), &query.script)?.iter().map(kind).collect();
         self.admit(question, &query.database, Vec::from_iter(kinds).join(", "))?;
         let providers = Arc::clone(&self.providers);
-        Ok(response(stream::once(async move {
-            let time = Duration::from_millis(query.timeout_millis).min(LimitSpec::MAX_TIME);
-            let late = |_| {
-                Err(format!(
-                    "no result within {time:?}, so the statements were cancelled: raise --timeout. A commit that had begun may have succeeded"
-                ))
-            };
-            let lines = timeout(time, run(&providers, &provider, &backend, &query, is_declared))
-                .await
-                .unwrap_or_else(late);
-            lines.unwrap_or_else(|why| vec![DataLine::Failed(why)])
-        })))
+        Ok(in_time(query.timeout_millis, async move {
+            run(&providers, &provider, &backend, &query, is_declared).await
+        }))
     }
 }
 
-fn split<'a>(backend: &Backend, script: &'a str) -> Result<Vec<ScriptStatement<'a>>, CallError> {
-    // PostgreSQL's rules are closest to the standard.
-    match SqlDialect::of(backend).unwrap_or(SqlDialect::Postgres).split(script) {
+/// The response with the lines of `work`, which is cancelled after the timeout.
+fn in_time(
+    timeout_millis: u64,
+    work: impl Future<Output = Result<Vec<DataLine>, String>> + Send + 'static,
+) -> BodyStream {
+    response(stream::once(async move {
+        let time = Duration::from_millis(timeout_millis).min(LimitSpec::MAX_TIME);
+        let late = |_| {
+            Err(format!(
+                "no result within {time:?}, so the statements were cancelled: raise --timeout. A commit that had begun may have succeeded"
+            ))
+        };
+        let lines = timeout(time, work).await.unwrap_or_else(late);
+        lines.unwrap_or_else(|why| vec![DataLine::Failed(why)])
+    }))
+}
+
+/// PostgreSQL's rules are closest to the standard.
+fn dialect_of(backend: &Backend) -> SqlDialect {
+    SqlDialect::of(backend).unwrap_or(SqlDialect::Postgres)
+}
+
+fn split(dialect: SqlDialect, script: &str) -> Result<Vec<ScriptStatement<'_>>, CallError> {
+    match dialect.split(script) {
         Ok(statements) if statements.is_empty() => Err(invalid("there is no statement")),
         statements => statements.map_err(|error| invalid(format!("line {}: {error}", error.line))),
     }
@@ -89,7 +117,7 @@ async fn run(
     query: &SqlQuery,
     is_declared: bool,
 ) -> Result<Vec<DataLine>, String> {
-    let statements = split(backend, &query.script).map_err(|error| error.message)?;
+    let statements = split(dialect_of(backend), &query.script).map_err(|error| error.message)?;
     let databases =
         open_databases(providers, provider, backend).await.map_err(|error| error.why)?;
     if !is_declared
@@ -102,7 +130,20 @@ async fn run(
             query.database
         ));
     }
-    let replies = run_script(&*databases, &query.database, &statements).await;
+    let lines = execute(&*databases, &query.database, &statements).await?;
+    if statements.iter().any(|statement| !statement.keyword().eq_ignore_ascii_case("select")) {
+        providers.forget_failed_migrations(provider);
+    }
+    Ok(lines)
+}
+
+/// The lines with the results of `statements`.
+async fn execute(
+    databases: &dyn Databases,
+    database: &str,
+    statements: &[ScriptStatement<'_>],
+) -> Result<Vec<DataLine>, String> {
+    let replies = run_script(databases, database, statements).await;
     let replies = replies.map_err(|ScriptFailure { line, error }| {
         if Reason::NotLeading.matches(&error.why) {
             return error.why;
@@ -115,9 +156,6 @@ async fn run(
         };
         format!("{}{error}; {effect}", line.unwrap_or_default())
     })?;
-    if statements.iter().any(|statement| !statement.keyword().eq_ignore_ascii_case("select")) {
-        providers.forget_failed_migrations(provider);
-    }
     let mut lines = Vec::new();
     for (&ScriptStatement { line, .. }, reply) in statements.iter().zip(replies) {
         let (SqlRows { columns, rows, .. }, changed) = match reply {

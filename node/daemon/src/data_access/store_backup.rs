@@ -3,14 +3,14 @@
 //! A backup is streamed. For a restore, the node first receives the whole file in parts, and verifies it.
 
 mod dump;
-mod format;
+pub(super) mod format;
 mod load;
 mod uploads;
 
 use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
-use futures::{FutureExt as _, StreamExt as _, stream};
+use futures::FutureExt as _;
 use tokio::sync::mpsc;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
@@ -19,25 +19,29 @@ use wattle_contracts::record::Backend;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{DataLine, RestoreStep};
+use wattle_node_local::timestamp;
 use wattle_node_providers::backends::{BackendSource as _, Service};
 use wattle_node_providers::blobstore::Containers;
 use wattle_node_providers::sql::Databases;
 
-use self::format::Writer;
+use self::format::{Head, VERSION, Writer};
 pub(crate) use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
-use super::{DataAccess, invalid, response};
+use super::{DataAccess, channel_response, invalid, response};
 use crate::peers::Question;
 use crate::providers::ProviderHost;
 
 /// The name of all buckets, databases or containers in the audit log.
-const ALL_PARTS: &str = "*";
+pub(super) const ALL_PARTS: &str = "*";
 
 /// The number of lines that wait for a slow operator.
 const QUEUED_LINES: usize = 4;
 
 /// The number of keys or objects that are read or written at the same time.
 const CONCURRENCY: usize = 16;
+
+/// The precision of expiry times in a copy. They are computed from the time that is left, which varies between two reads.
+const COPY_EXPIRY_MILLIS: u64 = 10_000;
 
 /// A store that this node serves.
 struct ServedStore {
@@ -58,19 +62,29 @@ enum Contents {
 impl DataAccess {
     /// Streams the backup of a store.
     pub(crate) fn answer_backup(&self, question: &Question) -> Result<BodyStream, CallError> {
+        if let Some(copy) = self.copies.current(&question.target) {
+            return self.answer_backup_of_copy(question, copy);
+        }
         let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
         self.admit(question, ALL_PARTS, "backup".into())?;
-        let (sender, mut lines) = mpsc::channel(QUEUED_LINES);
-        // It ends at its next line once the operator has disconnected.
-        tokio::spawn(async move {
-            let count = dump::dump(&store, &uploads, Writer::new(sender.clone())).await;
-            for line in ending(count.map(|count| Some(DataLine::Entries(count)))) {
-                _ = sender.send(line).await;
-            }
-        });
-        Ok(response(
-            stream::poll_fn(move |context| lines.poll_recv(context)).map(|line| vec![line]),
-        ))
+        Ok(channel_response(lines_of(move |out| async move {
+            let (contract, taken_at) =
+                (store.contract.clone(), timestamp::rfc3339(timestamp::now().0));
+            let mut out = Writer::new(out);
+            out.head(&Head { version: VERSION, contract, store: store.id.clone(), taken_at })
+                .await?;
+            Ok(Some(DataLine::Entries(dump::dump(&store, &uploads, out, 1).await?)))
+        })))
+    }
+
+    /// The lines of the backup of `store` without its head. They are the same for as long as the store is.
+    pub(crate) fn records_of(&self, store: &ComponentId) -> Result<mpsc::Receiver<DataLine>> {
+        let store = self.served_store(store).map_err(|error| anyhow!(error.message))?;
+        let uploads = Arc::clone(&self.uploads);
+        Ok(lines_of(move |out| async move {
+            let count = dump::dump(&store, &uploads, Writer::new(out), COPY_EXPIRY_MILLIS).await?;
+            Ok(Some(DataLine::Entries(count)))
+        }))
     }
 
     /// Executes one [`RestoreStep`].
@@ -158,6 +172,23 @@ impl ServedStore {
             reply => Ok(reply),
         }
     }
+}
+
+/// The lines that `task` sends, followed by its outcome. It ends at its next line once the receiver is dropped.
+pub(super) fn lines_of<F>(
+    task: impl FnOnce(mpsc::Sender<DataLine>) -> F,
+) -> mpsc::Receiver<DataLine>
+where
+    F: Future<Output = Result<Option<DataLine>>> + Send + 'static,
+{
+    let (sender, lines) = mpsc::channel(QUEUED_LINES);
+    let task = task(sender.clone());
+    tokio::spawn(async move {
+        for line in ending(task.await) {
+            _ = sender.send(line).await;
+        }
+    });
+    lines
 }
 
 /// The last lines of a response.

@@ -23,7 +23,7 @@ const UPLOAD_PATIENCE: Duration = Duration::from_secs(10);
 const MAX_ASKED: usize = 4;
 
 /// Changes the stage of a replica.
-pub(super) async fn enter(store: &MergingStore, stage: Stage) -> Result<()> {
+pub(crate) async fn enter(store: &MergingStore, stage: Stage) -> Result<()> {
     let enter = move |replica: &mut MergeStep<'_>| {
         let site = replica.head().site.clone();
         replica.enter(stage, site);
@@ -188,7 +188,9 @@ impl LocalReplica {
     /// Whether no other node is known to have a replica, or unmerged data while this one has only `own`.
     async fn is_alone(&self, plan: &Plan, layout: &Layout, own: Holding) -> bool {
         let Some(mesh) = self.state.mesh() else { return false };
-        if layout.has_holder || (self.state.uptime() < SETTLE_TIME && !self.state.is_only_member())
+        if layout.has_holder
+            || plan.has_holder_across_gap
+            || (self.state.uptime() < SETTLE_TIME && !self.state.is_only_member())
         {
             return false;
         }

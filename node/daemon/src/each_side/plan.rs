@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{LabelSelector, NodeId};
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
+use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::merge::{Eligible, Layout};
 use wattle_mesh_core::routing::carries;
@@ -14,11 +15,15 @@ const MAX_WITNESSES: usize = 16;
 
 /// The inputs of a replica's task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// This node's place; `None` if it is not eligible.
-    pub(super) layout: Option<Layout>,
-    /// The nodes that may exchange data with it.
-    pub(super) eligible: BTreeSet<NodeId>,
+    pub(crate) layout: Option<Layout>,
+    /// The labels of the nodes that may have a replica.
+    pub(crate) on: LabelSelector,
+    /// Those of them on this side of any air gap, which may exchange data with it.
+    pub(crate) eligible: BTreeSet<NodeId>,
+    /// Whether a node has the data with which this cell exchanges bundles.
+    pub(super) has_holder_across_gap: bool,
     /// The homes that the store had before it was replicated, unless they are revoked.
     pub(super) former_homes: BTreeSet<NodeId>,
     /// Some other nodes that have announced a replica.
@@ -44,7 +49,17 @@ impl Plan {
                 && !rights.is_revoked(node.id)
                 && mesh.present(node.id) == node.id
         };
-        let eligible = view.nodes.values().filter(is_eligible).map(|node| Eligible {
+        // Each side of an air gap has its own replicas, and bundles are their only link.
+        let (far, near): (Vec<&NodeView>, Vec<_>) =
+            view.nodes.values().filter(is_eligible).partition(|node| view.is_offline(node));
+        let (records, own) = (mesh.records(), view.node(me));
+        let has_holder_across_gap = far.iter().any(|node| {
+            node.runs.components.contains_key(&instance.store)
+                && own.is_some_and(|own| {
+                    Route::between(&own.cell, &node.cell, |key| records.get(key)).is_some()
+                })
+        });
+        let eligible = near.into_iter().map(|node| Eligible {
             node: node.id,
             labels: &node.about.labels,
             cell: &node.cell,
@@ -66,6 +81,8 @@ impl Plan {
         Self {
             holders: holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
             layout: replication.map(|it| Layout::new(&instance.store, it, me, &eligible)),
+            on: spec.on.clone(),
+            has_holder_across_gap,
             witnesses: witnesses.filter(|node| *node != me).collect(),
             eligible: eligible.iter().map(|one| one.node).collect(),
             former_homes,

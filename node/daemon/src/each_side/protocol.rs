@@ -42,7 +42,7 @@ const DATA_TIMEOUT: Duration = Duration::from_secs(600);
 pub(super) const PART_BYTES: usize = 1 << 20;
 
 /// Maximum size of a response, in bytes. A part has at least one key, with all values of a conflict.
-const MAX_RESPONSE: usize = 256 << 20;
+pub(crate) const MAX_PART_BYTES: usize = 256 << 20;
 
 /// Maximum number of differences that are kept for the requests of their further parts.
 const MAX_OFFERS: usize = 512;
@@ -132,7 +132,7 @@ pub(super) async fn ask(
     let call = async {
         let reply = mesh.call(to, header, payload, body).await?;
         let bytes = match reply.body {
-            Some(body) => body.collect(MAX_RESPONSE).await?,
+            Some(body) => body.collect(MAX_PART_BYTES).await?,
             None => reply.payload,
         };
         let (response, data) = wire::decode_first(&bytes).map_err(failed)?;

@@ -11,7 +11,7 @@ use wattle_contracts::merge::MergeStatus;
 use wattle_contracts::record::{ProviderKind, ProviderSpec, StoreInstance};
 use wattle_mesh_core::merge::{Peers, Summary};
 use wattle_node_providers::backends::{Kind, Service, Settings};
-use wattle_node_providers::each_side::{MergingBlobs, MergingStore};
+use wattle_node_providers::each_side::{MergingBlobs, MergingStore, Stored};
 use wattle_node_storage::state::{KeyValueTables, MergeSnapshot};
 
 use super::EachSideHost;
@@ -20,26 +20,28 @@ use super::protocol::Offers;
 use crate::state::NodeState;
 
 /// This node's part in one store. It has data only if the node is, or was, chosen for a replica.
-pub(super) struct LocalReplica {
+pub(crate) struct LocalReplica {
     pub(super) state: Arc<NodeState>,
-    pub(super) instance: StoreInstance,
-    pub(super) store: Arc<MergingStore>,
-    pub(super) blobs: Option<Arc<MergingBlobs>>,
+    pub(crate) instance: StoreInstance,
+    pub(crate) store: Arc<MergingStore>,
+    pub(crate) blobs: Option<Arc<MergingBlobs>>,
     pub(super) keyvalue: KeyValueTables,
     pub(super) folder: PathBuf,
     pub(super) offers: Mutex<Offers>,
     /// Held while a difference of several steps is received.
-    pub(super) staging: tokio::sync::Mutex<()>,
+    pub(crate) staging: tokio::sync::Mutex<()>,
     plan: Mutex<Arc<Plan>>,
     pub(super) peers: Mutex<Peers>,
     pub(super) status: Mutex<Option<MergeStatus>>,
     /// Also a node without a replica can have one.
     pub(super) problem: Mutex<Option<String>>,
+    /// Some blobs whose bytes no linked replica has.
+    pub(crate) missing: Mutex<Vec<Stored>>,
     serves: AtomicBool,
     pub(super) woken: Notify,
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -78,12 +80,13 @@ impl LocalReplica {
             peers: Mutex::default(),
             status: Mutex::default(),
             problem: Mutex::default(),
+            missing: Mutex::default(),
             serves: AtomicBool::new(false),
             woken: Notify::new(),
         }))
     }
 
-    pub(super) fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         self.serves.load(Ordering::Relaxed)
     }
 
@@ -98,7 +101,7 @@ impl LocalReplica {
         lock(&self.status).clone()
     }
 
-    pub(super) fn plan(&self) -> Arc<Plan> {
+    pub(crate) fn plan(&self) -> Arc<Plan> {
         Arc::clone(&lock(&self.plan))
     }
 
@@ -120,7 +123,7 @@ impl LocalReplica {
     }
 
     /// The data as it is now. Refused if it is that of another site.
-    pub(super) fn snapshot(&self) -> Result<MergeSnapshot> {
+    pub(crate) fn snapshot(&self) -> Result<MergeSnapshot> {
         let snapshot = self.store.tables().snapshot()?;
         let site = snapshot.read(|replica| Ok(replica.head().site.clone()))?;
         if let Some(site) = site.filter(|site| Some(site) != self.instance.site.as_ref()) {

@@ -247,8 +247,13 @@ impl Task {
         }
         if self.next_audit.is_some_and(|due| due <= now) {
             self.next_audit = Some(now + REPAIR_PAUSE);
+            // The bytes of a difference that is incomplete have no names yet.
             let is_alone = std::mem::take(&mut self.is_first_audit) && self.exchanges.is_empty();
-            let wanted = blobs.audit(is_alone).await?;
+            let staging = is_alone.then(|| replica.staging.try_lock().ok()).flatten();
+            let is_receiving = replica.snapshot()?.read(|step| step.receiving())?.is_some();
+            let wanted = blobs.audit(staging.is_some() && !is_receiving).await?;
+            drop(staging);
+            lock(&replica.missing).clone_from(&wanted);
             self.missing = wanted.len();
             for node in &layout.links {
                 if self.missing > 0 {
@@ -287,7 +292,10 @@ impl Task {
             _ if self.missing > 0 => Some(format!("no reachable replica has the bytes of {} objects: write or delete them", self.missing)),
             (Some((since, why)), _) if since.elapsed() > PATIENCE => Some(why.clone()),
             (_, Some(since)) if since.elapsed() > DATA_PATIENCE && peers.is_empty() && head.stage != Stage::Adopting => {
-                Some("this replica waits for a node that has the data: start that node, or revoke it if it is lost".into())
+                Some(match plan.has_holder_across_gap {
+                    true => "this replica waits for the bundle that brings its data".into(),
+                    false => "this replica waits for a node that has the data: start that node, or revoke it if it is lost".into(),
+                })
             }
             _ => None,
         });

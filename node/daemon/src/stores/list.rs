@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{HomeRole, StoreInstance, StoreSite};
-use wattle_mesh_core::desired_state::DesiredState;
-use wattle_node_api::{StoreInfo, StoreState};
+use wattle_contracts::record::{HomeRole, OfflineSite, StoreInstance, StoreSite};
+use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_node_api::{OfficeCopy, StoreInfo, StoreState};
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_providers::backends::count_entries;
 use wattle_node_storage::state::{Handoff, StoreReadError, note_damage};
 
 use super::StoreAdmin;
 use super::requests::{is_embedded, is_replicated};
+use crate::office_copies::OfficeCopies;
 
 /// The part of a store's name that marks the data of a fenced replica.
 const FENCED: &str = "-fenced-";
@@ -68,6 +69,7 @@ impl StoreAdmin {
                 damaged,
                 only_copy: false,
                 other_replicas: Vec::new(),
+                office_copy: None,
                 size,
             });
         }
@@ -99,6 +101,7 @@ impl StoreAdmin {
                 damaged,
                 only_copy: false,
                 other_replicas: Vec::new(),
+                office_copy: None,
                 size,
             });
         }
@@ -117,11 +120,12 @@ impl StoreAdmin {
                     damaged: false,
                     only_copy: false,
                     other_replicas: Vec::new(),
+                    office_copy: None,
                     size,
                 });
             }
         }
-        self.mark_replicas(&desired, &mut stores, wanted);
+        self.mark_replicas(&desired, &mut stores, &wanted);
         self.add_other_replicas(&mut stores)?;
         // Only a move or a switch hands over the data of an elected store, and both leave a record.
         for info in stores.iter_mut().filter(|info| info.state == StoreState::Copy) {
@@ -129,7 +133,33 @@ impl StoreAdmin {
                 || desired.target(&info.store).is_ok_and(|target| target.per().is_some());
             info.only_copy = is_elected && tables.handoff(&info.store.to_string())?.is_none();
         }
+        let copies = OfficeCopies::of(&self.data_dir);
+        let copies = copies.all().map(|(name, current)| current.describe(name));
+        stores.extend(copies.filter(|copy| wanted(&copy.instance.store)).map(|copy| StoreInfo {
+            store: copy.instance.store.clone(),
+            site: copy.instance.site.clone(),
+            state: self.state_of_copy(&desired, &copy),
+            kept_as: Some(copy.name.clone()),
+            switched_to: None,
+            damaged: false,
+            only_copy: false,
+            other_replicas: Vec::new(),
+            size: copy.size,
+            office_copy: Some(copy),
+        }));
         Ok(stores)
+    }
+
+    /// The role of the copy of an offline site's store. It is an old one once bundles no longer replace it.
+    pub(super) fn state_of_copy(&self, desired: &DesiredState, copy: &OfficeCopy) -> StoreState {
+        let Ok(Target::Provider(spec)) = desired.target(&copy.instance.store) else {
+            return StoreState::Undeclared;
+        };
+        let records = self.state.mesh().map(|mesh| mesh.records());
+        let is_offline = records.is_some_and(|all| {
+            all.get(&OfflineSite::key(&copy.cell)).and_then(OfflineSite::of).is_some()
+        });
+        if spec.office_copy && is_offline { StoreState::OfficeCopy } else { StoreState::Copy }
     }
 
     /// Lists the data of replicas under their stores. The home of a replicated store has no role of its own.
@@ -163,6 +193,7 @@ impl StoreAdmin {
                 damaged: data.as_ref().is_some_and(|data| data.damaged),
                 only_copy: false,
                 other_replicas: Vec::new(),
+                office_copy: None,
                 size: data.map(|data| data.size).unwrap_or_default(),
             });
         }

@@ -90,6 +90,13 @@ impl StoreAdmin {
             is_wanted(&group.instance)
                 && query.node.is_none_or(|id| group.nodes.iter().any(|node| node.id == id))
         });
+        // Replicas across an air gap are neither missing nor behind: bundles bring their changes.
+        for group in &mut groups {
+            let merges = group.spec.replication_mode() == Some(ReplicationMode::EachSide);
+            if merges && !group.nodes.iter().all(|node| view.is_offline(node)) {
+                group.nodes.retain(|node| !view.is_offline(node));
+            }
+        }
         let described: Vec<_> = groups.iter().map(|group| self.describe(group)).collect();
         let described: Vec<_> = stream::iter(described).buffered(MAX_ASKED).collect().await;
         for (group, mut one) in groups.iter().zip(described) {

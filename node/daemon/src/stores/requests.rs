@@ -11,7 +11,7 @@ use wattle_contracts::record::{Record, RecordKey, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView, WallClock};
-use wattle_node_api::{DeleteStore, MoveStatus, MoveStore, with_home};
+use wattle_node_api::{DeleteStore, MoveStatus, MoveStore, StoreState, with_home};
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_storage::state::Handoff;
 
@@ -19,6 +19,7 @@ use super::StoreAdmin;
 use super::move_steps::Mover;
 use super::move_task::Move;
 use super::transfer_protocol::{Answer, Transfer, ask_node};
+use crate::office_copies::OfficeCopies;
 
 /// Maximum number of status lines that are buffered for a slow reader.
 pub(super) const STATUS_LINES: usize = 16;
@@ -119,6 +120,17 @@ impl StoreAdmin {
     ) -> Result<StoreSize> {
         let (tables, name) = (&self.keyvalue, store.to_string());
         let desired = self.refresher.fresh_desired_state();
+        let copies = OfficeCopies::of(&self.data_dir);
+        if let Some(copy) = copies.current(store).map(|current| current.describe(store.clone())) {
+            let state = self.state_of_copy(&desired, &copy);
+            ensure!(
+                state == StoreState::Undeclared || (state == StoreState::Copy && request.copies),
+                "an app declares {}: remove its `office_copy`, and use --copies",
+                copy.instance
+            );
+            copies.remove(store)?;
+            return Ok(copy.size);
+        }
         let replica =
             self.providers.replicas().statuses().into_iter().find(|one| one.storage == *store);
         let of = replica.as_ref().map_or(store, |replica| &replica.instance.store);

@@ -10,15 +10,19 @@ use wattle_node_providers::blobstore::Containers;
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::sql::Databases;
 
-use super::format::{Head, Record, Section, VERSION, Writer};
+use super::format::{Record, Section, Writer};
 use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
 
-/// Writes the backup of `store`, and returns its number of keys, databases or objects.
-pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, mut out: Writer) -> Result<u64> {
-    let (contract, taken_at) = (store.contract.clone(), timestamp::rfc3339(timestamp::now().0));
-    out.head(&Head { version: VERSION, contract, store: store.id.clone(), taken_at }).await?;
+/// Writes the records of `store`, and returns its number of keys, databases or objects. Expiry times are rounded up to a
+/// multiple of `precision`, in milliseconds.
+pub(super) async fn dump(
+    store: &ServedStore,
+    uploads: &Uploads,
+    mut out: Writer,
+    precision: u64,
+) -> Result<u64> {
     let count = match store.open().await? {
-        Contents::Keys => keys(store, &mut out).await?,
+        Contents::Keys => keys(store, &mut out, precision).await?,
         Contents::Databases(all) => databases(&*all, uploads, &mut out).await?,
         Contents::Containers(all) => objects(&*all, &mut out).await?,
     };
@@ -26,12 +30,15 @@ pub(super) async fn dump(store: &ServedStore, uploads: &Uploads, mut out: Writer
     Ok(count)
 }
 
-async fn keys(store: &ServedStore, out: &mut Writer) -> Result<u64> {
+async fn keys(store: &ServedStore, out: &mut Writer, precision: u64) -> Result<u64> {
     let (mut count, mut cursor) = (0, None);
     loop {
         let page = store.providers.served_stores().keys(&store.id, cursor).await?;
-        let reads: Vec<_> =
-            page.keys.into_iter().map(|(bucket, key)| read_key(store, bucket, key)).collect();
+        let reads: Vec<_> = page
+            .keys
+            .into_iter()
+            .map(|(bucket, key)| read_key(store, bucket, key, precision))
+            .collect();
         let mut reads = stream::iter(reads).buffered(CONCURRENCY);
         while let Some(found) = reads.try_next().await? {
             if let Some((record, value)) = found {
@@ -52,13 +59,15 @@ async fn read_key(
     store: &ServedStore,
     bucket: String,
     key: String,
+    precision: u64,
 ) -> Result<Option<(Record, Vec<u8>)>> {
     let (value, ttl) =
         (store.ask(&bucket, Op::Get(key.clone())), store.ask(&bucket, Op::TimeToLive(key.clone())));
     let replies = futures::future::try_join(value, ttl).await?;
     match replies {
         (KeyValueReply::Value(Some(value)), KeyValueReply::TimeToLive(Some(ttl))) => {
-            let expires_at = ttl.map(|ttl| timestamp::now().0.saturating_add(ttl));
+            let expires_at =
+                ttl.map(|ttl| timestamp::now().0.saturating_add(ttl).next_multiple_of(precision));
             Ok(Some((Record::Key { bucket, key, expires_at }, value)))
         }
         (KeyValueReply::Value(_), KeyValueReply::TimeToLive(_)) => Ok(None),

@@ -19,7 +19,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_node_api::{Base64Bytes, DataLine};
 
 /// The version of the format.
-pub(super) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 
 /// The size of one read, and of the bytes in one line of a response.
 const PART_BYTES: usize = 256 << 10;
@@ -32,18 +32,18 @@ const RECORDS_PER_READ: usize = 256;
 
 /// The first line.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Head {
+pub(crate) struct Head {
     #[serde(rename = "wattle-store-backup")]
-    pub(super) version: u32,
-    pub(super) contract: String,
-    pub(super) store: ComponentId,
-    pub(super) taken_at: String,
+    pub(crate) version: u32,
+    pub(crate) contract: String,
+    pub(crate) store: ComponentId,
+    pub(crate) taken_at: String,
 }
 
 /// An entry of a store.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Record {
+pub(crate) enum Record {
     /// Its bytes are the value. `expires_at` is in milliseconds since the Unix epoch.
     Key {
         bucket: String,
@@ -61,23 +61,23 @@ pub(super) enum Record {
 }
 
 /// Sends a backup to the operator.
-pub(super) struct Writer {
+pub(crate) struct Writer {
     lines: mpsc::Sender<DataLine>,
     buffer: Vec<u8>,
 }
 
 impl Writer {
-    pub(super) fn new(lines: mpsc::Sender<DataLine>) -> Self {
+    pub(crate) fn new(lines: mpsc::Sender<DataLine>) -> Self {
         Self { lines, buffer: Vec::new() }
     }
 
-    pub(super) async fn head(&mut self, head: &Head) -> Result<()> {
+    pub(crate) async fn head(&mut self, head: &Head) -> Result<()> {
         serde_json::to_writer(&mut self.buffer, head)?;
         self.write(b"\n").await
     }
 
     /// Writes a record whose `data` has `size` bytes.
-    pub(super) async fn record(&mut self, record: Record, size: u64, mut data: Data) -> Result<()> {
+    pub(crate) async fn record(&mut self, record: Record, size: u64, mut data: Data) -> Result<()> {
         serde_json::to_writer(&mut self.buffer, &(record, size))?;
         self.write(b"\n").await?;
         let mut written = 0;
@@ -89,12 +89,12 @@ impl Writer {
         Ok(())
     }
 
-    pub(super) async fn flush(&mut self) -> Result<()> {
+    pub(crate) async fn flush(&mut self) -> Result<()> {
         let line = DataLine::Value(Base64Bytes(std::mem::take(&mut self.buffer)));
         self.lines.send(line).await.map_err(|_| anyhow!("the operator has disconnected"))
     }
 
-    async fn write(&mut self, bytes: &[u8]) -> Result<()> {
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<()> {
         for part in bytes.chunks(PART_BYTES) {
             self.buffer.extend_from_slice(part);
             if self.buffer.len() >= PART_BYTES {
@@ -106,11 +106,11 @@ impl Writer {
 }
 
 /// The bytes of a record.
-pub(super) type Data = BoxStream<'static, Result<Bytes, String>>;
+pub(crate) type Data = BoxStream<'static, Result<Bytes, String>>;
 
 /// A range of a file. Reading it blocks, and advances it.
 #[derive(Clone)]
-pub(super) struct Section {
+pub(crate) struct Section {
     file: Arc<File>,
     start: u64,
     end: u64,
@@ -118,22 +118,32 @@ pub(super) struct Section {
 
 impl Section {
     /// All of `file`.
-    pub(super) fn of(file: File) -> io::Result<Self> {
+    pub(crate) fn of(file: File) -> io::Result<Self> {
         Ok(Self { end: file.metadata()?.len(), file: Arc::new(file), start: 0 })
     }
 
-    pub(super) fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.end - self.start
     }
 
+    /// A part of it.
+    pub(crate) fn range(&self, start: u64, length: u64) -> Result<Self> {
+        ensure!(
+            start.saturating_add(length) <= self.size(),
+            "a range is beyond the end of its file"
+        );
+        let start = self.start + start;
+        Ok(Self { file: Arc::clone(&self.file), start, end: start + length })
+    }
+
     /// The next bytes; `None` at the end.
-    pub(super) fn next_part(&mut self) -> io::Result<Option<Bytes>> {
+    pub(crate) fn next_part(&mut self) -> io::Result<Option<Bytes>> {
         let mut part = vec![0; self.size().min(PART_BYTES as u64) as usize];
         self.read_exact(&mut part)?;
         Ok((!part.is_empty()).then(|| part.into()))
     }
 
-    pub(super) fn data(self) -> Data {
+    pub(crate) fn data(self) -> Data {
         let next = |mut rest: Self| async move {
             if rest.size() == 0 {
                 return Ok(None);
@@ -146,7 +156,7 @@ impl Section {
     }
 
     /// Reads the first line of a backup.
-    pub(super) fn head(&mut self) -> Result<Head> {
+    pub(crate) fn head(&mut self) -> Result<Head> {
         let head: Head = self.line().context("the file is not the backup of a store")?;
         ensure!(
             head.version == VERSION,
@@ -156,7 +166,7 @@ impl Section {
     }
 
     /// The records after the first line, each with its bytes.
-    pub(super) fn records(self) -> BoxStream<'static, Result<(Record, Self)>> {
+    pub(crate) fn records(self) -> BoxStream<'static, Result<(Record, Self)>> {
         let read = |mut rest: Self| -> Result<Option<(Vec<_>, Self)>> {
             let mut records = Vec::new();
             while rest.size() > 0 && records.len() < RECORDS_PER_READ {

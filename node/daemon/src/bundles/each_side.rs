@@ -1,0 +1,248 @@
+//! The changes of each-side stores. A bundle is a pull whose request is the last inventory.
+//!
+//! A section has differences of `wattle_mesh_core::merge`, which the receiving replica stages and merges like those of a
+//! peer. It keeps the parts of one that was cut, and the next bundle continues there.
+
+mod pack;
+mod spool;
+mod take;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use wattle_contracts::bundle::{CargoKind, Holding, Section};
+use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
+use wattle_contracts::wire;
+use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::merge::{Difference, Stage, Vector};
+use wattle_mesh_core::routing::carries;
+use wattle_mesh_net::NodeView;
+use wattle_node_providers::each_side::Stored;
+
+use self::spool::Spools;
+use super::cargo::{Cargo, Frames, Known, Source, Taken, Turn, Work};
+use super::store_frames::{produce, work};
+use crate::each_side::{EachSideHost, LocalReplica, lock};
+use crate::state::NodeState;
+
+/// Maximum wait for a replica to be created, or to finish a merge, and the interval of the checks.
+const READY_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Maximum number of lost blobs that one inventory asks for.
+const MAX_MISSING: usize = 256;
+
+/// The state of one replica in an inventory.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Position {
+    /// The writes that it has seen; `None` if it waits for the data.
+    vector: Option<Vector>,
+    /// The difference of which it has the first parts, and the cursor of the next one.
+    receiving: Option<(u64, String)>,
+    /// Some blobs whose bytes it lacks.
+    missing: Vec<Stored>,
+}
+
+/// The start of a frame. Its bytes follow.
+#[derive(Debug, Serialize, Deserialize)]
+enum Piece {
+    /// Begins a difference, or continues it from an earlier bundle.
+    Difference(Difference),
+    /// Begins a blob, which precedes the part with its name.
+    Blob(Stored),
+    /// More bytes of that blob.
+    Bytes,
+    /// Rows of the next part.
+    Rows,
+    /// Ends that part.
+    Part { from: String, next: Option<String> },
+}
+
+/// Carries the changes of the each-side stores that have replicas at both ends.
+pub(crate) struct EachSideCargo {
+    pub(crate) state: Arc<NodeState>,
+    pub(crate) host: Arc<EachSideHost>,
+    /// The folder of all bundles' state.
+    pub(crate) folder: PathBuf,
+}
+
+/// A frame, for those who must read a bundle.
+pub(super) fn describe(frame: &[u8]) -> Option<Value> {
+    let (piece, bytes): (Piece, _) = wire::decode_first(frame).ok()?;
+    Some(json!({ "piece": piece, "bytes": bytes.escape_ascii().to_string() }))
+}
+
+/// The positions of the replicas of `store`.
+fn positions<'a>(all: &'a [Holding], store: &'a str) -> impl Iterator<Item = (NodeId, Position)> {
+    let all = all.iter().filter(move |one| one.kind == CargoKind::EACH_SIDE && one.name == store);
+    all.filter_map(|one| Some((one.node, wire::decode_first(&one.position).ok()?.0)))
+}
+
+/// What the other end has of `store`, once its replicas have merged. Nodes that are away may never return, so they count
+/// only if there is no other.
+fn position_of_peer(known: &Known, store: &str) -> Position {
+    let mut all: Vec<_> = positions(&known.theirs, store).collect();
+    if all.iter().any(|(node, _)| !known.away.contains(node)) {
+        all.retain(|(node, _)| !known.away.contains(node));
+    }
+    let mut joined = Position::default();
+    for (_, Position { vector, receiving, missing }) in all {
+        vector.iter().for_each(|vector| joined.vector.get_or_insert_default().join(vector));
+        joined.receiving = joined.receiving.or(receiving);
+        joined.missing.extend(missing);
+    }
+    joined
+}
+
+/// Repeats `check` until it finds something, for at most [`READY_TIMEOUT`].
+async fn wait_for<T>(mut check: impl FnMut() -> Result<Option<T>>) -> Result<Option<T>> {
+    let until = Instant::now() + READY_TIMEOUT;
+    loop {
+        match check()? {
+            None if Instant::now() < until => sleep(POLL_INTERVAL).await,
+            found => return Ok(found),
+        }
+    }
+}
+
+impl EachSideCargo {
+    /// Whether the store's `on` and `per` select a node at the other end, which may then read and write its data.
+    fn crosses(&self, route: &Route, replica: &LocalReplica) -> bool {
+        let (view, plan) = (self.state.view().unwrap_or_default(), replica.plan());
+        let known = view.nodes.values().filter(|node| node.cell == *route.peer());
+        let mut labels: Vec<&Labels> = known.map(|node| &node.about.labels).collect();
+        if labels.is_empty() && !route.is_at_site {
+            labels.extend(route.declared.invitations.iter().map(|one| &one.labels));
+        }
+        let cell = Labels::from([(CellName::LABEL.into(), route.peer().to_string())]);
+        labels.extend(labels.is_empty().then_some(&cell));
+        labels.into_iter().any(|labels| carries(labels, &plan.on))
+    }
+
+    /// The replica of the store `name`, whose declaration may have arrived a moment ago.
+    async fn replica(&self, route: &Route, name: &str) -> Result<Arc<LocalReplica>> {
+        let store: ComponentId = name.parse()?;
+        let found = || Ok(self.host.replica(&store).filter(|one| self.crosses(route, one)));
+        wait_for(found).await?.with_context(|| {
+            format!(
+                "`{store}` is not an each-side store with replicas in both {} and {}",
+                route.near(),
+                route.peer()
+            )
+        })
+    }
+
+    /// The live nodes of this end, in the order of their ids.
+    fn live_nodes(&self, route: &Route, is_wanted: impl Fn(&NodeView) -> bool) -> Vec<NodeId> {
+        let view = self.state.view().unwrap_or_default();
+        let near = view.alive().filter(|node| node.cell == *route.near() && is_wanted(node));
+        near.map(|node| node.id).collect()
+    }
+}
+
+impl Cargo for EachSideCargo {
+    fn kind(&self) -> CargoKind {
+        CargoKind::EACH_SIDE
+    }
+
+    fn is_divisible(&self) -> bool {
+        true
+    }
+
+    fn holdings<'a>(&'a self, route: &'a Route) -> Work<'a, Vec<(String, Vec<u8>)>> {
+        work(async move {
+            let mut holdings = Vec::new();
+            for replica in self.host.all() {
+                let is_chosen = replica.plan().layout.as_ref().is_some_and(|it| it.is_chosen);
+                if !(is_chosen || replica.serves()) || !self.crosses(route, &replica) {
+                    continue;
+                }
+                let missing = lock(&replica.missing).iter().take(MAX_MISSING).copied().collect();
+                let position = replica.snapshot().and_then(|snapshot| {
+                    snapshot.read(|step| {
+                        let head = step.head();
+                        let vector = (head.stage == Stage::Ready).then(|| head.vector.clone());
+                        Ok(Position { vector, receiving: step.receiving()?, missing })
+                    })
+                });
+                // A damaged replica needs everything again.
+                let position = wire::encode(&position.unwrap_or_default())?;
+                holdings.push((replica.instance.store.to_string(), position));
+            }
+            Ok(holdings)
+        })
+    }
+
+    fn sources<'a>(&'a self, turn: &'a Turn) -> Work<'a, Vec<Source>> {
+        work(async move {
+            let (mut sources, live) = (Vec::new(), self.live_nodes(&turn.route, |_| true));
+            let mut replicas = self.host.all();
+            replicas.retain(|replica| self.crosses(&turn.route, replica));
+            replicas.sort_by_key(|replica| replica.blobs.is_some());
+            for replica in replicas {
+                let name = replica.instance.store.to_string();
+                let ours: Vec<_> = positions(&turn.known.ours, &name).collect();
+                // Always the same node, since only that one can continue a difference.
+                let ready = ours.iter().filter(|(_, position)| position.vector.is_some());
+                let node =
+                    ready.map(|(node, _)| *node).min_by_key(|node| (!live.contains(node), *node));
+                // Without any replica here, `pack` explains why nothing travels.
+                let node = node.or(ours.is_empty().then(|| self.state.id()));
+                sources.extend(node.map(|node| Source { node, name }));
+            }
+            Ok(sources)
+        })
+    }
+
+    fn pack<'a>(&'a self, turn: &'a Turn, name: &'a str) -> Work<'a, Frames> {
+        work(async move {
+            let replica = self.replica(&turn.route, name).await?;
+            let is_chosen = replica.plan().layout.as_ref().is_some_and(|it| it.is_chosen);
+            ensure!(
+                is_chosen || replica.serves(),
+                "no reachable node of {} has a replica of `{name}`, so its changes can't travel: let `on` select one, \
+                 and set replicas = \"all\"",
+                turn.route.near()
+            );
+            let spools = Spools::of(&self.folder, turn.route.peer(), &replica.instance.store);
+            let theirs = position_of_peer(&turn.known, name);
+            Ok(produce(move |out| pack::pack(replica, spools, theirs, out)))
+        })
+    }
+
+    fn destination<'a>(&'a self, turn: &'a Turn, section: &'a Section) -> Work<'a, Option<NodeId>> {
+        work(async move {
+            let (route, name) = (&turn.route, &section.name);
+            let replica = self.replica(route, name).await?;
+            let (plan, store, me) = (replica.plan(), &replica.instance.store, self.state.id());
+            let chosen = plan.layout.iter().flat_map(|layout| &layout.chosen);
+            let chosen: Vec<NodeId> = chosen.copied().collect();
+            let serving = self.live_nodes(route, |node| node.runs.components.contains_key(store));
+            let receiving =
+                positions(&turn.known.ours, name).filter(|(_, it)| it.receiving.is_some());
+            let receiving: Vec<NodeId> = receiving.map(|(node, _)| node).collect();
+            let mut nodes = self.live_nodes(route, |node| plan.eligible.contains(&node.id));
+            // A node without a place can't tell which others have one.
+            nodes.retain(|node| {
+                chosen.is_empty() || chosen.contains(node) || serving.contains(node)
+            });
+            let rank =
+                |node: &NodeId| (!receiving.contains(node), !serving.contains(node), *node != me);
+            match nodes.into_iter().min_by_key(rank) {
+                Some(node) => Ok((node != me).then_some(node)),
+                None => bail!("no reachable node of {} has a replica of `{name}`", route.near()),
+            }
+        })
+    }
+
+    fn take<'a>(&'a self, turn: &'a Turn, section: &'a Section, frames: Frames) -> Work<'a, Taken> {
+        work(
+            async move { take::take(self.replica(&turn.route, &section.name).await?, frames).await },
+        )
+    }
+}

@@ -1,0 +1,54 @@
+//! Builds a new copy from the steps of a section. Runs on a blocking thread.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::runtime::Handle;
+use wattle_contracts::id::CellName;
+use wattle_contracts::record::StoreInstance;
+
+use super::Step;
+use crate::bundles::cargo::Frames;
+use crate::bundles::store_frames::receive;
+use crate::office_copies::{About, OfficeCopies};
+
+const NO_BASE: &str = "it has only the changes since a copy that this node no longer has: carry this side's answer back, \
+     and the next bundle has the whole store";
+
+/// Returns whether the copy was new.
+pub(super) fn take(
+    copies: &OfficeCopies,
+    (instance, cell, contract): (StoreInstance, CellName, String),
+    mut frames: Frames,
+) -> Result<bool> {
+    let mut next = || {
+        Handle::current().block_on(receive::<Step>(&mut frames))?.context("the copy is incomplete")
+    };
+    let (Step::Begin { taken_ms, base }, _) = next()? else { bail!("the copy has no beginning") };
+    let name = OfficeCopies::name_of(&instance, &cell)?;
+    let kept = copies.kept(&name);
+    if kept.iter().any(|copy| copy.about.taken_ms == taken_ms) {
+        return Ok(false);
+    }
+    let base =
+        base.map(|id| kept.iter().find(|copy| copy.about.id == id).context(NO_BASE)).transpose()?;
+    let mut draft = copies.draft(&name)?;
+    loop {
+        match next()? {
+            (Step::Keep { start, length }, _) => {
+                let mut range = base.context(NO_BASE)?.records.range(start, length)?;
+                while let Some(bytes) = range.next_part()? {
+                    draft.write(&bytes)?;
+                }
+            }
+            (Step::Add, bytes) => draft.write(&bytes)?,
+            (Step::End { id, entries }, _) => {
+                let about = About { instance, cell, contract, taken_ms, entries, id };
+                let is_intact = draft.commit(&about, base)?;
+                // A damaged base is set aside, so that the next inventory no longer names it.
+                base.filter(|_| !is_intact).map(|base| base.verify()).transpose()?;
+                ensure!(is_intact, "the copy differs from its checksum, and was not kept");
+                return Ok(true);
+            }
+            (Step::Begin { .. }, _) => bail!("the copy has two beginnings"),
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! The read-only copies of offline sites' stores that this node keeps. Everything here blocks.
+//!
+//! Each has a name like that of a provider, and a folder with numbered *generations*. The highest is current; the others
+//! stay while a site may still build on them. A generation has the records of a store's backup, an [`About`] in JSON, and
+//! the length of that.
+
+mod splitter;
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail};
+use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
+use wattle_contracts::id::{CellName, ComponentId, Digest};
+use wattle_contracts::record::StoreInstance;
+use wattle_node_api::OfficeCopy;
+use wattle_node_local::data_dir::{DataDir, make_private_folder};
+use wattle_node_local::store_report::StoreSize;
+use wattle_node_storage::state::Reserve;
+
+pub(crate) use self::splitter::{MAX_PIECE, Splitter};
+use crate::data_access::Section;
+
+/// The start of a copy's name within its app.
+const PREFIX: &str = "office-copy-";
+
+/// The number of generations that are kept besides the base of the newest.
+const KEPT_GENERATIONS: usize = 3;
+
+/// Maximum size of an [`About`], in bytes.
+const MAX_ABOUT: u64 = 64 << 10;
+
+/// The start of the names of drafts and extracted databases, which a node's backup omits.
+const TEMPORARY: &str = ".tmp";
+
+/// The folder of all copies.
+#[derive(Clone)]
+pub(crate) struct OfficeCopies(PathBuf);
+
+/// The description of a generation.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct About {
+    pub(crate) instance: StoreInstance,
+    pub(crate) cell: CellName,
+    pub(crate) contract: String,
+    /// By the site's clock, in milliseconds since the Unix epoch.
+    pub(crate) taken_ms: u64,
+    pub(crate) entries: u64,
+    /// The digest of its records, by [`Splitter`].
+    pub(crate) id: Digest,
+}
+
+/// An open generation.
+#[derive(Clone)]
+pub(crate) struct Generation {
+    pub(crate) about: About,
+    pub(crate) records: Section,
+    folder: PathBuf,
+    number: u64,
+}
+
+/// A generation that is being written. Dropping it deletes it.
+pub(crate) struct Draft {
+    folder: PathBuf,
+    file: NamedTempFile,
+    splitter: Splitter,
+    reserve: Reserve,
+}
+
+/// The numbers of the files in `folder`, highest first.
+pub(crate) fn generations(folder: &Path) -> Vec<u64> {
+    let mut all: Vec<u64> = names_in(folder).filter_map(|name| name.parse().ok()).collect();
+    all.sort_by(|first, second| second.cmp(first));
+    all
+}
+
+pub(crate) fn generation_path(folder: &Path, number: u64) -> PathBuf {
+    folder.join(number.to_string())
+}
+
+fn names_in(folder: &Path) -> impl Iterator<Item = String> + use<> {
+    fs::read_dir(folder)
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+}
+
+impl OfficeCopies {
+    pub(crate) fn of(data_dir: &DataDir) -> Self {
+        Self(data_dir.bundles().join("store-copies"))
+    }
+
+    /// The name of the copy of `instance` from `cell`.
+    pub(crate) fn name_of(instance: &StoreInstance, cell: &CellName) -> Result<ComponentId> {
+        let site = instance.site.as_ref().map(ToString::to_string).unwrap_or_default();
+        let digest = Digest::of(format!("{} {cell} {site}", instance.store).as_bytes()).hex();
+        let name = format!("{PREFIX}{}", digest.get(..24).unwrap_or_default());
+        Ok(ComponentId::new(instance.store.app.clone(), name.parse()?))
+    }
+
+    /// Each copy with its current generation.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (ComponentId, Generation)> {
+        let names = names_in(&self.0).flat_map(|app| {
+            names_in(&self.0.join(&app))
+                .filter_map(move |name| format!("{app}/{name}").parse::<ComponentId>().ok())
+        });
+        names.filter_map(|name| self.current(&name).map(|current| (name, current)))
+    }
+
+    /// The current generation of the copy `name`; `None` for any other name.
+    pub(crate) fn current(&self, name: &ComponentId) -> Option<Generation> {
+        self.kept(name).into_iter().next()
+    }
+
+    /// The readable generations of the copy `name`, newest first.
+    pub(crate) fn kept(&self, name: &ComponentId) -> Vec<Generation> {
+        if !name.name.as_str().starts_with(PREFIX) {
+            return Vec::new();
+        }
+        let folder = self.folder(name);
+        generations(&folder)
+            .into_iter()
+            .filter_map(|number| Generation::open(&folder, number).ok())
+            .collect()
+    }
+
+    /// Begins a generation, and deletes what a crash or a query has left.
+    pub(crate) fn draft(&self, name: &ComponentId) -> Result<Draft> {
+        let folder = self.folder(name);
+        make_private_folder(&folder)?;
+        for name in names_in(&folder).filter(|name| name.starts_with(TEMPORARY)) {
+            _ = fs::remove_file(folder.join(name));
+        }
+        let (file, reserve) =
+            (NamedTempFile::with_prefix_in(TEMPORARY, &folder)?, Reserve::of(&folder));
+        Ok(Draft { folder, file, splitter: Splitter::new(), reserve })
+    }
+
+    pub(crate) fn remove(&self, name: &ComponentId) -> io::Result<()> {
+        fs::remove_dir_all(self.folder(name))
+    }
+
+    fn folder(&self, name: &ComponentId) -> PathBuf {
+        self.0.join(name.app.as_str()).join(name.name.as_str())
+    }
+}
+
+impl Generation {
+    fn open(folder: &Path, number: u64) -> Result<Self> {
+        let file = Section::of(File::open(generation_path(folder, number))?)?;
+        let (end, mut length) = (file.size().saturating_sub(8), [0; 8]);
+        file.range(end, 8)?.read_exact(&mut length)?;
+        let length = u64::from_le_bytes(length).min(MAX_ABOUT);
+        let (size, mut about) = (end.saturating_sub(length), Vec::new());
+        file.range(size, length)?.read_to_end(&mut about)?;
+        let (about, records) = (serde_json::from_slice(&about)?, file.range(0, size)?);
+        Ok(Self { about, records, folder: folder.to_owned(), number })
+    }
+
+    /// Its description for operators. `name` is that of its copy.
+    pub(crate) fn describe(&self, name: ComponentId) -> OfficeCopy {
+        let About { instance, cell, taken_ms, entries, .. } = self.about.clone();
+        OfficeCopy {
+            name,
+            instance,
+            cell,
+            taken_ms,
+            size: StoreSize { entries, bytes: self.records.size() },
+        }
+    }
+
+    /// Reads all records, and sets the generation aside if they are damaged.
+    pub(crate) fn verify(&self) -> Result<()> {
+        let (mut rest, mut splitter) = (self.records.clone(), Splitter::new());
+        while let Some(bytes) = rest.next_part()? {
+            splitter.push(&bytes, &mut |_, _| Ok(()))?;
+        }
+        if splitter.finish(&mut |_, _| Ok(()))? != self.about.id {
+            fs::rename(generation_path(&self.folder, self.number), self.folder.join("damaged"))?;
+            bail!(
+                "the copy of {} is damaged, and was set aside: an earlier one is used if there is one, and the next \
+                 round trip of bundles replaces it",
+                self.about.instance
+            );
+        }
+        Ok(())
+    }
+
+    /// A file with the `bytes` of the database `name`, which is kept until the next generation arrives.
+    pub(crate) fn extract(&self, name: &str, mut bytes: Section) -> Result<PathBuf> {
+        let digest = Digest::of(format!("{} {name}", self.about.id).as_bytes());
+        let path = self.folder.join(format!("{TEMPORARY}-{}", digest.hex()));
+        if !path.exists() {
+            self.verify()?;
+            Reserve::of(&self.folder)
+                .check(bytes.size())
+                .context("there is no room to open the copy")?;
+            let mut file = NamedTempFile::with_prefix_in(TEMPORARY, &self.folder)?;
+            while let Some(part) = bytes.next_part()? {
+                file.write_all(&part)?;
+            }
+            file.as_file().sync_all()?;
+            file.persist(&path)?;
+        }
+        Ok(path)
+    }
+}
+
+impl Draft {
+    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        self.reserve.check(bytes.len() as u64).context("there is no room for the copy")?;
+        self.file.write_all(bytes)?;
+        self.splitter.push(bytes, &mut |_, _| Ok(()))
+    }
+
+    /// Makes it the current generation in one step, and deletes those that no bundle can build on any more. Returns false,
+    /// and changes nothing, if its records don't have the id in `about`.
+    pub(crate) fn commit(self, about: &About, base: Option<&Generation>) -> Result<bool> {
+        let Self { folder, mut file, splitter, .. } = self;
+        if splitter.finish(&mut |_, _| Ok(()))? != about.id {
+            return Ok(false);
+        }
+        let (about, earlier) = (serde_json::to_vec(about)?, generations(&folder));
+        file.write_all(&about)?;
+        file.write_all(&(about.len() as u64).to_le_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(generation_path(&folder, earlier.first().map_or(0, |last| last + 1)))?;
+        // The folders of the first generation are new, too.
+        for folder in folder.ancestors().take(if earlier.is_empty() { 4 } else { 1 }) {
+            File::open(folder)?.sync_all()?;
+        }
+        let base = base.map(|base| base.number);
+        for (rank, number) in (1..).zip(earlier) {
+            if Some(number) < base || (rank >= KEPT_GENERATIONS && Some(number) != base) {
+                _ = fs::remove_file(generation_path(&folder, number));
+            }
+        }
+        Ok(true)
+    }
+}
