@@ -81,6 +81,9 @@ pub struct Lacking<'a> {
     pub record: &'a Record,
     /// Whether it is a superseded write.
     pub is_lost: bool,
+    /// Whether the peer's inventory has it. The office repeats the site's declaration all the same: a site that was
+    /// restored to a time before it could neither take a bundle nor pack one.
+    pub is_repeated: bool,
     /// The files that the peer needs for it, and lacks.
     pub files: Vec<Digest>,
 }
@@ -94,13 +97,16 @@ impl<'a> Lacking<'a> {
         lost: impl Iterator<Item = &'a Record>,
     ) -> Vec<Self> {
         let all = current.map(|record| (record, false)).chain(lost.map(|record| (record, true)));
-        let is_lacking = |record: &Record| {
-            route.carries(record) && tag_of(record).is_some_and(|tag| !theirs.contains(&tag))
-        };
-        let lacking = all.filter(|(record, _)| is_lacking(record)).map(|(record, is_lost)| {
+        let declaration = (!route.is_at_site).then(|| OfflineSite::key(&route.site));
+        let lacking = all.filter(|(record, _)| route.carries(record));
+        let lacking = lacking.filter_map(|(record, is_lost)| {
+            let is_repeated = theirs.contains(&tag_of(record)?);
+            if is_repeated && (is_lost || declaration.as_ref() != Some(&record.key)) {
+                return None;
+            }
             let mut files = if is_lost { Vec::new() } else { files_of(route, record) };
             files.retain(|file| !theirs.contains(&Tag::of(file)));
-            Self { record, is_lost, files }
+            Some(Self { record, is_lost, is_repeated, files })
         });
         let mut lacking: Vec<Self> = lacking.collect();
         lacking.sort_by_key(|one| (one.is_lost, !one.is_essential(), !one.files.is_empty()));

@@ -165,7 +165,7 @@ impl Packer<'_> {
         );
         let mut reserved =
             self.writer.reserve(RECORD_SECTION_BYTES).ok_or(BundleError::TooSmall)?;
-        let (mut batches, mut filled, mut waiting) = (Vec::<RecordBatch>::new(), usize::MAX, 0);
+        let (mut batches, mut filled, mut waiting) = (Vec::<(u32, RecordBatch)>::new(), usize::MAX, 0);
         for one in lacking {
             let size = wire::encode(one.record)?.len();
             let room = self.writer.reserve(size);
@@ -181,19 +181,17 @@ impl Packer<'_> {
                 continue;
             }
             if filled >= RECORD_FRAME_BYTES {
-                batches.push(RecordBatch::default());
+                batches.push((0, RecordBatch::default()));
                 filled = 0;
             }
-            let Some(batch) = batches.last_mut() else { continue };
+            let Some((items, batch)) = batches.last_mut() else { continue };
+            *items += u32::from(!one.is_repeated);
             if one.is_lost { &mut batch.lost } else { &mut batch.current }.push(one.record.clone());
             (reserved, filled) = (reserved + room.unwrap_or(0), filled + size);
         }
         self.report.left_out.extend((waiting > 0).then(|| CargoKind::RECORDS.count(waiting)));
         self.writer.release(reserved);
-        let frame = |batch: RecordBatch| {
-            let items = u32::try_from(batch.iter().count()).unwrap_or(u32::MAX);
-            wire::encode(&batch).map(|bytes| (items, bytes))
-        };
+        let frame = |(items, batch)| wire::encode(&batch).map(|bytes| (items, bytes));
         let frames = batches.into_iter().map(frame).collect::<Result<Vec<_>, _>>()?;
         if !self.section(CargoKind::RECORDS, String::new(), encoding, frames)? {
             return Err(BundleError::TooSmall);
