@@ -59,7 +59,8 @@ impl Records {
         let is_future = |at: &Hlc| clock::check(wall, *at).is_err();
         let is_alone =
             self.peers.is_empty() && self.remote_peers.is_empty() && self.leaves.peers.is_empty();
-        if !is_future(&self.corrections.latest_uncovered) || (is_alone && !self.is_offline()) {
+        if !is_future(&self.corrections.latest_uncovered) || (is_alone && !self.exchanges_bundles())
+        {
             self.corrections.due = None;
             return None;
         }

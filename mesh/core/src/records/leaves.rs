@@ -160,9 +160,10 @@ impl Records {
         set_mark(open, is_leaf.then_some(&self.leaves.cell));
     }
 
-    /// Whether this node's cell is an offline site, whose records leave it in bundles.
-    pub(super) fn is_offline(&self) -> bool {
-        self.set.get(&OfflineSite::key(&self.leaves.cell)).is_some_and(|one| !one.is_tombstone())
+    /// Whether this node's cell is an offline site or serves one, so that its records leave it in bundles.
+    pub(super) fn exchanges_bundles(&self) -> bool {
+        let mut sites = self.set.iter().filter_map(|record| OfflineSite::of(record));
+        sites.any(|(site, declared)| [site, declared.via].contains(&self.leaves.cell))
     }
 
     fn own_role(&self) -> Option<CellRole> {

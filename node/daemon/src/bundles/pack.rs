@@ -165,7 +165,8 @@ impl Packer<'_> {
         );
         let mut reserved =
             self.writer.reserve(RECORD_SECTION_BYTES).ok_or(BundleError::TooSmall)?;
-        let (mut batches, mut filled, mut waiting) = (Vec::<(u32, RecordBatch)>::new(), usize::MAX, 0);
+        let (mut batches, mut filled, mut waiting) =
+            (Vec::<(u32, RecordBatch)>::new(), usize::MAX, 0);
         for one in lacking {
             let size = wire::encode(one.record)?.len();
             let room = self.writer.reserve(size);

@@ -70,7 +70,10 @@ impl Bundles {
                     records.iter(),
                     records.all_lost(),
                 );
-                lacking.iter().filter(|one| !one.is_repeated && !one.record.is_node_report()).count() as u64
+                lacking
+                    .iter()
+                    .filter(|one| !one.is_repeated && !one.record.is_node_report())
+                    .count() as u64
             });
             (revision, OfflineSiteInfo { is_known: true, last, waiting_records, ..unknown(&route) })
         };
