@@ -1,15 +1,20 @@
 //! This node's audit log: a hash chain of admissions, refusals, changes and runs.
 //!
 //! One thread writes; the tasks that report events never wait for it. Other nodes witness the log's head, so that
-//! truncation is detected (`witness`).
+//! truncation is detected (`witness`). The office of an offline site keeps copies of its logs instead (`copy`).
 
+mod copy;
+mod excerpt;
 mod files;
 mod keep;
 mod read;
+mod segment;
 mod throttle;
 mod witness;
 mod writer;
 
+pub use copy::{AuditArrival, AuditCopy};
+pub use excerpt::Excerpt;
 pub use files::Folder;
 pub use read::{AuditLine, AuditReport, cross_check};
 pub use witness::witness;
@@ -38,6 +43,7 @@ const QUEUE: usize = 4096;
 #[derive(Debug)]
 pub struct Audit {
     queue: SyncSender<WriterCommand>,
+    limit: u64,
     lost: Arc<AtomicU64>,
     head: watch::Receiver<Head>,
     /// The heads of other nodes' logs when this node last ran.
@@ -49,6 +55,8 @@ pub struct Audit {
 #[derive(Debug)]
 enum WriterCommand {
     Happened(AuditEvent),
+    /// Flush and sign, then drop the sender.
+    Sync(SyncSender<()>),
     /// Flush, sign and exit.
     End,
 }
@@ -75,7 +83,7 @@ impl Audit {
             .spawn(move || writer.run(&told))
             .context("can't start the thread that writes the audit log")?;
         let (witnessed, thread) = (opened.witnessed, Mutex::new(Some(thread)));
-        Ok(Arc::new(Self { queue, lost, head, witnessed, thread }))
+        Ok(Arc::new(Self { queue, limit, lost, head, witnessed, thread }))
     }
 
     /// Records an event. Never blocks.
@@ -86,6 +94,19 @@ impl Audit {
                 self.lost.fetch_add(1, Ordering::Relaxed);
             }
         }
+    }
+
+    /// Blocks until the writer has tried to sync and sign all earlier events.
+    pub fn sync(&self) {
+        let (sender, done) = sync_channel(0);
+        if self.queue.send(WriterCommand::Sync(sender)).is_ok() {
+            _ = done.recv();
+        }
+    }
+
+    /// The size limit of the log, in bytes.
+    pub fn limit(&self) -> u64 {
+        self.limit
     }
 
     /// Watches the head of the log.

@@ -16,6 +16,8 @@ use wattle_node_local::data_dir;
 #[derive(Debug, Clone)]
 pub struct Folder {
     path: PathBuf,
+    /// Whether it holds a copy from another node.
+    pub(super) is_copy: bool,
 }
 
 /// The head of a log, signed by its node.
@@ -42,7 +44,16 @@ impl SignedHead {
 impl Folder {
     /// Refers to the audit folder at `path`, without accessing the disk.
     pub fn new(path: PathBuf) -> Self {
-        Self { path }
+        Self { path, is_copy: false }
+    }
+
+    pub(super) fn of_copy(path: PathBuf) -> Self {
+        Self { path, is_copy: true }
+    }
+
+    /// The file that begins with the entry `first`.
+    pub(super) fn file(&self, first: u64) -> PathBuf {
+        self.path.join(format!("{first:020}.log"))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -76,7 +87,7 @@ impl Folder {
 
     /// Begins a file whose first entry is the one after `header.after`.
     pub(super) fn begin(&self, header: &Header) -> Result<(File, u64)> {
-        let path = self.path.join(format!("{:020}.log", header.after.number.saturating_add(1)));
+        let path = self.file(header.after.number.saturating_add(1));
         let text = format!("{header}\n");
         if path.exists() {
             // An existing file of this name is unreadable, or it would have been continued.

@@ -16,7 +16,7 @@ use wattle_node_local::data_dir;
 use super::files::{Folder, SignedHead};
 
 /// File size above which a new file is started.
-const MAX_FILE_BYTES: u64 = 4 << 20;
+pub(super) const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// The log, open at its end.
 pub(super) struct Keep {

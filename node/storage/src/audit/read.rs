@@ -11,6 +11,7 @@ use wattle_contracts::audit::{
 };
 use wattle_contracts::id::{Digest, NodeId};
 
+use super::copy::set_aside_places;
 use super::files::Folder;
 
 /// Maximum number of listed problems per log. Further ones are only counted.
@@ -56,13 +57,26 @@ impl AuditReport {
     ) -> Result<Self> {
         // Read before the entries, since the log may grow meanwhile.
         let signed = folder.signed();
-        let mut report = Self::of_files(&folder.files()?, each)
+        let mut report = Self::read_all(&folder.files()?, each)
             .with_context(|| format!("there is no audit log in {}", folder.path().display()))?;
+        if folder.is_copy {
+            for earlier in set_aside_places(folder).filter(|place| place.exists()) {
+                report.problem(format!(
+                    "the log was rewritten, or its node was restored: it contradicts the earlier copy in {}; \
+                     move that folder away once you know why",
+                    earlier.display()
+                ));
+            }
+        } else {
+            report.check_beginning();
+        }
         match signed {
             Ok(Some(signed)) if signed.node == report.node => match signed.genuine() {
                 Some(said) => report.check_signed(said),
                 None => report.problem("the node's signature of the log is invalid".into()),
             },
+            // A bundle's size limit may have cut the signature off.
+            Ok(None) if folder.is_copy => {}
             Ok(_) => report.problem("the node's signed head of the log is missing".into()),
             Err(error) => report.problem(format!("{error:#}")),
         }
@@ -71,6 +85,15 @@ impl AuditReport {
 
     /// Reads the log that is in `files`, in this order, and hands each entry to `each`.
     pub fn of_files(
+        files: &[PathBuf],
+        each: impl FnMut(AuditLine<'_>) -> Result<()>,
+    ) -> Result<Self> {
+        let mut report = Self::read_all(files, each)?;
+        report.check_beginning();
+        Ok(report)
+    }
+
+    fn read_all(
         files: &[PathBuf],
         mut each: impl FnMut(AuditLine<'_>) -> Result<()>,
     ) -> Result<Self> {
@@ -81,7 +104,6 @@ impl AuditReport {
         }
         let (mut report, chain) = reading.context("the log is empty")?;
         report.last = chain.head();
-        report.check_beginning();
         Ok(report)
     }
 

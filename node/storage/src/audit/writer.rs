@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
@@ -42,6 +42,8 @@ pub(super) struct Writer {
     /// The time and entry number of the last checkpoint.
     signed: (Instant, u64),
     complained: Option<Instant>,
+    /// The caller that waits for the next sync.
+    waiting: Option<SyncSender<()>>,
 }
 
 impl Writer {
@@ -64,6 +66,7 @@ impl Writer {
             unsynced: None,
             signed,
             complained: None,
+            waiting: None,
         }
     }
 
@@ -90,10 +93,11 @@ impl Writer {
                         batch.push(event);
                     }
                 }
+                Ok(WriterCommand::Sync(caller)) => self.waiting = Some(caller),
                 Ok(WriterCommand::End) | Err(RecvTimeoutError::Disconnected) => ends = true,
                 Err(RecvTimeoutError::Timeout) => {}
             }
-            if ends || batch.len() >= MAX_BATCH {
+            if ends || self.waiting.is_some() || batch.len() >= MAX_BATCH {
                 break;
             }
             match told.try_recv() {
@@ -145,7 +149,9 @@ impl Writer {
                 Err(error) => self.complain(&error),
             }
         }
-        if self.unsynced.is_some_and(|since| ends || since.elapsed() >= SYNC_INTERVAL) {
+        let waiting = self.waiting.take();
+        let is_urgent = ends || waiting.is_some();
+        if self.unsynced.is_some_and(|since| is_urgent || since.elapsed() >= SYNC_INTERVAL) {
             match self.keep.sync() {
                 Ok(()) => self.unsynced = None,
                 Err(error) => self.complain(&error),
