@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use wattle_contracts::audit::{Entry, Header};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_node_local::data_dir::DataDir;
-use wattle_node_storage::audit::{AuditLine, AuditReport, Folder, cross_check};
+use wattle_node_storage::audit::{AuditCopy, AuditLine, AuditReport, Folder, cross_check};
 
 use super::output::{print, print_json, rfc3339};
 
@@ -37,18 +37,44 @@ struct Data {
     /// The node's data folder.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
+    /// Use the copies that bundles have brought from this offline site, instead of this node's own log.
+    #[arg(long, value_name = "NAME")]
+    cell: Option<CellName>,
+    /// With --cell, only the log of the node with this id, or short id.
+    #[arg(long, value_name = "ID", requires = "cell")]
+    of: Option<String>,
 }
 
 impl Data {
-    fn folder(&self) -> Folder {
-        Folder::new(DataDir::audit_of(&self.data))
+    /// The selected logs, at least one. A copy comes with its node.
+    fn logs(&self) -> Result<Vec<(Option<NodeId>, Folder)>> {
+        let Some(cell) = &self.cell else {
+            return Ok(vec![(None, Folder::new(DataDir::audit_of(&self.data)))]);
+        };
+        let site = DataDir::audit_copies_of(&self.data, cell);
+        let all = AuditCopy::nodes_in(&site)?;
+        ensure!(
+            !all.is_empty(),
+            "{} has no audit log of {cell}: the node of the office that took the site's first bundle keeps them",
+            self.data.display()
+        );
+        let is_selected = |node: &&NodeId| {
+            self.of.as_ref().is_none_or(|of| node.to_string().ends_with(of))
+        };
+        let logs: Vec<_> = all.iter().filter(is_selected).map(|node| (Some(*node), AuditCopy::folder(&site, *node))).collect();
+        ensure!(!logs.is_empty(), "--of names none of the logs of {cell}: {}", listed(all.into_iter()));
+        Ok(logs)
     }
+}
+
+fn listed(nodes: impl Iterator<Item = NodeId>) -> String {
+    nodes.map(|node| node.short()).collect::<Vec<_>>().join(", ")
 }
 
 #[derive(Args)]
 pub(super) struct Verify {
     /// Exported logs. Default: the log in the data folder.
-    #[arg(value_name = "FILE")]
+    #[arg(value_name = "FILE", conflicts_with = "cell")]
     files: Vec<PathBuf>,
     #[command(flatten)]
     data: Data,
@@ -120,7 +146,9 @@ impl Verify {
         let keep = |_: AuditLine<'_>| Ok(());
         let mut reports = Vec::new();
         if self.files.is_empty() {
-            reports.push(AuditReport::of_folder(&self.data.folder(), keep)?)
+            for (_, folder) in self.data.logs()? {
+                reports.push(AuditReport::of_folder(&folder, keep)?);
+            }
         } else {
             for file in &self.files {
                 reports.push(AuditReport::of_files(std::slice::from_ref(file), keep)?);
@@ -175,9 +203,12 @@ pub(super) fn last_entries(
     count: usize,
     wants: impl Fn(&str, &Entry) -> bool,
 ) -> Result<(VecDeque<Entry>, bool)> {
+    last_in(&Folder::new(DataDir::audit_of(data)), count, wants)
+}
+
+fn last_in(folder: &Folder, count: usize, wants: impl Fn(&str, &Entry) -> bool) -> Result<(VecDeque<Entry>, bool)> {
     let mut last = VecDeque::new();
-    let folder = Folder::new(DataDir::audit_of(data));
-    let report = AuditReport::of_folder(&folder, |AuditLine { line, entry, .. }| {
+    let report = AuditReport::of_folder(folder, |AuditLine { line, entry, .. }| {
         if let Some(entry) = entry.filter(|entry| wants(line, entry)) {
             last.push_back(entry.clone());
             if last.len() > count {
@@ -189,18 +220,36 @@ pub(super) fn last_entries(
     Ok((last, report.is_good()))
 }
 
+/// An entry, and the node of its log if that is a copy.
+#[derive(Serialize)]
+struct LogEntry {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    log: Option<NodeId>,
+    #[serde(flatten)]
+    entry: Entry,
+}
+
 impl Query {
     fn run(self) -> Result<ExitCode> {
         let wants = |line: &str, entry: &Entry| self.wants(line, entry);
-        let (last, is_whole) = last_entries(&self.data.data, self.last, wants)?;
-        for entry in &last {
+        let (logs, mut last, mut is_whole) = (self.data.logs()?, Vec::new(), true);
+        for (log, folder) in &logs {
+            let (entries, is_good) = last_in(folder, self.last, wants)?;
+            last.extend(entries.into_iter().map(|entry| LogEntry { log: *log, entry }));
+            is_whole &= is_good;
+        }
+        if logs.len() > 1 {
+            last.sort_by_key(|one| one.entry.at);
+        }
+        for one @ LogEntry { log, entry } in last.iter().skip(last.len().saturating_sub(self.last)) {
             let line = if self.json {
-                serde_json::to_string(entry)?
+                serde_json::to_string(one)?
             } else {
                 let details = entry.event.iter().filter(|(name, _)| *name != "what");
                 let details: Vec<String> = details.map(|(k, v)| format!("{k}={v}")).collect();
                 let (at, what) = (rfc3339(entry.at), entry.what());
-                format!("{:>7}  {at}  {what:18} {}", entry.n, details.join(" "))
+                let log = log.map(|node| node.short() + " ").unwrap_or_default();
+                format!("{log}{:>7}  {at}  {what:18} {}", entry.n, details.join(" "))
             };
             print(&(line + "\n"))?;
         }
@@ -221,7 +270,10 @@ impl Query {
 
 impl Export {
     fn run(self) -> Result<ExitCode> {
-        let folder = self.data.folder();
+        let logs = self.data.logs()?;
+        let [(_, folder)] = logs.as_slice() else {
+            bail!("an export has one log: choose it with --of: {}", listed(logs.iter().filter_map(|(node, _)| *node)));
+        };
         // A damaged log is exported too: it is evidence.
         let mut out: Box<dyn Write> = match &self.out {
             Some(path) => {
@@ -231,9 +283,9 @@ impl Export {
             }
             None => Box::new(BufWriter::new(std::io::stdout().lock())),
         };
-        let node = AuditReport::of_folder(&folder, |_| Ok(()))?.node;
+        let node = AuditReport::of_folder(folder, |_| Ok(()))?.node;
         let mut begun = false;
-        let report = AuditReport::of_folder(&folder, |AuditLine { line, entry, before }| {
+        let report = AuditReport::of_folder(folder, |AuditLine { line, entry, before }| {
             let is_older = |entry: &Entry| self.since.is_some_and(|since| entry.at < since);
             if !begun && entry.is_some_and(is_older) {
                 return Ok(());

@@ -3,6 +3,7 @@
 mod follow;
 mod merge;
 mod nodes;
+mod offline;
 
 use std::collections::BTreeSet;
 
@@ -12,13 +13,16 @@ use futures::StreamExt as _;
 use serde::Serialize;
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_node_api::{AppsReply, Client, LogLine, Names, NodesReply};
+use wattle_node_local::timestamp;
 
 pub(super) use self::follow::follow_app;
 use self::nodes::{LogReader, site_of};
 use super::NodeArgs;
-use super::output::{print, shown};
+use super::output::{print, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
 use super::site::{SiteArgs, listed};
+
+const DAY_MILLIS: u64 = 86_400_000;
 
 #[derive(Args)]
 #[command(
@@ -107,7 +111,7 @@ impl LogsVerb {
     async fn show_all(&self, reader: LogReader, nodes: &NodesReply) -> Result<bool> {
         let names = nodes.names();
         // At least one line, which gives each node's position.
-        let last = reader.last_lines(nodes, self.lines.max(1)).await?;
+        let last = reader.last_lines_with_offline(nodes, self.lines.max(1)).await?;
         name_unanswered("log lines", &last.failed, &names);
         let any = !last.lines.is_empty();
         for line in last.lines.iter().skip(last.lines.len().saturating_sub(self.lines)) {
@@ -141,9 +145,12 @@ pub(super) async fn last_lines(
     Ok(lines.map(|line| in_place(line, &names)).collect())
 }
 
-/// A line with its time and node.
+/// A line with its time and node, and with its date unless it is of the last 24 hours.
 fn in_place(NodeLine { node, line }: &NodeLine, names: &Names) -> String {
-    let (at, node, width) = (clock(line.at), names.short(*node), names.width());
+    let (mut at, node, width) = (clock(line.at), names.short(*node), names.width());
+    if timestamp::now().0.abs_diff(line.at) >= DAY_MILLIS {
+        at.insert_str(0, rfc3339(line.at).split_inclusive('T').next().unwrap_or_default());
+    }
     format!("{at} {node:width$} {}", text(line))
 }
 

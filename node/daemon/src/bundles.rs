@@ -2,7 +2,11 @@
 //!
 //! Records and signed files are handled here. Every other kind of data implements [`Cargo`].
 
+mod audit;
 mod cargo;
+mod journal;
+mod logs;
+mod secrets;
 mod cell;
 mod certificates;
 mod contents;
@@ -31,7 +35,10 @@ use wattle_mesh_core::bundles::Route;
 use wattle_mesh_net::Mesh;
 use wattle_node_storage::audit::Audit;
 
+pub(crate) use self::audit::AuditCargo;
 pub(crate) use self::cargo::Cargo;
+pub(crate) use self::logs::{LogCargo, LogCopies};
+pub(crate) use self::secrets::SecretCargo;
 pub use self::contents::frame_as_json;
 pub(crate) use self::each_side::EachSideCargo;
 pub(crate) use self::error::BundleError;

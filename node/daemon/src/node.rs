@@ -29,7 +29,7 @@ use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
 use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
-use crate::bundles::{Bundles, Cargo, EachSideCargo, Files, MessageCargo, StoreCopyCargo};
+use crate::bundles::{AuditCargo, LogCargo, LogCopies, SecretCargo, Bundles, Cargo, EachSideCargo, Files, MessageCargo, StoreCopyCargo};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
 use crate::data_access::{DataAccess, Uploads};
 use crate::deploy::Deployer;
@@ -46,7 +46,7 @@ use crate::questions::QuestionService;
 use crate::refresh::{StateRefresher, follow_records};
 use crate::replicas::{self, ReplicaHost};
 use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
-use crate::secrets::{SecretService, Secrets, fetch_site_secrets};
+use crate::secrets::{CarriedKeys, SecretService, Secrets, fetch_site_secrets};
 use crate::snapshot::SnapshotSources;
 use crate::state::NodeState;
 use crate::stores::{StoreAdmin, check_stores, elect_homes, recover_moves, sweep_stores};
@@ -80,6 +80,7 @@ pub(crate) struct Node {
     /// Notified when an operator asks the node to stop.
     pub(crate) leave: Arc<Notify>,
     pub(crate) executor: Arc<CallExecutor>,
+    log_cargo: Arc<LogCargo>,
     peers: Arc<PeerClient>,
     processes: Arc<Processes>,
     known_damage: Arc<KnownDamage>,
@@ -184,8 +185,9 @@ impl Node {
         ));
         let peers = Arc::new(PeerClient::new(state.clone(), tracer.clone()));
         let (keys, values) = (Secrets::new(keys), Arc::new(NodeValues::new(values)));
+        let carried = CarriedKeys::open(data_dir.bundles().join("secrets"));
         let secrets =
-            Arc::new(SecretService::new(state.clone(), peers.clone(), keys, values, audit.clone()));
+            Arc::new(SecretService::new(state.clone(), peers.clone(), keys, carried, values, audit.clone()));
         let files = ProviderFiles::new(data_dir.providers());
         let replica_data = (ReplicaLogs::new(database.clone()), keyvalue.clone(), files);
         let store_replicas =
@@ -248,6 +250,7 @@ impl Node {
             copies: OfficeCopies::of(data_dir),
             remote_operators,
         };
+        let log_copies = LogCopies(data_dir.bundles().join("logs"));
         let questions = Arc::new(QuestionService::new(
             state.clone(),
             authorizer.clone(),
@@ -257,10 +260,13 @@ impl Node {
             outbox.clone(),
             running.clone(),
             logs.clone(),
+            log_copies.clone(),
         ));
+        let spool = data_dir.bundles().join("spool");
+        let log_cargo = Arc::new(LogCargo::new(state.clone(), logs.clone(), spool, log_copies));
         // In the order of their importance.
         let cargo: Vec<Arc<dyn Cargo>> = vec![
-            // secrets
+            Arc::new(SecretCargo { state: state.clone(), refresher: refresher.clone(), secrets: secrets.clone() }),
             Arc::new(MessageCargo::new(state.clone())),
             Arc::new(EachSideCargo {
                 state: state.clone(),
@@ -268,8 +274,8 @@ impl Node {
                 folder: data_dir.bundles(),
             }),
             Arc::new(StoreCopyCargo { state: state.clone(), data, folder: data_dir.bundles() }),
-            // audit
-            // logs
+            Arc::new(AuditCargo::new(state.clone(), audit.clone(), data_dir.clone())),
+            log_cargo.clone(),
         ];
         let files = Files {
             loader: loader.clone(),
@@ -351,6 +357,7 @@ impl Node {
             database: database.clone(),
             leave: Arc::default(),
             executor,
+            log_cargo,
             peers,
             processes,
             known_damage,
@@ -428,6 +435,7 @@ impl Node {
         tasks.spawn(prefetch::run(prefetcher, mesh.clone(), stop.clone()));
         let (secrets, refresher) = (self.secrets.clone(), self.refresher.clone());
         tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
+        tasks.spawn(self.log_cargo.clone().spool(stop.clone()));
         tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(replicas::run(self.providers.replicas().clone(), mesh.clone(), stop.clone()));

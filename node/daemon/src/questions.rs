@@ -21,7 +21,7 @@ use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, ComponentCalls, KEY_VALUE_QUESTION, LogQuery,
-    MAX_ARGUMENTS, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OUTBOX_CHANGE_QUESTION,
+    MAX_ARGUMENTS, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION,
     OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS, RESTORE_STORE_QUESTION, SQL_QUESTION,
     TAKE_OVER_QUESTION,
 };
@@ -29,6 +29,7 @@ use wattle_node_providers::keyvalue::in_parts;
 use wattle_runtime::CallContext;
 
 use crate::apps::{Running, call_stats};
+use crate::bundles::LogCopies;
 use crate::calls::CallAuthorizer;
 use crate::data_access::DataAccess;
 use crate::outbox::OutboxAdmin;
@@ -67,6 +68,7 @@ pub(crate) struct QuestionService {
     outbox: OutboxAdmin,
     running: Arc<Running>,
     logs: Arc<Logs>,
+    log_copies: LogCopies,
 }
 
 impl QuestionService {
@@ -80,14 +82,16 @@ impl QuestionService {
         outbox: OutboxAdmin,
         running: Arc<Running>,
         logs: Arc<Logs>,
+        log_copies: LogCopies,
     ) -> Self {
-        Self { state, authorizer, peers, stores, data, outbox, running, logs }
+        Self { state, authorizer, peers, stores, data, outbox, running, logs, log_copies }
     }
 
     /// Answers a question about this node with lines of JSON. The caller has checked who asks.
     async fn answer(&self, question: &Question) -> Result<BodyStream, CallError> {
         match question.name.as_str() {
             "logs" => self.answer_logs(question),
+            OFFLINE_LOGS_QUESTION => self.log_copies.answer(self.state.mesh_started()?, question).await,
             "calls" => Ok(self.answer_calls(question)),
             "peer-calls" => Ok(self.answer_peer_calls()),
             "stores" => Ok(self.stores.answer_stores(question)),

@@ -9,48 +9,38 @@
 //!
 //! The secret of a per-site component is also sealed to a few nodes that all sites reach ([`sites`]).
 //!
+//! Across an air gap, bundles carry the re-sealed keys ([`carried`]).
+//!
 //! A secret that the app declares as a node value is read from the node, unless a secret that was put overrides it.
 
+mod carried;
 mod keys;
+mod reseal;
 mod sites;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
 use wattle_contracts::audit::AuditEvent;
-use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind, Source};
+use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, ConfigName, NodeId, NodeValueName};
 use wattle_contracts::record::{
     App, ConfigKey, ProviderKind, ProviderSpec, RecordBody, RecordKey, Secret, Version,
 };
 use wattle_contracts::secret::SecretError;
-use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot, Reply};
+use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot};
 use wattle_node_local::timestamp::rfc3339;
 use wattle_node_storage::audit::Audit;
-use wattle_runtime::CallContext;
 use zeroize::Zeroizing;
 
+pub(crate) use self::carried::CarriedKeys;
 pub(crate) use self::keys::Secrets;
 pub(crate) use self::sites::fetch_site_secrets;
 use crate::apps::{NodeValues, Notes};
-use crate::peers::{PeerClient, call_header, contract};
+use crate::peers::PeerClient;
 use crate::state::NodeState;
-
-/// The contract of re-seal requests.
-const RESEAL_CONTRACT: &str = "wattle:secrets/handover";
-
-/// Timeout of a re-seal request to one node.
-const SECRET_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Maximum number of nodes that are asked to re-seal a secret.
-const MAX_HOLDERS_ASKED: usize = 3;
 
 /// A secret that can't be read on this node.
 #[derive(Debug, thiserror::Error)]
@@ -61,13 +51,6 @@ pub(crate) enum SecretReadError {
     /// It can't be opened, fetched from another node, or read from this node's values.
     #[error("secret `{about}`: {why}")]
     Unavailable { about: ConfigKey, why: String },
-}
-
-/// A request to re-seal a secret.
-#[derive(Debug, Serialize, Deserialize)]
-struct ResealRequest {
-    about: ConfigKey,
-    version: Version,
 }
 
 /// A sealed secret among the records, and its version.
@@ -92,11 +75,28 @@ pub(crate) fn owner<'a>(
     versions.find_map(|app| Target::of(app, &id.name)).map_or_else(|| desired.target(id), Ok)
 }
 
+/// The [`owner`] of the secrets of `component`, unless it can't read any.
+pub(crate) fn reader<'a>(desired: &'a DesiredState, component: &ComponentId) -> Result<Target<'a>, CallError> {
+        let owner = owner(desired, component)?;
+        match owner {
+            Target::Component(_) => {}
+            Target::Provider(ProviderSpec { kind: ProviderKind::Backend(backend), .. })
+                if !backend.is_embedded() => {}
+            Target::Provider(_) => {
+                let message =
+                    format!("`{component}` is an embedded provider, which reads no secrets");
+                return Err(CallError::new(ErrorKind::NotLinked, message));
+            }
+        }
+Ok(owner)
+}
+
 /// Reads secrets for the components and providers of this node, and re-seals them for other nodes.
 pub(crate) struct SecretService {
     state: Arc<NodeState>,
     peers: Arc<PeerClient>,
     keys: Secrets,
+    carried: CarriedKeys,
     values: Arc<NodeValues>,
     audit: Arc<Audit>,
 }
@@ -106,15 +106,31 @@ impl SecretService {
         state: Arc<NodeState>,
         peers: Arc<PeerClient>,
         keys: Secrets,
+        carried: CarriedKeys,
         values: Arc<NodeValues>,
         audit: Arc<Audit>,
     ) -> Self {
-        Self { state, peers, keys, values, audit }
+        Self { state, peers, keys, carried, values, audit }
     }
 
     /// The values that this node has for components and providers.
     pub(crate) fn values(&self) -> &Arc<NodeValues> {
         &self.values
+    }
+
+    /// The keys that have come across an air gap.
+    pub(crate) fn carried(&self) -> &CarriedKeys {
+        &self.carried
+    }
+
+    /// Opens a secret with those keys.
+    pub(crate) fn open_carried(
+        &self,
+        about: &ConfigKey,
+        secret: &Secret,
+        version: Version,
+    ) -> Result<Zeroizing<Vec<u8>>, SecretError> {
+        self.keys.open(about, &self.carried.of(about, secret, version))
     }
 
     /// The current value of the secret `name` of `source`, or an error for the component.
@@ -128,7 +144,13 @@ impl SecretService {
         let records = self.state.mesh_started().map_err(SecretReadError::NotStarted)?.records();
         let outcome = match secret_in(&records, &about) {
             Some((secret, version)) => match self.keys.open(&about, secret) {
-                Err(SecretError::NotForUs) => self.ask_for_reseal(&about, secret, version).await,
+                Err(SecretError::NotForUs) => match self.ask_for_reseal(&about, secret, version).await {
+                    Err(why) if self.state.is_at_offline_site() => {
+                        let opened = self.await_carried(&about, secret, version).await;
+                        opened.ok_or_else(|| format!("{why}; a bundle from the office brings its key"))
+                    }
+                    other => other,
+                },
                 other => other.map_err(|error| error.to_string()),
             },
             None => match self.value_name(&about) {
@@ -179,114 +201,6 @@ impl SecretService {
         of_source.collect()
     }
 
-    /// Asks other nodes to re-seal a secret to this one, and opens it.
-    async fn ask_for_reseal(
-        &self,
-        about: &ConfigKey,
-        secret: &Secret,
-        version: Version,
-    ) -> Result<Zeroizing<Vec<u8>>, String> {
-        // Accept only the key to the record's ciphertext from another node, never a value.
-        let open = |resealed: &Secret| {
-            if resealed.sealed == secret.sealed {
-                self.keys.open(about, resealed).map_err(|error| error.to_string())
-            } else {
-                Err(SecretError::Damaged.to_string())
-            }
-        };
-        if let Some(resealed) = self.keys.resealed(about, version) {
-            return open(&resealed);
-        }
-        let mesh = self.state.mesh_started().map_err(|error| error.message)?;
-        if let Some(recorded) = sites::recorded(mesh, about, secret, version) {
-            let opened = open(&recorded)?;
-            self.keys.keep(about.clone(), version, recorded);
-            return Ok(opened);
-        }
-        let view = mesh.view();
-        let holders = view.others().filter(|node| node.is_reachable() && secret.is_for(node.id));
-        let mut holders: Vec<_> = holders.collect();
-        holders.sort_by_key(|node| (node.from_summary, !node.connected));
-        let holders: Vec<NodeId> = holders.into_iter().map(|node| node.id).collect();
-        let mut why =
-            "it is not sealed to this node, and no node that could re-seal it is reachable"
-                .to_string();
-        for holder in holders.into_iter().take(MAX_HOLDERS_ASKED) {
-            let asked = timeout(SECRET_REQUEST_TIMEOUT, self.ask_for(holder, about, version)).await;
-            let asked = asked
-                .unwrap_or_else(|_| Err(format!("no response within {SECRET_REQUEST_TIMEOUT:?}")));
-            let opened = asked.and_then(|resealed| Ok((open(&resealed)?, resealed)));
-            match opened {
-                Ok((opened, resealed)) => {
-                    self.keys.keep(about.clone(), version, resealed);
-                    return Ok(opened);
-                }
-                Err(error) => {
-                    why = format!(
-                        "it is not sealed to this node, and {holder} did not re-seal it: {error}"
-                    );
-                    tracing::warn!(%about, %holder, %error, "failed to re-seal a secret");
-                }
-            }
-        }
-        Err(why)
-    }
-
-    async fn ask_for(
-        &self,
-        holder: NodeId,
-        about: &ConfigKey,
-        version: Version,
-    ) -> Result<Secret, String> {
-        let context = CallContext::new(Source::Secrets, Instant::now() + SECRET_REQUEST_TIMEOUT);
-        let contract = contract(RESEAL_CONTRACT).map_err(|error| error.message)?;
-        let header = call_header(&context, &about.component, &contract, "seal", Encoding::Message);
-        let asks = ResealRequest { about: about.clone(), version };
-        let payload = wire::encode(&asks).map_err(|error| error.to_string())?;
-        let reply = self.peers.send_to(holder, header, payload.into(), None).await;
-        let reply = reply.map_err(|error| error.message)?;
-        wire::decode(&reply.payload).map_err(|error| error.to_string())
-    }
-
-    /// Seals a secret to the node `from`, if that may run its component. Whichever node asked
-    /// in that node's name, only that node can open it.
-    pub(crate) async fn reseal(
-        &self,
-        from: NodeId,
-        header: &CallHeader,
-        payload: &Bytes,
-    ) -> Result<Reply, CallError> {
-        let refused = |why: String| CallError::new(ErrorKind::NotAllowed, why);
-        let asks: ResealRequest =
-            wire::decode(payload).map_err(|error| refused(error.to_string()))?;
-        let about = asks.about;
-        if about.component != header.route.target {
-            return Err(refused("the request is for the secret of another component".into()));
-        }
-        let records = self.state.mesh_started()?.records();
-        let (secret, version) = secret_in(&records, &about).ok_or_else(|| {
-            refused(format!("there is no secret `{about}`, as far as this node knows"))
-        })?;
-        if version != asks.version {
-            return Err(refused(format!("this node has a different version of `{about}`")));
-        }
-        if !self.may_have(&self.state.desired(), &about.component)?.contains(&from) {
-            let message = format!(
-                "node {from} may not have `{about}`: it does not carry the labels that `{}` \
-                 requires",
-                about.component
-            );
-            return Err(refused(message));
-        }
-        let sealed = self.keys.seal_on(&about, secret, from);
-        let sealed = sealed.map_err(|error| refused(format!("`{about}`: {error}")))?;
-        let (component, name) = (about.component.clone(), about.name.to_string());
-        self.audit.note(AuditEvent::SecretHandedOver { component, name, to: from });
-        let payload = wire::encode(&sealed)
-            .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))?;
-        Ok(Reply::new(payload))
-    }
-
     /// The nodes that may run `component`: those known that carry its labels, have not left and
     /// were not revoked.
     pub(crate) fn may_have(
@@ -294,18 +208,7 @@ impl SecretService {
         desired: &DesiredState,
         component: &ComponentId,
     ) -> Result<Vec<NodeId>, CallError> {
-        let owner = owner(desired, component)?;
-        match owner {
-            Target::Component(_) => {}
-            Target::Provider(ProviderSpec { kind: ProviderKind::Backend(backend), .. })
-                if !backend.is_embedded() => {}
-            Target::Provider(_) => {
-                let message =
-                    format!("`{component}` is an embedded provider, which reads no secrets");
-                return Err(CallError::new(ErrorKind::NotLinked, message));
-            }
-        }
-        self.members_for(&owner)
+        self.members_for(&reader(desired, component)?)
     }
 
     /// The known nodes that may run `owner` at some site, have not left and were not revoked.

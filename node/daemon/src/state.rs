@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{LabelSelector, Labels, NodeId};
+use wattle_contracts::record::OfflineSite;
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::DesiredState;
@@ -125,6 +126,14 @@ impl NodeState {
         let Some(mesh) = self.mesh() else { return false };
         let (members, records) = (mesh.members(WallClock::default().now()), mesh.records());
         self.published().is_only_member(self.now(), members, |key| records.get(key))
+    }
+
+    /// Whether this node's cell is declared offline.
+    pub(crate) fn is_at_offline_site(&self) -> bool {
+        self.mesh().is_some_and(|mesh| {
+            let key = mesh.view().node(self.id).map(|node| OfflineSite::key(&node.cell));
+            key.is_some_and(|key| mesh.records().get(&key).and_then(OfflineSite::of).is_some())
+        })
     }
 
     /// Whether the home of a store was revoked, under the key that it has now.

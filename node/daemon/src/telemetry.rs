@@ -17,7 +17,7 @@ mod tracer;
 use std::sync::Arc;
 
 pub(crate) use call_spans::{SYSTEM, handle_timer, http_method, operator_call};
-pub(crate) use logs::Logs;
+pub(crate) use logs::{Logs, spool};
 pub use node_log::NodeLogExport;
 pub(crate) use node_log::NodeLogLine;
 pub(crate) use outlet::{ExportCounts, ExportQueue};

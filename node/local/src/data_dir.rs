@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use wattle_contracts::credential::Credential;
-use wattle_contracts::id::{MeshId, NodeId};
+use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{Authority, NodeCertificate};
 use zeroize::Zeroizing;
@@ -249,6 +249,18 @@ impl DataDir {
     /// The path of the audit log in the data folder `root`.
     pub fn audit_of(root: &Path) -> PathBuf {
         root.join("audit")
+    }
+
+    /// The folder with the copies of the audit logs of the offline site `cell`, in the data folder `root`.
+    pub fn audit_copies_of(root: &Path, cell: &CellName) -> PathBuf {
+        root.join("bundles/audit").join(cell.as_str())
+    }
+
+    /// The node's previous ids, each with the path of its audit log.
+    pub fn former_audit_logs(&self) -> Result<Vec<(NodeId, PathBuf)>> {
+        let nodes = self.former_node_keys()?.into_iter().map(|key| node_id(&key));
+        let log = |node: NodeId| (node, Self::audit_of(&self.root.join(FORMER).join(node.to_string())));
+        Ok(nodes.map(log).filter(|(_, path)| path.exists()).collect())
     }
 
     /// The path of the node's API socket.

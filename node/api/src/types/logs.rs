@@ -1,7 +1,9 @@
 //! The log lines of components.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
 
 /// One line that a component logged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,4 +55,57 @@ impl Default for LogQuery {
 
 fn default_lines() -> usize {
     100
+}
+
+/// The question about the lines that bundles have brought from offline sites.
+pub const OFFLINE_LOGS_QUESTION: &str = "offline-logs";
+
+/// A selection of the lines of offline sites.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct OfflineLogQuery {
+    /// The number of lines of each node.
+    pub lines: usize,
+    /// Whether to select all components of the named component's app.
+    pub whole_app: bool,
+    /// The only cell to select.
+    pub cell: Option<CellName>,
+    /// The only nodes to select.
+    pub nodes: Option<BTreeSet<NodeId>>,
+}
+
+impl OfflineLogQuery {
+    /// Whether it selects `node` in `cell`.
+    pub fn selects(&self, cell: &CellName, node: NodeId) -> bool {
+        self.cell.as_ref().is_none_or(|only| only == cell)
+            && self.nodes.as_ref().is_none_or(|only| only.contains(&node))
+    }
+}
+
+/// One line of the response to an [`OfflineLogQuery`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OfflineLogLine {
+    /// An offline site, selected or not.
+    Site {
+        /// Its cell.
+        cell: CellName,
+        /// The cell whose nodes keep the copies of its logs.
+        via: CellName,
+    },
+    /// The responding node has a copy of a node's log.
+    Copy {
+        /// The site.
+        cell: CellName,
+        /// Its node.
+        node: NodeId,
+        /// The time up to which the log has arrived, in milliseconds since the Unix epoch.
+        complete_at: Option<u64>,
+    },
+    /// A line of such a copy.
+    Line {
+        /// The node on which it was logged.
+        node: NodeId,
+        /// The line.
+        line: LogLine,
+    },
 }

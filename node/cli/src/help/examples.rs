@@ -153,7 +153,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         &["wattle logs shop -f", "wattle logs shop --cell north", "wattle logs shop/basket -n 20"],
     ),
     ("audit query", &["wattle audit query --last 20"]),
-    ("audit verify", &["wattle audit verify"]),
+    ("audit verify", &["wattle audit verify", "wattle audit verify --cell ship"]),
     ("audit export", &["wattle audit export --out audit.log"]),
     ("metrics", &["wattle metrics"]),
     (

@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use wattle_contracts::bundle::{CargoKind, Inventory, RecordBatch};
 use wattle_contracts::message::Stamp;
+use wattle_contracts::record::ResealedKey;
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::{Batch, CarriedMessage};
 
@@ -16,6 +17,9 @@ pub fn frame_as_json(kind: CargoKind, frame: &[u8]) -> Option<Value> {
         CargoKind::MESSAGES => messages(frame),
         CargoKind::EACH_SIDE => super::each_side::describe(frame),
         CargoKind::STORE_COPY => super::store_copy::describe(frame),
+        CargoKind::SECRETS => decoded::<Vec<ResealedKey>>(frame),
+        CargoKind::AUDIT => decoded::<super::audit::AuditFrame>(frame),
+        CargoKind::LOGS => decoded::<super::logs::LogFrame>(frame),
         _ => None,
     }
 }

@@ -18,16 +18,8 @@ impl Deployer {
         };
         let nodes = self.secrets.may_have(&desired, component);
         let nodes = nodes.map_err(|error| ChangeError::Unknown(error.message))?;
-        if owner.per().is_some() {
-            Ok(self.secrets.with_custodians(nodes))
-        } else if nodes.is_empty() {
-            Err(ChangeError::Unknown(format!(
-                "no known node may run `{component}`: none carries its required labels, so a \
-                 secret can't be sealed to any node"
-            )))
-        } else {
-            Ok(nodes)
-        }
+        let needs_custodians = owner.per().is_some() || self.secrets.are_all_out_of_reach(&nodes);
+        Ok(if needs_custodians { self.secrets.with_custodians(nodes) } else { nodes })
     }
 
     /// Sets or removes a sealed secret.
@@ -43,6 +35,12 @@ impl Deployer {
         let note = unknown.map(|unknown| {
             format!("{}: the secret takes effect when `{id}` is declared", unknown.message)
         });
+        let has_no_node = secret.is_some()
+            && owner(&desired, id).is_ok_and(|owner| owner.per().is_none())
+            && self.secrets.may_have(&desired, id).is_ok_and(|nodes| nodes.is_empty());
+        let note = note.or(has_no_node.then(|| {
+            format!("no known node has the labels that `{id}` requires: one that joins with them gets the secret")
+        }));
         let body = match secret {
             Some(secret) => {
                 secret

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{
-    ConfigKey, RecordBody, RecordKey, ResealedKey, ResealedKeys, Secret, Version,
+    ConfigKey, OfflineSite, RecordBody, RecordKey, ResealedKey, ResealedKeys, Secret, Version,
 };
 use wattle_contracts::secret::SecretError;
+use wattle_mesh_core::bundles::recipients;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_net::{Mesh, NodeView};
 
@@ -44,28 +45,57 @@ impl SecretService {
         let cell = others.first().map(|node| &node.cell);
         let others = others.iter().filter(|node| Some(&node.cell) == cell).take(CUSTODIANS);
         let custodians = [me].into_iter().chain(others.map(|node| node.id));
-        let eligible = eligible.into_iter().filter(|node| *node != me);
-        custodians.chain(eligible).take(Secret::MAX_NODES).collect()
+        let mut nodes: Vec<NodeId> = custodians.collect();
+        nodes.extend(self.office_custodians(&nodes));
+        let eligible: Vec<NodeId> = eligible.into_iter().filter(|node| !nodes.contains(node)).collect();
+        nodes.into_iter().chain(eligible).take(Secret::MAX_NODES).collect()
     }
 
-    /// The per-site secrets that this node may need, and that are not sealed to it.
+    /// Whether all `nodes` are at offline sites other than this node's, or there are none. Then no node on this side could
+    /// re-seal their secret for a new one.
+    pub(crate) fn are_all_out_of_reach(&self, nodes: &[NodeId]) -> bool {
+        let Some(mesh) = self.state.mesh() else { return true };
+        let (view, records) = (mesh.view(), mesh.records());
+        let is_offline = |node: &NodeView| {
+            node.from_summary && records.get(&OfflineSite::key(&node.cell)).and_then(OfflineSite::of).is_some()
+        };
+        nodes.iter().all(|node| view.node(*node).is_none_or(is_offline))
+    }
+
+    /// Custodians in each office of offline sites that has none among `chosen`.
+    fn office_custodians(&self, chosen: &[NodeId]) -> Vec<NodeId> {
+        let Some(mesh) = self.state.mesh() else { return Vec::new() };
+        let (view, records, rights) = (mesh.view(), mesh.records(), mesh.rights());
+        let mut offices: BTreeSet<_> = records.iter().filter_map(OfflineSite::of).map(|(_, site)| site.via).collect();
+        for node in chosen.iter().filter_map(|node| view.node(*node)) {
+            offices.remove(&node.cell);
+        }
+        let members = |office: &CellName| {
+            let summary = records.get(&RecordKey::Cell(office.clone()));
+            recipients(office, summary, [], &rights).into_iter().take(CUSTODIANS)
+        };
+        offices.iter().flat_map(members).filter(|node| !chosen.contains(node)).collect()
+    }
+
+    /// The secrets that this node may need and can't open: those that are per site, and all at an offline site.
     fn site_secrets(
         &self,
         mesh: &Mesh,
         desired: &DesiredState,
     ) -> Vec<(ConfigKey, Secret, Version)> {
-        let records = mesh.records();
+        let (records, is_offline) = (mesh.records(), self.state.is_at_offline_site());
         let secrets = records.iter().filter_map(|record| match (&record.key, &record.body) {
             (RecordKey::Secret(about), RecordBody::Secret(secret)) => {
                 Some((about, secret, record.version))
             }
             _ => None,
         });
-        let needed = secrets.filter(|(about, secret, _)| {
+        let needed = secrets.filter(|(about, secret, version)| {
             let owner = owner(desired, &about.component);
-            owner.is_ok_and(|owner| owner.per().is_some() && owner.may_run_on(desired.labels()))
+            owner.is_ok_and(|owner| (is_offline || owner.per().is_some()) && owner.may_run_on(desired.labels()))
                 && !secret.is_for(self.state.id())
                 && self.keys.open(about, secret) == Err(SecretError::NotForUs)
+                && self.open_carried(about, secret, *version).is_err()
         });
         needed
             .map(|(about, secret, version)| (about.clone(), (**secret).clone(), version))

@@ -3,17 +3,19 @@
 mod buffer;
 mod file;
 mod read;
+pub(crate) mod spool;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::watch;
 use wattle_contracts::call::TraceContext;
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{AppName, ComponentId};
 use wattle_node_api::LogLine;
 
-use self::buffer::LogBuffer;
+use self::buffer::{AppBacklog, LogBuffer};
 use self::file::LogFile;
 use super::outlet::ExportQueue;
 
@@ -56,6 +58,22 @@ impl Logs {
     pub(crate) fn export(&self, outlet: ExportQueue<Arc<LogLine>>) {
         // Each instance belongs to one node, which calls this once.
         _ = self.outlet.set(outlet);
+    }
+
+    /// The lines since the last call, or at the first call all that are kept.
+    pub(crate) fn take_backlog(&self) -> BTreeMap<AppName, AppBacklog> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).take_backlog()
+    }
+
+    /// Stops collecting lines for [`Self::take_backlog`].
+    pub(crate) fn end_backlog(&self) {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner).end_backlog();
+    }
+
+    /// Gives all later lines numbers above `number`.
+    pub(crate) fn number_after(&self, number: u64) {
+        let _kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        self.last.send_modify(|last| *last = number.max(*last));
     }
 
     /// Keeps a line that was logged in a call of `trace`. A very long one is cut: a component can't fill the node's

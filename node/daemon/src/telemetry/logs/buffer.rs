@@ -1,6 +1,6 @@
 //! The last log lines of each app, in memory.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId};
@@ -21,6 +21,16 @@ pub(super) struct LogBuffer {
     apps: HashMap<AppName, AppLines>,
     bytes: usize,
     last: u64,
+    /// The lines that wait for the spool of an offline site, which must not miss a burst, and their size.
+    backlog: Option<(BTreeMap<AppName, AppBacklog>, usize)>,
+}
+
+/// The lines of one app that wait for the spool.
+#[derive(Default)]
+pub(crate) struct AppBacklog {
+    pub(crate) lines: Vec<Arc<LogLine>>,
+    /// The number of later lines, for which there was no room.
+    pub(crate) dropped: u64,
 }
 
 #[derive(Default)]
@@ -35,6 +45,16 @@ impl LogBuffer {
     pub(super) fn push(&mut self, line: Arc<LogLine>) {
         let size = LINE_OVERHEAD + escaped_size(&line.context) + escaped_size(&line.message);
         self.last = line.number;
+        if let Some((apps, bytes)) = &mut self.backlog {
+            let app = apps.entry(line.component.app.clone()).or_default();
+            // An app's first line always fits, so that a noisy app doesn't silence a quiet one.
+            if *bytes < MAX_BYTES || app.lines.is_empty() {
+                app.lines.push(Arc::clone(&line));
+                *bytes += size;
+            } else {
+                app.dropped += 1;
+            }
+        }
         let app = self.apps.entry(line.component.app.clone()).or_default();
         app.lines.push_back((line, size));
         app.bytes += size;
@@ -50,6 +70,22 @@ impl LogBuffer {
                 self.apps.retain(|_, app| !app.lines.is_empty());
             }
         }
+    }
+
+    /// The lines since the last call, or at the first call all lines.
+    pub(super) fn take_backlog(&mut self) -> BTreeMap<AppName, AppBacklog> {
+        let all = |(name, app): (&AppName, &AppLines)| {
+            let lines = app.lines.iter().map(|(line, _)| Arc::clone(line)).collect();
+            (name.clone(), AppBacklog { lines, dropped: 0 })
+        };
+        match self.backlog.replace(Default::default()) {
+            Some((apps, _)) => apps,
+            None => self.apps.iter().map(all).collect(),
+        }
+    }
+
+    pub(super) fn end_backlog(&mut self) {
+        self.backlog = None;
     }
 
     /// The number of the newest line, or zero.
@@ -107,6 +143,17 @@ pub(super) mod tests {
             trace_id: None,
             span_id: None,
         })
+    }
+
+    #[test]
+    fn the_backlog_outlasts_a_burst_and_counts_what_it_drops() {
+        let mut buffer = LogBuffer::default();
+        buffer.push(line("shop", 1, "before"));
+        assert_eq!(buffer.take_backlog().into_values().map(|app| app.lines.len()).sum::<usize>(), 1);
+        (2..20_002).for_each(|number| buffer.push(line("shop", number, &"x".repeat(1000))));
+        let (_, AppBacklog { lines, dropped }) = buffer.take_backlog().pop_first().unwrap();
+        assert!(lines.len() > MAX_LINES && dropped > 0);
+        assert_eq!((lines[0].number, lines.len() as u64 + dropped), (2, 20_000));
     }
 
     #[test]

@@ -1,0 +1,127 @@
+//! The lines of offline sites, from the copies that the nodes of their offices keep.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_node_api::{ClientError, MemberStatus, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine, OfflineLogQuery};
+
+use super::{NodeLine, Wanted};
+use crate::output::rfc3339;
+use crate::questions::{Asker, first_few, name_unanswered};
+
+/// Timeout for a node of an office to send the lines of its copies.
+const COPIES_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Maximum number of sites with a note of their own.
+const MAX_NOTES: usize = 5;
+
+/// The time by which a node's copy may lag behind its site's without being named, in milliseconds.
+const MAX_LAG: u64 = 3_600_000;
+
+/// The offline cells, each with its office.
+#[derive(Default)]
+pub(super) struct OfflineSites {
+    offices: BTreeMap<CellName, CellName>,
+    /// The cell of the connected node.
+    own: Option<CellName>,
+}
+
+/// The time up to which the log of each node has arrived, by site.
+type Arrived = BTreeMap<CellName, BTreeMap<NodeId, Option<u64>>>;
+
+impl OfflineSites {
+    /// Those that the connected node knows. A node of an earlier release knows none.
+    pub(super) async fn known(asker: &Asker, wanted: &Wanted, nodes: &NodesReply) -> Result<Self, ClientError> {
+        let Some(here) = nodes.nodes.iter().find(|node| node.is_self) else { return Ok(Self::default()) };
+        let query = OfflineLogQuery { nodes: Some([].into()), ..OfflineLogQuery::default() };
+        let question = asker.question(here.id, &wanted.target, OFFLINE_LOGS_QUESTION, &query)?;
+        let (lines, _) = asker.gather(vec![question], COPIES_TIMEOUT).await;
+        let sites = lines.into_iter().filter_map(|(_, line)| match line {
+            OfflineLogLine::Site { cell, via } => Some((cell, via)),
+            _ => None,
+        });
+        Ok(Self { offices: sites.collect(), own: Some(here.cell.clone()) })
+    }
+
+    /// Whether an air gap separates `cell` from the connected node.
+    pub(super) fn is_across(&self, cell: &CellName) -> bool {
+        self.own.as_ref() != Some(cell) && (self.is_at_site() || self.offices.contains_key(cell))
+    }
+
+    fn is_at_site(&self) -> bool {
+        self.own.as_ref().is_some_and(|own| self.offices.contains_key(own))
+    }
+
+    /// The lines that `query` selects. Reports how far they reach on standard error.
+    pub(super) async fn read(
+        &self,
+        asker: &Asker,
+        wanted: &Wanted,
+        query: &OfflineLogQuery,
+        nodes: &NodesReply,
+    ) -> Result<Vec<NodeLine>, ClientError> {
+        if self.is_at_site() {
+            if let Some(cell) = query.cell.as_ref().filter(|cell| self.is_across(cell)) {
+                eprintln!("this site is offline, and bundles don't bring the logs of {cell} here");
+            }
+            return Ok(Vec::new());
+        }
+        let sites = self.offices.iter().filter(|(cell, _)| query.cell.as_ref().is_none_or(|only| only == *cell));
+        let is_office = |cell: &CellName| sites.clone().any(|(_, via)| via == cell);
+        let keepers = nodes.nodes.iter().filter(|node| is_office(&node.cell));
+        let keepers = keepers.filter(|node| node.status != MemberStatus::Left);
+        let questions = keepers.map(|node| asker.question(node.id, &wanted.target, OFFLINE_LOGS_QUESTION, query));
+        let (answers, failed) = asker.gather(questions.collect::<Result<_, _>>()?, COPIES_TIMEOUT).await;
+        let names = nodes.names();
+        name_unanswered("the copies of offline sites' logs on the disks", &failed, &names);
+
+        let (mut lines, mut arrived) = (Vec::new(), Arrived::new());
+        for (_, answer) in answers {
+            match answer {
+                OfflineLogLine::Line { node, line } => lines.push(NodeLine { node, line }),
+                OfflineLogLine::Copy { cell, node, complete_at } => {
+                    let known = arrived.entry(cell).or_default().entry(node).or_default();
+                    *known = complete_at.max(*known);
+                }
+                OfflineLogLine::Site { .. } => {}
+            }
+        }
+        // Two nodes of an office may have the same line, if one of them was restored.
+        lines.sort_by_key(|one| (one.node, one.line.number));
+        lines.dedup_by_key(|one| (one.node, one.line.number));
+        let runs = |cell: &CellName| {
+            let mut there = nodes.nodes.iter().filter(|node| node.cell == *cell && query.selects(cell, node.id));
+            there.any(|node| node.runs.iter().any(|id| wanted.covers(id)))
+        };
+        let has_lines = |node: &NodeId| lines.binary_search_by_key(node, |one| one.node).is_ok();
+        let has_logged = |cell: &CellName| arrived.get(cell).is_some_and(|of| of.keys().any(has_lines));
+        let cells = sites.map(|(cell, _)| cell);
+        let mut cells: Vec<_> = cells.filter(|cell| query.cell.is_some() || runs(cell) || has_logged(cell)).collect();
+        let more: Vec<String> = cells.split_off(cells.len().min(MAX_NOTES)).iter().map(ToString::to_string).collect();
+        for cell in cells {
+            eprintln!("{}", note(cell, arrived.get(cell), &names));
+        }
+        if !more.is_empty() {
+            eprintln!("also offline: {}; --cell shows how far a site's lines reach", first_few(more));
+        }
+        Ok(lines)
+    }
+}
+
+fn note(cell: &CellName, arrived: Option<&BTreeMap<NodeId, Option<u64>>>, names: &Names) -> String {
+    let Some(arrived) = arrived else {
+        return format!("{cell} is offline, and no bundle has brought its logs yet");
+    };
+    let Some(newest) = arrived.values().copied().max().flatten() else {
+        return format!("{cell} is offline: only a part of its logs has fitted into its bundles so far");
+    };
+    let lagging = arrived.iter().filter(|(_, at)| at.is_none_or(|at| newest - at > MAX_LAG));
+    let lagging = lagging.map(|(node, at)| match at {
+        Some(at) => format!("{} up to {}", names.short(*node), rfc3339(*at)),
+        None => format!("{} in part", names.short(*node)),
+    });
+    let lagging = first_few(lagging.collect());
+    let lagging = if lagging.is_empty() { lagging } else { format!(" ({lagging})") };
+    format!("{cell} is offline: bundles have brought its logs up to {}{lagging}", rfc3339(newest))
+}

@@ -1,0 +1,195 @@
+//! Re-sealing: the request of a node that can't open a secret, and the response of one that can.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout, timeout_at};
+use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind, Source};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{ConfigKey, ResealedKey, Secret, Version};
+use wattle_contracts::secret::SecretError;
+use wattle_contracts::wire;
+use wattle_mesh_net::Reply;
+use wattle_runtime::CallContext;
+use zeroize::Zeroizing;
+
+use super::{SecretService, secret_in, sites};
+use crate::peers::{call_header, contract};
+
+/// The contract of re-seal requests.
+const RESEAL_CONTRACT: &str = "wattle:secrets/handover";
+
+/// Timeout of a re-seal request to one node.
+const SECRET_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum number of nodes that are asked to re-seal a secret.
+const MAX_HOLDERS_ASKED: usize = 3;
+
+/// A request to re-seal a secret.
+#[derive(Debug, Serialize, Deserialize)]
+struct ResealRequest {
+    about: ConfigKey,
+    version: Version,
+}
+
+impl SecretService {
+    /// Waits briefly for the key of a secret, which follows the secret's record in a bundle.
+    pub(super) async fn await_carried(&self, about: &ConfigKey, secret: &Secret, version: Version) -> Option<Zeroizing<Vec<u8>>> {
+        let (mut keys, until) = (self.carried.watch(), Instant::now() + SECRET_REQUEST_TIMEOUT);
+        loop {
+            if let Ok(opened) = self.open_carried(about, secret, version) {
+                return Some(opened);
+            }
+            timeout_at(until, keys.changed()).await.ok()?.ok()?;
+        }
+    }
+
+    /// Asks other nodes to re-seal a secret to this one, and opens it.
+    pub(super) async fn ask_for_reseal(
+        &self,
+        about: &ConfigKey,
+        secret: &Secret,
+        version: Version,
+    ) -> Result<Zeroizing<Vec<u8>>, String> {
+        // Accept only the key to the record's ciphertext from another node, never a value.
+        let open = |resealed: &Secret| {
+            if resealed.sealed == secret.sealed {
+                self.keys.open(about, resealed).map_err(|error| error.to_string())
+            } else {
+                Err(SecretError::Damaged.to_string())
+            }
+        };
+        if let Some(resealed) = self.keys.resealed(about, version) {
+            return open(&resealed);
+        }
+        if let Ok(opened) = self.open_carried(about, secret, version) {
+            return Ok(opened);
+        }
+        let mesh = self.state.mesh_started().map_err(|error| error.message)?;
+        if let Some(recorded) = sites::recorded(mesh, about, secret, version) {
+            let opened = open(&recorded)?;
+            self.keys.keep(about.clone(), version, recorded);
+            return Ok(opened);
+        }
+        let view = mesh.view();
+        // At an offline site, any node may have a carried key.
+        let is_offline = self.state.is_at_offline_site();
+        let holders = view.others().filter(|node| node.is_reachable() && (is_offline || secret.is_for(node.id)));
+        let mut holders: Vec<_> = holders.collect();
+        if is_offline {
+            holders.shuffle(&mut SmallRng::from_os_rng());
+        }
+        holders.sort_by_key(|node| (!secret.is_for(node.id), node.from_summary, !node.connected));
+        let holders: Vec<NodeId> = holders.into_iter().map(|node| node.id).collect();
+        let mut why =
+            "it is not sealed to this node, and no node that could re-seal it is reachable"
+                .to_string();
+        for holder in holders.into_iter().take(MAX_HOLDERS_ASKED) {
+            let asked = timeout(SECRET_REQUEST_TIMEOUT, self.ask_for(holder, about, version)).await;
+            let asked = asked
+                .unwrap_or_else(|_| Err(format!("no response within {SECRET_REQUEST_TIMEOUT:?}")));
+            let opened = asked.and_then(|resealed| Ok((open(&resealed)?, resealed)));
+            match opened {
+                Ok((opened, resealed)) if is_offline => {
+                    let carry = |key| ResealedKey { about: about.clone(), version, key };
+                    let keys = resealed.keys.into_iter().map(carry).collect();
+                    if let Err(error) = self.carried.keep(keys, &mesh.records()).await {
+                        tracing::warn!(%about, "failed to save the key of a secret: {error:#}");
+                    }
+                    return Ok(opened);
+                }
+                Ok((opened, resealed)) => {
+                    self.keys.keep(about.clone(), version, resealed);
+                    return Ok(opened);
+                }
+                Err(_) if !secret.is_for(holder) => {}
+                Err(error) => {
+                    why = format!(
+                        "it is not sealed to this node, and {holder} did not re-seal it: {error}"
+                    );
+                    tracing::warn!(%about, %holder, %error, "failed to re-seal a secret");
+                }
+            }
+        }
+        Err(why)
+    }
+
+    async fn ask_for(
+        &self,
+        holder: NodeId,
+        about: &ConfigKey,
+        version: Version,
+    ) -> Result<Secret, String> {
+        let context = CallContext::new(Source::Secrets, Instant::now() + SECRET_REQUEST_TIMEOUT);
+        let contract = contract(RESEAL_CONTRACT).map_err(|error| error.message)?;
+        let header = call_header(&context, &about.component, &contract, "seal", Encoding::Message);
+        let asks = ResealRequest { about: about.clone(), version };
+        let payload = wire::encode(&asks).map_err(|error| error.to_string())?;
+        let reply = self.peers.send_to(holder, header, payload.into(), None).await;
+        let reply = reply.map_err(|error| error.message)?;
+        wire::decode(&reply.payload).map_err(|error| error.to_string())
+    }
+
+    /// Seals a secret to the node `from`, if that may run its component. Whichever node asked
+    /// in that node's name, only that node can open it.
+    pub(crate) async fn reseal(
+        &self,
+        from: NodeId,
+        header: &CallHeader,
+        payload: &Bytes,
+    ) -> Result<Reply, CallError> {
+        let refused = |why: String| CallError::new(ErrorKind::NotAllowed, why);
+        let asks: ResealRequest =
+            wire::decode(payload).map_err(|error| refused(error.to_string()))?;
+        let about = asks.about;
+        if about.component != header.route.target {
+            return Err(refused("the request is for the secret of another component".into()));
+        }
+        let records = self.state.mesh_started()?.records();
+        let (secret, version) = secret_in(&records, &about).ok_or_else(|| {
+            refused(format!("there is no secret `{about}`, as far as this node knows"))
+        })?;
+        if version != asks.version {
+            return Err(refused(format!("this node has a different version of `{about}`")));
+        }
+        if !self.may_have(&self.state.desired(), &about.component)?.contains(&from) {
+            let message = format!(
+                "node {from} may not have `{about}`: it does not carry the labels that `{}` \
+                 requires",
+                about.component
+            );
+            return Err(refused(message));
+        }
+        let sealed = self.hand_over(&about, secret, version, from).or_else(|error| {
+            // This node may have taken a bundle with a key that only the caller can open.
+            let carried = self.carried.of(&about, secret, version);
+            if carried.keys.is_empty() { Err(error) } else { Ok(carried) }
+        });
+        let sealed = sealed.map_err(|error| refused(format!("`{about}`: {error}")))?;
+        let payload = wire::encode(&sealed)
+            .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))?;
+        Ok(Reply::new(payload))
+    }
+
+    /// Seals a secret to the node `to`, which may run its component, and records that in the audit log.
+    pub(crate) fn hand_over(
+        &self,
+        about: &ConfigKey,
+        secret: &Secret,
+        version: Version,
+        to: NodeId,
+    ) -> Result<Secret, SecretError> {
+        let sealed = match self.keys.seal_on(about, secret, to) {
+            Err(SecretError::NotForUs) => self.keys.seal_on(about, &self.carried.of(about, secret, version), to),
+            other => other,
+        }?;
+        let (component, name) = (about.component.clone(), about.name.to_string());
+        self.audit.note(AuditEvent::SecretHandedOver { component, name, to });
+        Ok(sealed)
+    }
+}
