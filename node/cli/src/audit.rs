@@ -58,11 +58,18 @@ impl Data {
             "{} has no audit log of {cell}: the node of the office that took the site's first bundle keeps them",
             self.data.display()
         );
-        let is_selected = |node: &&NodeId| {
-            self.of.as_ref().is_none_or(|of| node.to_string().ends_with(of))
-        };
-        let logs: Vec<_> = all.iter().filter(is_selected).map(|node| (Some(*node), AuditCopy::folder(&site, *node))).collect();
-        ensure!(!logs.is_empty(), "--of names none of the logs of {cell}: {}", listed(all.into_iter()));
+        let is_selected =
+            |node: &&NodeId| self.of.as_ref().is_none_or(|of| node.to_string().ends_with(of));
+        let logs: Vec<_> = all
+            .iter()
+            .filter(is_selected)
+            .map(|node| (Some(*node), AuditCopy::folder(&site, *node)))
+            .collect();
+        ensure!(
+            !logs.is_empty(),
+            "--of names none of the logs of {cell}: {}",
+            listed(all.into_iter())
+        );
         Ok(logs)
     }
 }
@@ -206,7 +213,11 @@ pub(super) fn last_entries(
     last_in(&Folder::new(DataDir::audit_of(data)), count, wants)
 }
 
-fn last_in(folder: &Folder, count: usize, wants: impl Fn(&str, &Entry) -> bool) -> Result<(VecDeque<Entry>, bool)> {
+fn last_in(
+    folder: &Folder,
+    count: usize,
+    wants: impl Fn(&str, &Entry) -> bool,
+) -> Result<(VecDeque<Entry>, bool)> {
     let mut last = VecDeque::new();
     let report = AuditReport::of_folder(folder, |AuditLine { line, entry, .. }| {
         if let Some(entry) = entry.filter(|entry| wants(line, entry)) {
@@ -241,7 +252,8 @@ impl Query {
         if logs.len() > 1 {
             last.sort_by_key(|one| one.entry.at);
         }
-        for one @ LogEntry { log, entry } in last.iter().skip(last.len().saturating_sub(self.last)) {
+        for one @ LogEntry { log, entry } in last.iter().skip(last.len().saturating_sub(self.last))
+        {
             let line = if self.json {
                 serde_json::to_string(one)?
             } else {
@@ -272,7 +284,10 @@ impl Export {
     fn run(self) -> Result<ExitCode> {
         let logs = self.data.logs()?;
         let [(_, folder)] = logs.as_slice() else {
-            bail!("an export has one log: choose it with --of: {}", listed(logs.iter().filter_map(|(node, _)| *node)));
+            bail!(
+                "an export has one log: choose it with --of: {}",
+                listed(logs.iter().filter_map(|(node, _)| *node))
+            );
         };
         // A damaged log is exported too: it is evidence.
         let mut out: Box<dyn Write> = match &self.out {

@@ -4,9 +4,6 @@
 
 mod audit;
 mod cargo;
-mod journal;
-mod logs;
-mod secrets;
 mod cell;
 mod certificates;
 mod contents;
@@ -14,9 +11,12 @@ mod each_side;
 mod error;
 mod exchanges;
 mod files;
+mod journal;
+mod logs;
 mod messages;
 mod pack;
 mod protocol;
+mod secrets;
 mod staging;
 mod status;
 mod store_copy;
@@ -37,16 +37,16 @@ use wattle_node_storage::audit::Audit;
 
 pub(crate) use self::audit::AuditCargo;
 pub(crate) use self::cargo::Cargo;
-pub(crate) use self::logs::{LogCargo, LogCopies};
-pub(crate) use self::secrets::SecretCargo;
 pub use self::contents::frame_as_json;
 pub(crate) use self::each_side::EachSideCargo;
 pub(crate) use self::error::BundleError;
 use self::exchanges::Exchanges;
 pub(crate) use self::files::Files;
+pub(crate) use self::logs::{LogCargo, LogCopies};
 pub(crate) use self::messages::MessageCargo;
 pub(crate) use self::pack::STALL_TIMEOUT;
 pub(crate) use self::protocol::BUNDLES;
+pub(crate) use self::secrets::SecretCargo;
 pub(crate) use self::store_copy::StoreCopyCargo;
 use crate::state::NodeState;
 

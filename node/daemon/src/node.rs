@@ -29,7 +29,10 @@ use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
 use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
-use crate::bundles::{AuditCargo, LogCargo, LogCopies, SecretCargo, Bundles, Cargo, EachSideCargo, Files, MessageCargo, StoreCopyCargo};
+use crate::bundles::{
+    AuditCargo, Bundles, Cargo, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo,
+    SecretCargo, StoreCopyCargo,
+};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
 use crate::data_access::{DataAccess, Uploads};
 use crate::deploy::Deployer;
@@ -186,8 +189,14 @@ impl Node {
         let peers = Arc::new(PeerClient::new(state.clone(), tracer.clone()));
         let (keys, values) = (Secrets::new(keys), Arc::new(NodeValues::new(values)));
         let carried = CarriedKeys::open(data_dir.bundles().join("secrets"));
-        let secrets =
-            Arc::new(SecretService::new(state.clone(), peers.clone(), keys, carried, values, audit.clone()));
+        let secrets = Arc::new(SecretService::new(
+            state.clone(),
+            peers.clone(),
+            keys,
+            carried,
+            values,
+            audit.clone(),
+        ));
         let files = ProviderFiles::new(data_dir.providers());
         let replica_data = (ReplicaLogs::new(database.clone()), keyvalue.clone(), files);
         let store_replicas =
@@ -266,7 +275,11 @@ impl Node {
         let log_cargo = Arc::new(LogCargo::new(state.clone(), logs.clone(), spool, log_copies));
         // In the order of their importance.
         let cargo: Vec<Arc<dyn Cargo>> = vec![
-            Arc::new(SecretCargo { state: state.clone(), refresher: refresher.clone(), secrets: secrets.clone() }),
+            Arc::new(SecretCargo {
+                state: state.clone(),
+                refresher: refresher.clone(),
+                secrets: secrets.clone(),
+            }),
             Arc::new(MessageCargo::new(state.clone())),
             Arc::new(EachSideCargo {
                 state: state.clone(),

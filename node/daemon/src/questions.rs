@@ -21,9 +21,9 @@ use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, ComponentCalls, KEY_VALUE_QUESTION, LogQuery,
-    MAX_ARGUMENTS, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION,
-    OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS, RESTORE_STORE_QUESTION, SQL_QUESTION,
-    TAKE_OVER_QUESTION,
+    MAX_ARGUMENTS, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION,
+    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS, RESTORE_STORE_QUESTION,
+    SQL_QUESTION, TAKE_OVER_QUESTION,
 };
 use wattle_node_providers::keyvalue::in_parts;
 use wattle_runtime::CallContext;
@@ -91,7 +91,9 @@ impl QuestionService {
     async fn answer(&self, question: &Question) -> Result<BodyStream, CallError> {
         match question.name.as_str() {
             "logs" => self.answer_logs(question),
-            OFFLINE_LOGS_QUESTION => self.log_copies.answer(self.state.mesh_started()?, question).await,
+            OFFLINE_LOGS_QUESTION => {
+                self.log_copies.answer(self.state.mesh_started()?, question).await
+            }
             "calls" => Ok(self.answer_calls(question)),
             "peer-calls" => Ok(self.answer_peer_calls()),
             "stores" => Ok(self.stores.answer_stores(question)),

@@ -76,19 +76,21 @@ pub(crate) fn owner<'a>(
 }
 
 /// The [`owner`] of the secrets of `component`, unless it can't read any.
-pub(crate) fn reader<'a>(desired: &'a DesiredState, component: &ComponentId) -> Result<Target<'a>, CallError> {
-        let owner = owner(desired, component)?;
-        match owner {
-            Target::Component(_) => {}
-            Target::Provider(ProviderSpec { kind: ProviderKind::Backend(backend), .. })
-                if !backend.is_embedded() => {}
-            Target::Provider(_) => {
-                let message =
-                    format!("`{component}` is an embedded provider, which reads no secrets");
-                return Err(CallError::new(ErrorKind::NotLinked, message));
-            }
+pub(crate) fn reader<'a>(
+    desired: &'a DesiredState,
+    component: &ComponentId,
+) -> Result<Target<'a>, CallError> {
+    let owner = owner(desired, component)?;
+    match owner {
+        Target::Component(_) => {}
+        Target::Provider(ProviderSpec { kind: ProviderKind::Backend(backend), .. })
+            if !backend.is_embedded() => {}
+        Target::Provider(_) => {
+            let message = format!("`{component}` is an embedded provider, which reads no secrets");
+            return Err(CallError::new(ErrorKind::NotLinked, message));
         }
-Ok(owner)
+    }
+    Ok(owner)
 }
 
 /// Reads secrets for the components and providers of this node, and re-seals them for other nodes.
@@ -144,13 +146,17 @@ impl SecretService {
         let records = self.state.mesh_started().map_err(SecretReadError::NotStarted)?.records();
         let outcome = match secret_in(&records, &about) {
             Some((secret, version)) => match self.keys.open(&about, secret) {
-                Err(SecretError::NotForUs) => match self.ask_for_reseal(&about, secret, version).await {
-                    Err(why) if self.state.is_at_offline_site() => {
-                        let opened = self.await_carried(&about, secret, version).await;
-                        opened.ok_or_else(|| format!("{why}; a bundle from the office brings its key"))
+                Err(SecretError::NotForUs) => {
+                    match self.ask_for_reseal(&about, secret, version).await {
+                        Err(why) if self.state.is_at_offline_site() => {
+                            let opened = self.await_carried(&about, secret, version).await;
+                            opened.ok_or_else(|| {
+                                format!("{why}; a bundle from the office brings its key")
+                            })
+                        }
+                        other => other,
                     }
-                    other => other,
-                },
+                }
                 other => other.map_err(|error| error.to_string()),
             },
             None => match self.value_name(&about) {

@@ -259,7 +259,8 @@ impl DataDir {
     /// The node's previous ids, each with the path of its audit log.
     pub fn former_audit_logs(&self) -> Result<Vec<(NodeId, PathBuf)>> {
         let nodes = self.former_node_keys()?.into_iter().map(|key| node_id(&key));
-        let log = |node: NodeId| (node, Self::audit_of(&self.root.join(FORMER).join(node.to_string())));
+        let log =
+            |node: NodeId| (node, Self::audit_of(&self.root.join(FORMER).join(node.to_string())));
         Ok(nodes.map(log).filter(|(_, path)| path.exists()).collect())
     }
 

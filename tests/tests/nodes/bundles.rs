@@ -2,7 +2,9 @@
 
 mod bad_input;
 mod certificates;
+mod journal;
 mod new_site;
+mod secrets;
 mod trips;
 
 use std::ffi::OsStr;

@@ -20,11 +20,11 @@ on = { role = "vault" }
 replicas = 2
 "#;
 
-const FIRST: &str = "correct horse battery staple";
-const SECOND: &str = "Tr0ub4dor&3";
+pub(crate) const FIRST: &str = "correct horse battery staple";
+pub(crate) const SECOND: &str = "Tr0ub4dor&3";
 
 /// The component's fingerprint of a secret: its length and FNV-1a hash.
-fn fingerprint(secret: &str) -> String {
+pub(crate) fn fingerprint(secret: &str) -> String {
     let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = secret.bytes().fold(0xcbf2_9ce4_8422_2325, step);
     format!("ok(some(\"{} {hash:016x}\"))", secret.len())
@@ -43,7 +43,7 @@ pub(crate) async fn put(node: &TestNode, secret: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn says(node: &TestNode, expected: &str) {
+pub(crate) async fn says(node: &TestNode, expected: &str) {
     eventually(&format!("{} gets {expected}", node.name()), PATIENCE, async || {
         let said = node.call("vault/keeper", "fingerprint", "\"token\"").await;
         holds(said.as_ref().is_ok_and(|said| said == expected), said)

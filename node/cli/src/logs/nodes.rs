@@ -7,7 +7,8 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use tokio::time::timeout;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_node_api::{
-    ClientError, LogLine, LogQuery, MemberStatus, NodeInfo, NodesReply, OfflineLogQuery, QuestionRequest,
+    ClientError, LogLine, LogQuery, MemberStatus, NodeInfo, NodesReply, OfflineLogQuery,
+    QuestionRequest,
 };
 
 use super::merge::in_order;
@@ -64,15 +65,35 @@ impl LogReader {
     }
 
     /// The last `count` lines of each live node, and of each node of an offline site.
-    pub(super) async fn last_lines_with_offline(&self, nodes: &NodesReply, count: usize) -> Result<LastLines, ClientError> {
+    pub(super) async fn last_lines_with_offline(
+        &self,
+        nodes: &NodesReply,
+        count: usize,
+    ) -> Result<LastLines, ClientError> {
         let offline = OfflineSites::known(&self.asker, &self.wanted, nodes).await?;
-        let mut query = OfflineLogQuery { lines: count, whole_app: self.wanted.whole_app, ..OfflineLogQuery::default() };
+        let mut query = OfflineLogQuery {
+            lines: count,
+            whole_app: self.wanted.whole_app,
+            ..OfflineLogQuery::default()
+        };
         match &self.site {
             Some(site) if site.label == CellName::LABEL => query.cell = site.value.parse().ok(),
-            Some(_) => query.nodes = Some(nodes.nodes.iter().filter(|node| self.selects(node)).map(|node| node.id).collect()),
+            Some(_) => {
+                query.nodes = Some(
+                    nodes
+                        .nodes
+                        .iter()
+                        .filter(|node| self.selects(node))
+                        .map(|node| node.id)
+                        .collect(),
+                )
+            }
             None => {}
         }
-        let (live, copied) = tokio::join!(self.last_lines(nodes, count), offline.read(&self.asker, &self.wanted, &query, nodes));
+        let (live, copied) = tokio::join!(
+            self.last_lines(nodes, count),
+            offline.read(&self.asker, &self.wanted, &query, nodes)
+        );
         let (mut last, mut copied) = (live?, copied?);
         // A site may be declared offline while it still has its line.
         copied.retain(|line| !last.read.contains_key(&line.node));

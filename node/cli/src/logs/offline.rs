@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_node_api::{ClientError, MemberStatus, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine, OfflineLogQuery};
+use wattle_node_api::{
+    ClientError, MemberStatus, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine,
+    OfflineLogQuery,
+};
 
 use super::{NodeLine, Wanted};
 use crate::output::rfc3339;
@@ -32,8 +35,14 @@ type Arrived = BTreeMap<CellName, BTreeMap<NodeId, Option<u64>>>;
 
 impl OfflineSites {
     /// Those that the connected node knows. A node of an earlier release knows none.
-    pub(super) async fn known(asker: &Asker, wanted: &Wanted, nodes: &NodesReply) -> Result<Self, ClientError> {
-        let Some(here) = nodes.nodes.iter().find(|node| node.is_self) else { return Ok(Self::default()) };
+    pub(super) async fn known(
+        asker: &Asker,
+        wanted: &Wanted,
+        nodes: &NodesReply,
+    ) -> Result<Self, ClientError> {
+        let Some(here) = nodes.nodes.iter().find(|node| node.is_self) else {
+            return Ok(Self::default());
+        };
         let query = OfflineLogQuery { nodes: Some([].into()), ..OfflineLogQuery::default() };
         let question = asker.question(here.id, &wanted.target, OFFLINE_LOGS_QUESTION, &query)?;
         let (lines, _) = asker.gather(vec![question], COPIES_TIMEOUT).await;
@@ -67,12 +76,17 @@ impl OfflineSites {
             }
             return Ok(Vec::new());
         }
-        let sites = self.offices.iter().filter(|(cell, _)| query.cell.as_ref().is_none_or(|only| only == *cell));
+        let sites = self
+            .offices
+            .iter()
+            .filter(|(cell, _)| query.cell.as_ref().is_none_or(|only| only == *cell));
         let is_office = |cell: &CellName| sites.clone().any(|(_, via)| via == cell);
         let keepers = nodes.nodes.iter().filter(|node| is_office(&node.cell));
         let keepers = keepers.filter(|node| node.status != MemberStatus::Left);
-        let questions = keepers.map(|node| asker.question(node.id, &wanted.target, OFFLINE_LOGS_QUESTION, query));
-        let (answers, failed) = asker.gather(questions.collect::<Result<_, _>>()?, COPIES_TIMEOUT).await;
+        let questions = keepers
+            .map(|node| asker.question(node.id, &wanted.target, OFFLINE_LOGS_QUESTION, query));
+        let (answers, failed) =
+            asker.gather(questions.collect::<Result<_, _>>()?, COPIES_TIMEOUT).await;
         let names = nodes.names();
         name_unanswered("the copies of offline sites' logs on the disks", &failed, &names);
 
@@ -91,19 +105,28 @@ impl OfflineSites {
         lines.sort_by_key(|one| (one.node, one.line.number));
         lines.dedup_by_key(|one| (one.node, one.line.number));
         let runs = |cell: &CellName| {
-            let mut there = nodes.nodes.iter().filter(|node| node.cell == *cell && query.selects(cell, node.id));
+            let mut there = nodes
+                .nodes
+                .iter()
+                .filter(|node| node.cell == *cell && query.selects(cell, node.id));
             there.any(|node| node.runs.iter().any(|id| wanted.covers(id)))
         };
         let has_lines = |node: &NodeId| lines.binary_search_by_key(node, |one| one.node).is_ok();
-        let has_logged = |cell: &CellName| arrived.get(cell).is_some_and(|of| of.keys().any(has_lines));
+        let has_logged =
+            |cell: &CellName| arrived.get(cell).is_some_and(|of| of.keys().any(has_lines));
         let cells = sites.map(|(cell, _)| cell);
-        let mut cells: Vec<_> = cells.filter(|cell| query.cell.is_some() || runs(cell) || has_logged(cell)).collect();
-        let more: Vec<String> = cells.split_off(cells.len().min(MAX_NOTES)).iter().map(ToString::to_string).collect();
+        let mut cells: Vec<_> =
+            cells.filter(|cell| query.cell.is_some() || runs(cell) || has_logged(cell)).collect();
+        let more: Vec<String> =
+            cells.split_off(cells.len().min(MAX_NOTES)).iter().map(ToString::to_string).collect();
         for cell in cells {
             eprintln!("{}", note(cell, arrived.get(cell), &names));
         }
         if !more.is_empty() {
-            eprintln!("also offline: {}; --cell shows how far a site's lines reach", first_few(more));
+            eprintln!(
+                "also offline: {}; --cell shows how far a site's lines reach",
+                first_few(more)
+            );
         }
         Ok(lines)
     }
@@ -114,7 +137,9 @@ fn note(cell: &CellName, arrived: Option<&BTreeMap<NodeId, Option<u64>>>, names:
         return format!("{cell} is offline, and no bundle has brought its logs yet");
     };
     let Some(newest) = arrived.values().copied().max().flatten() else {
-        return format!("{cell} is offline: only a part of its logs has fitted into its bundles so far");
+        return format!(
+            "{cell} is offline: only a part of its logs has fitted into its bundles so far"
+        );
     };
     let lagging = arrived.iter().filter(|(_, at)| at.is_none_or(|at| newest - at > MAX_LAG));
     let lagging = lagging.map(|(node, at)| match at {

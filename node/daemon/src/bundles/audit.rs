@@ -78,7 +78,8 @@ impl Cargo for AuditCargo {
     }
 
     fn pack<'a>(&'a self, turn: &'a Turn, _: &'a str) -> Work<'a, Frames> {
-        let (audit, data_dir, me) = (Arc::clone(&self.audit), self.data_dir.clone(), self.state.id());
+        let (audit, data_dir, me) =
+            (Arc::clone(&self.audit), self.data_dir.clone(), self.state.id());
         let since = journal::window_start(turn);
         let held = if since.is_some() { Vec::new() } else { turn.known.theirs.clone() };
         Box::pin(on_disk(move || {
@@ -91,7 +92,8 @@ impl Cargo for AuditCargo {
                 let excerpts = Folder::new(path).excerpts(heads, since.unwrap_or(0))?;
                 all.push(excerpts.map(move |excerpt| {
                     let excerpt = excerpt?;
-                    let items = if let Excerpt::Entries { lines, .. } = &excerpt { lines.len() } else { 0 };
+                    let items =
+                        if let Excerpt::Entries { lines, .. } = &excerpt { lines.len() } else { 0 };
                     journal::frame(items, &AuditFrame { node, excerpt })
                 }));
             }
@@ -108,7 +110,8 @@ impl Cargo for AuditCargo {
             journal::check_is_office(turn)?;
             let _taking = self.taking.lock().await;
             let (folder, rights) = (self.copies(&turn.route), self.state.mesh_started()?.rights());
-            let arriving = Arriving { folder, source: section.node, rights, copies: BTreeMap::new() };
+            let arriving =
+                Arriving { folder, source: section.node, rights, copies: BTreeMap::new() };
             let arrived = journal::add_frames(arriving, frames, Arriving::add).await?;
             let (audit, site) = (Arc::clone(&self.audit), turn.route.site.clone());
             on_disk(move || {

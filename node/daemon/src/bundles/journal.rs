@@ -22,21 +22,33 @@ use crate::state::NodeState;
 /// The reachable nodes of this cell, if it is the site.
 pub(super) fn sources(state: &NodeState, turn: &Turn) -> Result<Vec<Source>, CallError> {
     let (view, route) = (state.view()?, &turn.route);
-    let nodes = view.nodes.values().filter(|node| route.is_at_site && node.cell == route.site && is_up(node));
+    let nodes = view
+        .nodes
+        .values()
+        .filter(|node| route.is_at_site && node.cell == route.site && is_up(node));
     Ok(nodes.map(|node| Source { node: node.id, name: String::new() }).collect())
 }
 
 /// The reachable node of the office that has most of the log of `source`, or else other logs of the site.
-pub(super) fn keeper(state: &NodeState, turn: &Turn, source: NodeId) -> Result<Option<NodeId>, CallError> {
+pub(super) fn keeper(
+    state: &NodeState,
+    turn: &Turn,
+    source: NodeId,
+) -> Result<Option<NodeId>, CallError> {
     let (view, name) = (state.view()?, source.to_string());
     let holdings = turn.known.ours.iter().filter(|one| view.node(one.node).is_some_and(is_up));
-    let length = |one: &Holding| wire::decode_first::<u64>(&one.position).map_or(0, |(length, _)| length);
+    let length =
+        |one: &Holding| wire::decode_first::<u64>(&one.position).map_or(0, |(length, _)| length);
     Ok(holdings.max_by_key(|one| (one.name == name, length(one))).map(|one| one.node))
 }
 
 /// Refuses logs that come from the office.
 pub(super) fn check_is_office(turn: &Turn) -> Result<(), CallError> {
-    if turn.route.is_at_site { Err(internal("logs only travel from a site to its office")) } else { Ok(()) }
+    if turn.route.is_at_site {
+        Err(internal("logs only travel from a site to its office"))
+    } else {
+        Ok(())
+    }
 }
 
 /// The positions of the copies of the log of `node`.
@@ -86,8 +98,12 @@ pub(super) fn frame(items: usize, contents: &impl Serialize) -> Result<Frame> {
 }
 
 /// The name and position of a copy. One that can't be read is left out, so that the other cargo still travels.
-pub(super) fn holding(node: NodeId, position: Result<Option<impl Serialize>>) -> Option<(String, Vec<u8>)> {
-    let position = position.inspect_err(|error| tracing::warn!(%node, "can't read the copy of a log: {error:#}"));
+pub(super) fn holding(
+    node: NodeId,
+    position: Result<Option<impl Serialize>>,
+) -> Option<(String, Vec<u8>)> {
+    let position = position
+        .inspect_err(|error| tracing::warn!(%node, "can't read the copy of a log: {error:#}"));
     Some((node.to_string(), wire::encode(&position.ok()??).ok()?))
 }
 

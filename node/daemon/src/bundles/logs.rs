@@ -60,7 +60,12 @@ struct Spooler {
 
 impl LogCargo {
     /// `spool` is the folder for this node's own lines.
-    pub(crate) fn new(state: Arc<NodeState>, logs: Arc<Logs>, spool: PathBuf, copies: LogCopies) -> Self {
+    pub(crate) fn new(
+        state: Arc<NodeState>,
+        logs: Arc<Logs>,
+        spool: PathBuf,
+        copies: LogCopies,
+    ) -> Self {
         let spooler = Arc::new(Spooler { logs, folder: spool, spool: Mutex::default() });
         Self { state, spooler, copies, taking: tokio::sync::Mutex::default() }
     }
@@ -78,7 +83,10 @@ impl LogCargo {
                 let spooler = Arc::clone(&self.spooler);
                 let written = on_disk(move || spooler.write(|_| ())).await;
                 if let (Err(error), false) = (&written, has_failed) {
-                    tracing::warn!(why = error.message, "log lines for the next bundle are dropped");
+                    tracing::warn!(
+                        why = error.message,
+                        "log lines for the next bundle are dropped"
+                    );
                 }
                 has_failed = written.is_err();
             }
@@ -101,7 +109,9 @@ impl Spooler {
             let last = spool.last(&app);
             let new = backlog.lines.iter().filter(|line| line.number > last.number);
             let new = new.zip(last.count + 1..);
-            let new: Vec<_> = new.map(|(line, count)| SpooledLine { count, line: LogLine::clone(line) }).collect();
+            let new: Vec<_> = new
+                .map(|(line, count)| SpooledLine { count, line: LogLine::clone(line) })
+                .collect();
             outcome = outcome.and(spool.append(&app, &new));
             spool.skip(&app, backlog.dropped);
         }
@@ -127,7 +137,9 @@ impl Cargo for LogCargo {
                 Ok(Some((apps.iter().map(|(_, last)| last.number).max().unwrap_or(0), apps)))
             };
             let nodes = copies.of_site(&site)?.into_iter();
-            Ok(nodes.filter_map(|(node, folder)| journal::holding(node, position(folder))).collect())
+            Ok(nodes
+                .filter_map(|(node, folder)| journal::holding(node, position(folder)))
+                .collect())
         }))
     }
 
@@ -138,7 +150,8 @@ impl Cargo for LogCargo {
     fn pack<'a>(&'a self, turn: &'a Turn, _: &'a str) -> Work<'a, Frames> {
         Box::pin(async move {
             let (spooler, since) = (Arc::clone(&self.spooler), journal::window_start(turn));
-            let held = furthest(&turn.known.theirs, self.state.mesh_started()?.first(self.state.id()));
+            let held =
+                furthest(&turn.known.theirs, self.state.mesh_started()?.first(self.state.id()));
             // After a restore on a machine whose clock is behind, new lines would pass for old ones.
             spooler.logs.number_after(held.values().map(|last| last.number).max().unwrap_or(0));
             let now = WallClock::default().now().0;
@@ -148,22 +161,33 @@ impl Cargo for LogCargo {
                     let held = held.get(&app).map_or(0, |last| last.number);
                     // A line's number is at least its time in microseconds.
                     let after = since.map_or(held, |since| since.saturating_mul(1000));
-                    files.extend(spool.files_after(&app, after).into_iter().map(|path| (app.clone(), path, after)));
+                    files.extend(
+                        spool
+                            .files_after(&app, after)
+                            .into_iter()
+                            .map(|path| (app.clone(), path, after)),
+                    );
                 }
                 files
             };
             let files = on_disk(move || spooler.write(lacking)).await?;
-            let frames = files.into_iter().flat_map(|(app, path, after)| match frames_of(&app, path, after) {
-                Ok(frames) => frames.into_iter().map(Ok).collect(),
-                Err(error) => vec![Err(error)],
+            let frames = files.into_iter().flat_map(|(app, path, after)| {
+                match frames_of(&app, path, after) {
+                    Ok(frames) => frames.into_iter().map(Ok).collect(),
+                    Err(error) => vec![Err(error)],
+                }
             });
-            Ok(journal::from_disk(Box::new(frames.chain([journal::frame(0, &LogFrame::CompleteAt(now))]))))
+            Ok(journal::from_disk(Box::new(
+                frames.chain([journal::frame(0, &LogFrame::CompleteAt(now))]),
+            )))
         })
     }
 
     fn destination<'a>(&'a self, turn: &'a Turn, section: &'a Section) -> Work<'a, Option<NodeId>> {
         let source = self.state.mesh_started().map(|mesh| mesh.first(section.node));
-        Box::pin(future::ready(source.and_then(|source| journal::keeper(&self.state, turn, source))))
+        Box::pin(future::ready(
+            source.and_then(|source| journal::keeper(&self.state, turn, source)),
+        ))
     }
 
     fn take<'a>(&'a self, turn: &'a Turn, section: &'a Section, frames: Frames) -> Work<'a, Taken> {
@@ -177,7 +201,9 @@ impl Cargo for LogCargo {
             let source = section.node.short();
             let gap = |(app, lines)| {
                 let lines = CargoKind::LOGS.count(lines);
-                format!("missing from {source} in {site}: {lines} of {app}; see: wattle logs {app} --cell {site}")
+                format!(
+                    "missing from {source} in {site}: {lines} of {app}; see: wattle logs {app} --cell {site}"
+                )
             };
             Ok(Taken { items: copy.added, warnings: copy.missing.into_iter().map(gap).collect() })
         })
@@ -195,7 +221,8 @@ fn furthest(holdings: &[Holding], node: NodeId) -> BTreeMap<AppName, LinePositio
 
 /// The frames with the lines of a file whose numbers are above `after`.
 fn frames_of(app: &AppName, path: PathBuf, after: u64) -> Result<Vec<Frame>> {
-    let lines = SpooledLine::read(&path).with_context(|| format!("can't read {}", path.display()))?;
+    let lines =
+        SpooledLine::read(&path).with_context(|| format!("can't read {}", path.display()))?;
     let mut lines = lines.iter().filter(|one| one.line.number > after).peekable();
     let mut frames = Vec::new();
     while lines.peek().is_some() {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, TryStreamExt as _, future, stream};
 use wattle_contracts::bundle::{CargoKind, Holding, Section, Tag};
 use wattle_contracts::call::CallError;
-use wattle_contracts::id::{Digest, Labels, NodeId};
+use wattle_contracts::id::{CellName, Digest, Labels, NodeId};
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, ResealedKey, Secret, Version};
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::{Route, open_invitations};
@@ -73,10 +73,14 @@ impl SecretCargo {
                 let best = holders
                     .filter_map(|node| view.node(node))
                     .filter(|node| node.cell == *turn.route.near() || node.is_reachable())
-                    .max_by_key(|node| (node.is_self, node.is_reachable(), chosen.contains(&node.id)));
+                    .max_by_key(|node| {
+                        (node.is_self, node.is_reachable(), chosen.contains(&node.id))
+                    });
                 chosen.extend(best.map(|node| node.id));
             }
-            sources.extend(chosen.into_iter().map(|node| Source { node, name: recipient.to_string() }));
+            sources.extend(
+                chosen.into_iter().map(|node| Source { node, name: recipient.to_string() }),
+            );
         }
         Ok(sources)
     }
@@ -84,13 +88,18 @@ impl SecretCargo {
     fn seal_for(&self, turn: &Turn, name: &str) -> Result<Vec<ResealedKey>, CallError> {
         let (mesh, recipient) = (self.state.mesh_started()?, name.parse().map_err(internal)?);
         let labels = recipients(mesh, turn).remove(&recipient);
-        let labels = labels.ok_or_else(|| internal(format!("it does not know the node {name} yet")))?;
+        let labels =
+            labels.ok_or_else(|| internal(format!("it does not know the node {name} yet")))?;
         let records = mesh.records();
         let seal = |Sealed { about, secret, version, .. }: Sealed<'_>| {
             let key = self.secrets.hand_over(about, secret, version, recipient).ok()?.keys.pop()?;
             Some(ResealedKey { about: about.clone(), version, key })
         };
-        Ok(self.lacking(mesh, turn, &records, (recipient, &labels)).into_iter().filter_map(seal).collect())
+        Ok(self
+            .lacking(mesh, turn, &records, (recipient, &labels))
+            .into_iter()
+            .filter_map(seal)
+            .collect())
     }
 }
 
@@ -106,7 +115,9 @@ impl Cargo for SecretCargo {
     fn holdings<'a>(&'a self, _: &'a Route) -> Work<'a, Vec<(String, Vec<u8>)>> {
         Box::pin(async move {
             let records = self.state.mesh_started()?.records();
-            let opens = |one: &Sealed<'_>| self.secrets.open_carried(one.about, one.secret, one.version).is_ok();
+            let opens = |one: &Sealed<'_>| {
+                self.secrets.open_carried(one.about, one.secret, one.version).is_ok()
+            };
             let tags: Vec<u8> = sealed(&records).filter(opens).flat_map(|one| one.tag.0).collect();
             Ok(if tags.is_empty() { Vec::new() } else { vec![(String::new(), tags)] })
         })
@@ -121,7 +132,8 @@ impl Cargo for SecretCargo {
             let bytes = wire::encode(&keys).map_err(internal)?.into();
             Ok(Frame { items: u32::try_from(keys.len()).unwrap_or(u32::MAX), bytes })
         };
-        let frames = self.seal_for(turn, name).map(|keys| keys.chunks(KEYS_PER_FRAME).map(frame).collect());
+        let frames =
+            self.seal_for(turn, name).map(|keys| keys.chunks(KEYS_PER_FRAME).map(frame).collect());
         Box::pin(future::ready(frames.map(|frames: Vec<_>| stream::iter(frames).boxed())))
     }
 
@@ -129,7 +141,8 @@ impl Cargo for SecretCargo {
     fn destination<'a>(&'a self, _: &'a Turn, section: &'a Section) -> Work<'a, Option<NodeId>> {
         let view = self.state.view().unwrap_or_default();
         let recipient = section.name.parse().ok().and_then(|node| view.node(node));
-        let recipient = recipient.filter(|node| node.is_reachable() && node.status == NodeStatus::Alive);
+        let recipient =
+            recipient.filter(|node| node.is_reachable() && node.status == NodeStatus::Alive);
         Box::pin(future::ok(recipient.map(|node| node.id)))
     }
 
@@ -149,7 +162,8 @@ impl Cargo for SecretCargo {
 
 fn sealed(records: &RecordSnapshot) -> impl Iterator<Item = Sealed<'_>> {
     records.iter().filter_map(|record| {
-        let (RecordKey::Secret(about), RecordBody::Secret(secret)) = (&record.key, &record.body) else {
+        let (RecordKey::Secret(about), RecordBody::Secret(secret)) = (&record.key, &record.body)
+        else {
             return None;
         };
         let tag = Tag::of(&Digest::of(&wire::encode(&(about, record.version)).ok()?));
@@ -172,15 +186,19 @@ fn recipients(mesh: &Mesh, turn: &Turn) -> BTreeMap<NodeId, Labels> {
     let labels = |node: NodeId| {
         let joined = &rights.admitted(rights.first(node))?.first_certificate;
         let reported = view.node(node).map(|known| &known.about.labels);
-        let reported = reported.or_else(|| Some(&listed.iter().find(|one| one.node == node)?.labels));
-        let mut labels = reported.cloned().unwrap_or_default();
-        labels.extend(joined.invitation.iter().flat_map(|invitation| invitation.body.labels.clone()));
+        let reported =
+            reported.or_else(|| Some(&listed.iter().find(|one| one.node == node)?.labels));
+        let of_cell = || [(CellName::LABEL.into(), route.peer().to_string())].into();
+        let mut labels: Labels = reported.cloned().unwrap_or_else(of_cell);
+        labels
+            .extend(joined.invitation.iter().flat_map(|invitation| invitation.body.labels.clone()));
         Some((node, labels))
     };
     let members = turn.known.recipients.iter().copied().filter(|node| !rights.is_revoked(*node));
     let mut all: BTreeMap<NodeId, Labels> = members.filter_map(labels).collect();
     if !route.is_at_site {
-        let open = open_invitations(&route.site, &route.declared, &rights, WallClock::default().now());
+        let open =
+            open_invitations(&route.site, &route.declared, &rights, WallClock::default().now());
         all.extend(open.into_iter().map(|one| (one.recipient(), one.labels.clone())));
     }
     all

@@ -47,7 +47,11 @@ impl CarriedKeys {
     }
 
     /// Saves keys, drops those of superseded secrets, and returns the number of new ones. A key may precede its record.
-    pub(crate) async fn keep(&self, new: Vec<ResealedKey>, records: &RecordSnapshot) -> Result<u64> {
+    pub(crate) async fn keep(
+        &self,
+        new: Vec<ResealedKey>,
+        records: &RecordSnapshot,
+    ) -> Result<u64> {
         let _writing = self.writing.lock().await;
         let is_current = |one: &ResealedKey| {
             let record = records.get(&RecordKey::Secret(one.about.clone()));
@@ -63,7 +67,10 @@ impl CarriedKeys {
             match keys.iter_mut().find(is_same) {
                 Some(known) => *known = key,
                 None => {
-                    ensure!(keys.len() < MAX_KEYS, "a node keeps at most {MAX_KEYS} keys of secrets");
+                    ensure!(
+                        keys.len() < MAX_KEYS,
+                        "a node keeps at most {MAX_KEYS} keys of secrets"
+                    );
                     keys.push(key);
                     added += 1;
                 }

@@ -39,7 +39,12 @@ struct ResealRequest {
 
 impl SecretService {
     /// Waits briefly for the key of a secret, which follows the secret's record in a bundle.
-    pub(super) async fn await_carried(&self, about: &ConfigKey, secret: &Secret, version: Version) -> Option<Zeroizing<Vec<u8>>> {
+    pub(super) async fn await_carried(
+        &self,
+        about: &ConfigKey,
+        secret: &Secret,
+        version: Version,
+    ) -> Option<Zeroizing<Vec<u8>>> {
         let (mut keys, until) = (self.carried.watch(), Instant::now() + SECRET_REQUEST_TIMEOUT);
         loop {
             if let Ok(opened) = self.open_carried(about, secret, version) {
@@ -79,7 +84,9 @@ impl SecretService {
         let view = mesh.view();
         // At an offline site, any node may have a carried key.
         let is_offline = self.state.is_at_offline_site();
-        let holders = view.others().filter(|node| node.is_reachable() && (is_offline || secret.is_for(node.id)));
+        let holders = view
+            .others()
+            .filter(|node| node.is_reachable() && (is_offline || secret.is_for(node.id)));
         let mut holders: Vec<_> = holders.collect();
         if is_offline {
             holders.shuffle(&mut SmallRng::from_os_rng());
@@ -185,7 +192,9 @@ impl SecretService {
         to: NodeId,
     ) -> Result<Secret, SecretError> {
         let sealed = match self.keys.seal_on(about, secret, to) {
-            Err(SecretError::NotForUs) => self.keys.seal_on(about, &self.carried.of(about, secret, version), to),
+            Err(SecretError::NotForUs) => {
+                self.keys.seal_on(about, &self.carried.of(about, secret, version), to)
+            }
             other => other,
         }?;
         let (component, name) = (about.component.clone(), about.name.to_string());

@@ -47,7 +47,8 @@ impl SecretService {
         let custodians = [me].into_iter().chain(others.map(|node| node.id));
         let mut nodes: Vec<NodeId> = custodians.collect();
         nodes.extend(self.office_custodians(&nodes));
-        let eligible: Vec<NodeId> = eligible.into_iter().filter(|node| !nodes.contains(node)).collect();
+        let eligible: Vec<NodeId> =
+            eligible.into_iter().filter(|node| !nodes.contains(node)).collect();
         nodes.into_iter().chain(eligible).take(Secret::MAX_NODES).collect()
     }
 
@@ -57,7 +58,8 @@ impl SecretService {
         let Some(mesh) = self.state.mesh() else { return true };
         let (view, records) = (mesh.view(), mesh.records());
         let is_offline = |node: &NodeView| {
-            node.from_summary && records.get(&OfflineSite::key(&node.cell)).and_then(OfflineSite::of).is_some()
+            node.from_summary
+                && records.get(&OfflineSite::key(&node.cell)).and_then(OfflineSite::of).is_some()
         };
         nodes.iter().all(|node| view.node(*node).is_none_or(is_offline))
     }
@@ -66,7 +68,8 @@ impl SecretService {
     fn office_custodians(&self, chosen: &[NodeId]) -> Vec<NodeId> {
         let Some(mesh) = self.state.mesh() else { return Vec::new() };
         let (view, records, rights) = (mesh.view(), mesh.records(), mesh.rights());
-        let mut offices: BTreeSet<_> = records.iter().filter_map(OfflineSite::of).map(|(_, site)| site.via).collect();
+        let mut offices: BTreeSet<_> =
+            records.iter().filter_map(OfflineSite::of).map(|(_, site)| site.via).collect();
         for node in chosen.iter().filter_map(|node| view.node(*node)) {
             offices.remove(&node.cell);
         }
@@ -92,8 +95,9 @@ impl SecretService {
         });
         let needed = secrets.filter(|(about, secret, version)| {
             let owner = owner(desired, &about.component);
-            owner.is_ok_and(|owner| (is_offline || owner.per().is_some()) && owner.may_run_on(desired.labels()))
-                && !secret.is_for(self.state.id())
+            owner.is_ok_and(|owner| {
+                (is_offline || owner.per().is_some()) && owner.may_run_on(desired.labels())
+            }) && !secret.is_for(self.state.id())
                 && self.keys.open(about, secret) == Err(SecretError::NotForUs)
                 && self.open_carried(about, secret, *version).is_err()
         });

@@ -122,7 +122,9 @@ impl AuditCopy {
                 }
                 for Head { number, hash } in [before, head] {
                     if self.hash_of(number)?.is_some_and(|held| held != hash) {
-                        self.set_aside(&format!("entry {number} differs from the one that arrived earlier"))?;
+                        self.set_aside(&format!(
+                            "entry {number} differs from the one that arrived earlier"
+                        ))?;
                     }
                 }
                 self.inspect(entry, before);
@@ -138,7 +140,8 @@ impl AuditCopy {
                 return Ok(());
             }
             if last < before.number {
-                let gap = format!("entries {} to {} have not arrived here", last + 1, before.number);
+                let gap =
+                    format!("entries {} to {} have not arrived here", last + 1, before.number);
                 note(&mut self.arrival.warnings, gap);
             }
             self.save()?;
@@ -159,7 +162,9 @@ impl AuditCopy {
         let AuditArrival { failures, warnings, .. } = &mut self.arrival;
         let number = entry.n;
         match entry.event() {
-            Some(AuditEvent::Checkpoint { signature }) if !before.is_signed(self.node, &signature) => {
+            Some(AuditEvent::Checkpoint { signature })
+                if !before.is_signed(self.node, &signature) =>
+            {
                 note(failures, format!("the signature in entry {number} is not the node's"));
             }
             Some(AuditEvent::Damaged { why }) => {

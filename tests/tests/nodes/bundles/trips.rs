@@ -81,7 +81,7 @@ async fn an_app_and_its_patch_arrive_although_sticks_are_lost_late_and_repeated(
 }
 
 /// Waits until each of `nodes` is connected to the others.
-async fn meet_in_cell(nodes: &[&TestNode]) {
+pub(super) async fn meet_in_cell(nodes: &[&TestNode]) {
     for node in nodes {
         eventually("the nodes meet", PATIENCE, async || {
             let seen = node.nodes().await;

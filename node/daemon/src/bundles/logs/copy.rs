@@ -45,12 +45,17 @@ impl LogCopies {
 
     /// The original ids of the nodes of `site` that have a copy here, with its folder.
     pub(super) fn of_site(&self, site: &CellName) -> Result<Vec<(NodeId, PathBuf)>> {
-        let nodes = names_in(&self.0.join(site.as_str()))?.into_iter().filter_map(|name| name.parse().ok());
+        let nodes =
+            names_in(&self.0.join(site.as_str()))?.into_iter().filter_map(|name| name.parse().ok());
         Ok(nodes.map(|node| (node, self.folder(site, node))).collect())
     }
 
     /// Answers an operator's question with the offline sites, and the selected lines of their copies on this node.
-    pub(crate) async fn answer(&self, mesh: &Mesh, question: &Question) -> Result<BodyStream, CallError> {
+    pub(crate) async fn answer(
+        &self,
+        mesh: &Mesh,
+        question: &Question,
+    ) -> Result<BodyStream, CallError> {
         let (query, target) = (question.read::<OfflineLogQuery>()?, question.target.clone());
         let sites: Vec<_> = mesh.records().iter().filter_map(OfflineSite::of).collect();
         let (this, rights) = (self.clone(), mesh.rights());
@@ -62,14 +67,20 @@ impl LogCopies {
                     let node = rights.present(node);
                     if query.selects(&cell, node) {
                         let at = complete_at(&folder);
-                        first.push(OfflineLogLine::Copy { cell: cell.clone(), node, complete_at: at });
+                        first.push(OfflineLogLine::Copy {
+                            cell: cell.clone(),
+                            node,
+                            complete_at: at,
+                        });
                         copies.push((node, folder));
                     }
                 }
             }
             let lines = copies.into_iter().flat_map(move |(node, folder)| {
                 let wanted = Wanted { node, target: target.clone(), whole_app: query.whole_app };
-                wanted.last(folder, query.lines).unwrap_or_else(|error| Box::new([Err(error)].into_iter()))
+                wanted
+                    .last(folder, query.lines)
+                    .unwrap_or_else(|error| Box::new([Err(error)].into_iter()))
             });
             Ok(from_disk(Box::new([Ok(first)].into_iter().chain(lines))))
         });
@@ -98,13 +109,17 @@ impl Wanted {
             found += self.read(&path)?.len();
             files.push((path, found.saturating_sub(count)));
         }
-        let read = move |(path, excess): (PathBuf, usize)| Ok(self.read(&path)?.into_iter().skip(excess).collect());
+        let read = move |(path, excess): (PathBuf, usize)| {
+            Ok(self.read(&path)?.into_iter().skip(excess).collect())
+        };
         Ok(Box::new(files.into_iter().rev().map(read)))
     }
 
     fn read(&self, path: &Path) -> Result<Vec<OfflineLogLine>> {
         let lines = SpooledLine::read(path)?.into_iter().map(|one| one.line);
-        let lines = lines.filter(|line| self.whole_app || line.component == self.target || line.context == GAP_CONTEXT);
+        let lines = lines.filter(|line| {
+            self.whole_app || line.component == self.target || line.context == GAP_CONTEXT
+        });
         Ok(lines.map(|line| OfflineLogLine::Line { node: self.node, line }).collect())
     }
 }
@@ -112,20 +127,32 @@ impl Wanted {
 impl LogCopy {
     pub(super) fn open(folder: PathBuf, held: BTreeMap<AppName, LinePosition>) -> Result<Self> {
         make_private_folder(&folder)?;
-        Ok(Self { spool: Spool::open(folder.clone())?, folder, held, added: 0, missing: BTreeMap::new() })
+        Ok(Self {
+            spool: Spool::open(folder.clone())?,
+            folder,
+            held,
+            added: 0,
+            missing: BTreeMap::new(),
+        })
     }
 
     /// Stores the new lines of a frame, with a line in place of those that are missing before them.
     pub(super) fn add(&mut self, frame: &[u8]) -> Result<()> {
         let (app, texts) = match wire::decode(frame)? {
             LogFrame::Lines(app, texts) => (app, texts),
-            LogFrame::CompleteAt(at) => return replace_file(&self.folder.join(COMPLETE_AT), at.to_string().as_bytes()),
+            LogFrame::CompleteAt(at) => {
+                return replace_file(&self.folder.join(COMPLETE_AT), at.to_string().as_bytes());
+            }
         };
         let before = self.spool.last(&app).max(self.held.get(&app).copied().unwrap_or_default());
         let (mut last, mut lines) = (before, Vec::new());
         for text in texts {
             let next: SpooledLine = serde_json::from_str(&text)?;
-            ensure!(next.line.component.app == app, "a line of {} is among those of {app}", next.line.component);
+            ensure!(
+                next.line.component.app == app,
+                "a line of {} is among those of {app}",
+                next.line.component
+            );
             if next.line.number <= last.number {
                 continue;
             }
@@ -149,7 +176,9 @@ fn gap_before(next: &SpooledLine, missing: u64) -> SpooledLine {
     let line = LogLine {
         level: "warn".into(),
         context: GAP_CONTEXT.into(),
-        message: format!("{missing} before this point: the site's spool was full, or no one-way bundle had them"),
+        message: format!(
+            "{missing} before this point: the site's spool was full, or no one-way bundle had them"
+        ),
         number: next.line.number - 1,
         trace_id: None,
         span_id: None,
@@ -185,10 +214,14 @@ mod tests {
             copy.add(&frame(counts)).unwrap();
             (copy.added, copy.missing.into_values().sum::<u64>())
         };
-        assert_eq!([take(1..4), take(2..5), take(12..14), take(12..14)], [(3, 0), (1, 0), (2, 7), (0, 0)]);
+        assert_eq!(
+            [take(1..4), take(2..5), take(12..14), take(12..14)],
+            [(3, 0), (1, 0), (2, 7), (0, 0)]
+        );
 
         let (node, target) = (NodeId::from_bytes([1; 32]), "shop/till".parse().unwrap());
-        let batches = Wanted { node, target, whole_app: false }.last(folder.path().into(), 4).unwrap();
+        let batches =
+            Wanted { node, target, whole_app: false }.last(folder.path().into(), 4).unwrap();
         let message = |line| match line {
             OfflineLogLine::Line { line, .. } => line.message.split(':').next().unwrap().to_owned(),
             other => panic!("{other:?}"),

@@ -149,7 +149,10 @@ pub(super) mod tests {
     fn the_backlog_outlasts_a_burst_and_counts_what_it_drops() {
         let mut buffer = LogBuffer::default();
         buffer.push(line("shop", 1, "before"));
-        assert_eq!(buffer.take_backlog().into_values().map(|app| app.lines.len()).sum::<usize>(), 1);
+        assert_eq!(
+            buffer.take_backlog().into_values().map(|app| app.lines.len()).sum::<usize>(),
+            1
+        );
         (2..20_002).for_each(|number| buffer.push(line("shop", number, &"x".repeat(1000))));
         let (_, AppBacklog { lines, dropped }) = buffer.take_backlog().pop_first().unwrap();
         assert!(lines.len() > MAX_LINES && dropped > 0);

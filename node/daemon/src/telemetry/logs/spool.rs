@@ -73,7 +73,8 @@ impl Spool {
             let mut kept = AppSpool::default();
             for name in names_in(&spool.folder.join(name))? {
                 if let Some(Ok(first)) = name.strip_suffix(".log").map(str::parse) {
-                    let size = fs::metadata(file(&spool.folder, &app, first)).map(|file| file.len());
+                    let size =
+                        fs::metadata(file(&spool.folder, &app, first)).map(|file| file.len());
                     kept.files.push_back((first, unless_missing(size)?));
                 }
             }
@@ -167,8 +168,10 @@ impl AppSpool {
 
 /// The sorted names in `folder`, which need not exist.
 pub(crate) fn names_in(folder: &Path) -> io::Result<Vec<String>> {
-    let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
-    let mut names: Vec<String> = unless_missing(fs::read_dir(folder).and_then(|all| all.map(name).collect()))?;
+    let name =
+        |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());
+    let mut names: Vec<String> =
+        unless_missing(fs::read_dir(folder).and_then(|all| all.map(name).collect()))?;
     names.sort_unstable();
     Ok(names)
 }
@@ -178,7 +181,9 @@ fn file(spool: &Path, app: &AppName, first: u64) -> PathBuf {
 }
 
 fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
+    result.or_else(
+        |error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) },
+    )
 }
 
 #[cfg(test)]
