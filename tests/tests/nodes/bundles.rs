@@ -5,6 +5,7 @@ mod certificates;
 mod journal;
 mod new_site;
 mod secrets;
+mod stores;
 mod trips;
 
 use std::ffi::OsStr;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -94,18 +94,17 @@ async fn prepare(replica: &LocalReplica, difference: &Difference) -> Result<Head
         _ => {}
     }
     let is_open = |head: &Head| matches!(head.stage, Stage::Copying | Stage::Ready);
+    let open = wait_for(|| Ok(head()?.filter(is_open))).await?;
+    let open = open.context("its replica on this node is not ready: see wattle store ls")?;
+    let fits = |head: &Head| head.vector.includes(&difference.base);
     // Another replica of this end may have the writes, and be passing them on.
-    let fits = |head: &Head| is_open(head) && head.vector.includes(&difference.base);
-    if let Some(head) = wait_for(|| Ok(head()?.filter(fits))).await? {
-        return Ok(head);
-    }
-    ensure!(
-        head()?.as_ref().is_some_and(is_open),
-        "its replica on this node is not ready: see wattle store ls"
-    );
-    bail!(
+    let fitting = match replica.plan().eligible.len() {
+        0 | 1 => Some(open).filter(fits),
+        _ => wait_for(|| Ok(head()?.filter(fits))).await?,
+    };
+    fitting.context(
         "the changes build on writes that its replica no longer has, as after a restore: carry this side's answer \
-         back, and the next bundle has them all"
+         back, and the next bundle has them all",
     )
 }
 
