@@ -404,6 +404,11 @@ impl Rollouts {
         self.wakes = self.unwritten.into_iter().fold(self.wakes, Time::min);
     }
 
+    /// Whether this node has verdicts that are not among the records yet.
+    pub fn has_unwritten(&self) -> bool {
+        self.unwritten.is_some_and(|at| at != Time::ZERO)
+    }
+
     /// The next time at which [`Rollouts::handle_timeout`] has work, unless an input arrives first.
     pub fn next_deadline(&self) -> Time {
         self.wakes

@@ -32,6 +32,8 @@ pub struct MeshConfig {
     pub join: Vec<JoinTarget>,
     /// Whether to discover nodes on the local network by multicast DNS.
     pub mdns: bool,
+    /// Whether its invitation is to an offline site. The records say so only after its first bundle.
+    pub has_joined_offline: bool,
     /// The directory through which nodes on one machine discover each other.
     pub host_directory: HostDirectory,
     /// The folder in which known peers are saved. Without one, a restarted node must be given them again.
@@ -61,6 +63,7 @@ impl MeshConfig {
             advertise: Vec::new(),
             join: Vec::new(),
             mdns: true,
+            has_joined_offline: false,
             host_directory: HostDirectory::Default,
             data: None,
             about: About::default(),

@@ -46,6 +46,8 @@ impl Apps {
 }
 
 pub(super) fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
+    let has = |state| app.health.iter().flat_map(|all| &all.sites).any(|site| site.state == state);
+    let is_offline = has(HealthState::Offline) && !has(HealthState::NoContact);
     let components = app.components.iter().map(|component| {
         let total = Total::of(component);
         // No report is not the same as no calls.
@@ -59,7 +61,11 @@ pub(super) fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
             named(&component.serving(), names),
             count(total.calls),
             count(total.failures),
-            note(component, &total, names),
+            if is_offline && component.is_out_of_contact() {
+                "runs offline".into()
+            } else {
+                note(component, &total, names)
+            },
         ]
     });
     let providers = app.providers.iter().map(|provider| {
@@ -118,11 +124,16 @@ fn health(app: &AppInfo) -> Option<[String; 8]> {
     let has_per = app.components.iter().any(|component| component.per.is_some())
         || app.providers.iter().any(|provider| provider.per.is_some());
     let is_lacking = matches!(health.state, HealthState::Failing | HealthState::NoContact);
-    if !has_per && !is_lacking && health.parked == 0 {
+    let is_offline = health.sites.iter().any(|site| site.state == HealthState::Offline);
+    if !has_per && !is_lacking && !is_offline && health.parked == 0 {
         return None;
     }
-    let worst = health.sites.first().filter(|site| site.needs_attention);
-    let why = worst.and_then(|site| site_notes(site, timestamp::now().0).into_iter().next());
+    let worst = health.sites.iter().find(|site| site.needs_attention);
+    let why = worst.and_then(|site| {
+        // The age of an offline site's last word is not its problem.
+        let skipped = usize::from(site.state == HealthState::Offline);
+        site_notes(site, timestamp::now().0).into_iter().nth(skipped)
+    });
     let why = why.or_else(|| Some(health.notes.iter().find(|note| !note.is_remark)?.to_string()));
     let note = health.summary.clone() + &why.map(|why| format!(" ({why})")).unwrap_or_default();
     let none = || "-".to_owned();

@@ -3,8 +3,10 @@
 mod new_site;
 mod offline;
 mod pack;
+mod settle;
 mod setup;
 mod show;
+mod status;
 mod sync;
 mod transfer;
 mod watch;
@@ -13,6 +15,7 @@ use anyhow::Result;
 use clap::Subcommand;
 use wattle_node_api::CargoCount;
 
+pub(crate) use self::status::offline_sites;
 pub(crate) use self::watch::watch;
 use crate::output::shown;
 
@@ -22,6 +25,9 @@ pub(super) enum BundleVerb {
     Show(Box<show::Show>),
     Sync(Box<sync::SyncVerb>),
     Setup(Box<setup::Setup>),
+    Status(status::Status),
+    Offline(offline::Offline),
+    Online(offline::Online),
 }
 
 impl BundleVerb {
@@ -31,6 +37,9 @@ impl BundleVerb {
             Self::Show(verb) => verb.run().await,
             Self::Sync(verb) => verb.run().await,
             Self::Setup(verb) => verb.run().await,
+            Self::Status(verb) => verb.run().await,
+            Self::Offline(verb) => verb.run().await,
+            Self::Online(verb) => verb.run().await,
         }
     }
 }

@@ -45,8 +45,12 @@ impl Nodes {
             (duplicates(&reply) + &splits(&reply), refusals(&reply) + &damage(&reply));
         let partial = reply.partial_note().map(|note| format!("\n{note}\n")).unwrap_or_default();
         let upgrade = super::upgrade::notice(&client).await;
+        let mut offline = String::new();
+        if !reply.offline_sites.is_empty() {
+            offline = format!("\n{}", super::bundle::offline_sites(&client).await?);
+        }
         print(&format!(
-            "{}\n{table}{partial}{reach}{refusals}{duplicates}{certificates}{versions}{upgrade}{clock}",
+            "{}\n{table}{offline}{partial}{reach}{refusals}{duplicates}{certificates}{versions}{upgrade}{clock}",
             reply.mesh
         ))
     }
@@ -63,6 +67,7 @@ fn keep_cell(reply: &mut NodesReply, cell: &CellName) -> Result<()> {
     reply.nodes.retain(|node| node.cell == *cell);
     reply.differs.retain(|one| reply.nodes.iter().any(|node| node.id == one.of));
     reply.split_cells.retain(|other, _| other == cell);
+    reply.offline_sites.retain(|other, _| other == cell);
     Ok(())
 }
 
@@ -234,6 +239,7 @@ fn versions(reply: &NodesReply) -> String {
 fn row(node: &NodeInfo, names: &Names) -> [String; 9] {
     let status = match (&node.via, node.connected) {
         _ if node.is_self => "this node".to_string(),
+        _ if node.status == MemberStatus::Offline => node.status.to_string(),
         (None, false) if let Some(at) = node.last_contact.filter(|_| !node.one_way) => {
             format!("{} (no contact since {})", node.status, rfc3339(at))
         }

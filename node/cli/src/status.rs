@@ -13,14 +13,14 @@ use serde::Serialize;
 use wattle_contracts::id::{AppName, CellName, NodeId};
 use wattle_mesh_core::health::list;
 use wattle_node_api::{
-    AppInfo, AppsReply, Client, ComponentInfo, DeclaredStore, HealthState, HistoryReply,
-    MemberStatus, Names, NodeInfo, NodesReply, SiteHealthInfo,
+    AppInfo, AppsReply, BundlesReply, Client, ComponentInfo, DeclaredStore, HealthState,
+    HistoryReply, MemberStatus, Names, NodeInfo, NodesReply, SiteHealthInfo,
 };
 use wattle_node_local::timestamp;
 
 use self::parts::{MAX_LISTED, PartsView};
 use self::sites::SiteRows;
-pub(crate) use self::sites::{silence, site_notes};
+pub(crate) use self::sites::{ago, silence, site_notes};
 use super::call_stats::{self, Total};
 use super::deploy::{self, Url, urls};
 use super::nodes::{Nodes, refusals};
@@ -113,6 +113,13 @@ impl Status {
         };
         let mut text = text(&status, &nodes.nodes, &names, rows, timestamp::now().0);
         text.push_str(&refusals(&nodes));
+        if !nodes.offline_sites.is_empty() {
+            let BundlesReply { sites, .. } = client.get("/v1/bundles").await?;
+            text.push_str(&section(
+                "warnings",
+                sites.into_iter().flat_map(|one| one.warnings).collect(),
+            ));
+        }
         if status.app.may_ask && has_failures(&status.app, site.as_ref()) {
             let is_up = |node: &NodeInfo| node.status == MemberStatus::Alive;
             nodes.nodes.retain(|node| node.is_self || (is_up(node) && asker.is_in_range(node.id)));
@@ -170,7 +177,7 @@ fn has_failures(app: &AppInfo, site: Option<&SiteHealthInfo>) -> bool {
     let is_failing = |site: &SiteHealthInfo| site.state == HealthState::Failing;
     match site {
         Some(site) => {
-            site.needs_attention && site.state != HealthState::NoContact
+            site.needs_attention && !site.state.is_silent()
                 || app.components.iter().any(|component| Total::of(component).failures > 0)
         }
         None => {

@@ -123,7 +123,7 @@ fn sites(app: &AppInfo) -> impl Iterator<Item = &SiteHealthInfo> {
 
 /// Replaces the reasons of the nodes at sites without contact, which may well be running.
 fn mark_silent(explained: &mut Explained, app: &AppInfo) {
-    let silent = sites(app).filter(|site| site.state == HealthState::NoContact);
+    let silent = sites(app).filter(|site| site.state.is_silent());
     let silent: BTreeMap<NodeId, &SiteHealthInfo> =
         silent.flat_map(|site| site.nodes.iter().map(move |node| (*node, site))).collect();
     let now = timestamp::now().0;
@@ -141,7 +141,7 @@ fn homes(provider: &ProviderInfo, app: &AppInfo, nodes: &[NodeInfo]) -> Vec<Reas
     let home = |site: &SiteHealthInfo| {
         let node = *site.stores.get(&provider.id.name)?;
         let (state, why) = match site.state {
-            HealthState::NoContact => {
+            HealthState::NoContact | HealthState::Offline => {
                 (State::NoContact, "has its site's data; there is no contact")
             }
             _ if alive.contains(&node) => (State::Runs, "has its site's data"),
@@ -270,6 +270,7 @@ fn reason(component: &ComponentInfo, node: &NodeInfo, compiles: bool) -> (State,
 fn absence(status: &MemberStatus) -> &'static str {
     match status {
         MemberStatus::Left => "has left the mesh",
+        MemberStatus::Offline => "is offline",
         MemberStatus::Suspect => "stopped responding a moment ago",
         _ => "can't be reached",
     }

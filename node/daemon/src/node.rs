@@ -335,6 +335,7 @@ impl Node {
             state: state.clone(),
             snapshots: SnapshotSources {
                 state: state.clone(),
+                bundles: bundles.clone(),
                 replicas: replicas.clone(),
                 updates: updates.clone(),
             },

@@ -19,11 +19,12 @@ use wattle_mesh_core::health::HealthFinding;
 use wattle_mesh_core::rollout::{Outcome, site_label};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{NodeView, View, WallClock};
-use wattle_node_api::Names;
+use wattle_node_api::{Names, OfflineSiteInfo};
 
 pub(crate) use self::parts::serving;
 pub use self::survival::SurvivalError;
 use crate::apps::{Replicas, Updates};
+use crate::bundles::Bundles;
 use crate::state::NodeState;
 use crate::updates::site_findings;
 
@@ -43,6 +44,8 @@ pub struct MeshSnapshot<'a> {
     pub versions: &'a dyn Fn(&AppName) -> Option<VersionHistory>,
     /// The state of an app's update at a site, unless there is nothing to say.
     pub update: &'a dyn Fn(&AppName, SiteRef<'_>) -> Option<HealthFinding>,
+    /// The exchanges of bundles in which its cell takes part.
+    pub exchanges: &'a [OfflineSiteInfo],
     /// The current number of replicas of a shared component.
     pub replicas: &'a dyn Fn(&ComponentId, &ComponentSpec) -> u32,
 }
@@ -68,6 +71,7 @@ impl MeshSnapshot<'_> {
 #[derive(Clone)]
 pub(crate) struct SnapshotSources {
     pub(crate) state: Arc<NodeState>,
+    pub(crate) bundles: Arc<Bundles>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) updates: Arc<Updates>,
 }
@@ -75,7 +79,7 @@ pub(crate) struct SnapshotSources {
 impl SnapshotSources {
     /// Calls `read` with the current snapshot.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&MeshSnapshot<'_>) -> T) -> T {
-        let Self { state, replicas, updates } = self;
+        let Self { state, bundles, replicas, updates } = self;
         let (desired, mesh) = (state.desired(), state.mesh());
         let view = mesh.map(|mesh| mesh.view()).unwrap_or_default();
         let records = mesh.map(|mesh| mesh.records()).unwrap_or_default();
@@ -97,7 +101,10 @@ impl SnapshotSources {
             Some((app.name.clone(), site_findings(updates, &view, (app, at))?))
         };
         let at_sites: BTreeMap<_, _> = apps.iter().filter_map(at_sites).collect();
+        let served = (!view.across_gap.is_empty()).then(|| bundles.served_sites(false).ok());
+        let exchanges: Vec<_> = served.into_iter().flatten().flatten().map(|(_, one)| one).collect();
         read(&MeshSnapshot {
+            exchanges: &exchanges,
             me: state.id(),
             view: &view,
             desired: &desired,

@@ -135,6 +135,11 @@ impl DataDir {
         entries.map(|entry| read_key(&entry?.path().join(NODE_KEY))).collect()
     }
 
+    /// Whether the node has joined with an invitation to an offline site.
+    pub fn has_invitation_key(&self) -> bool {
+        self.root().join(INVITATION_KEY).exists()
+    }
+
     /// Keeps the key of the invitation to an offline site, to which the site's first bundles and secrets are sealed.
     pub fn keep_invitation_key(&self, key: &SigningKey) -> Result<()> {
         replace_file(&self.root.join(INVITATION_KEY), key.to_text().as_bytes())

@@ -103,7 +103,8 @@ pub(super) fn mark_left(member: &mut CellMember) {
     member.labels.insert(LEFT.into(), "true".into());
 }
 
-pub(super) fn has_left(member: &CellMember) -> bool {
+/// Whether a summary lists `member` as having left.
+pub fn has_left(member: &CellMember) -> bool {
     member.labels.contains_key(LEFT)
 }
 

@@ -252,7 +252,11 @@ fn is_lone_offline_node(config: &MeshConfig, records: &RecordSnapshot) -> Result
         Some(RecordBody::Cell(summary)) => Some(summary),
         _ => None,
     };
-    let sites = OfflineSites::of(records.get(&OfflineSite::key(&cell)));
+    let Some(declaration) = records.get(&OfflineSite::key(&cell)) else {
+        let invitation = config.certificate.invitation.as_ref();
+        return Ok(config.has_joined_offline && invitation.is_some_and(|one| one.body.uses == 1));
+    };
+    let sites = OfflineSites::of([declaration]);
     Ok(sites.is_lone_node((config.node(), &cell), summary, config.clock.now()))
 }
 

@@ -13,6 +13,9 @@ use crate::{AppHealthInfo, CallStatsView, Names, TimerOutcome, UpdateState};
 /// The declared apps.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct AppsReply {
+    /// At an offline site: whether the records don't tell yet what it runs, so that a bundle would be outdated.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unreported: bool,
     /// The apps that the caller may see.
     pub apps: Vec<AppInfo>,
     /// The compilations in progress. Nodes of version 0.1 don't report them.

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wattle_contracts::bundle::CargoKind;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
+use wattle_contracts::quantity::format_millis;
 
 /// The response to `GET /v1/bundles`. With `?waiting=true`, it counts the records that wait.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +34,23 @@ pub struct OfflineSiteInfo {
     /// The certificates of either side that end before the next trip, with the remedies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+}
+
+impl OfflineSiteInfo {
+    /// The warning that the last word is older than expected at `now`, in milliseconds since the Unix epoch.
+    pub fn overdue(&self, now: u64) -> Option<String> {
+        let expected = self.expect_seconds?.saturating_mul(1000);
+        (now.saturating_sub(self.last.as_ref()?.packed) > expected).then(|| {
+            format!("the last word is older than the expected {}", format_millis(expected))
+        })
+    }
+
+    /// The messages of the last bundle: `312 messages delivered`.
+    pub fn delivered(&self) -> Option<String> {
+        let mut contents = self.last.as_ref()?.contents.iter();
+        let messages = contents.find(|one| one.kind == CargoKind::MESSAGES.to_string())?;
+        Some(format!("{} delivered", messages.text))
+    }
 }
 
 /// A bundle that was taken.

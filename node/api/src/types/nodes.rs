@@ -39,7 +39,9 @@ pub struct NodesReply {
 impl NodesReply {
     /// A sentence for operators, if the responding node does not know all sites.
     pub fn partial_note(&self) -> Option<&'static str> {
-        self.partial.then_some(
+        let own = self.nodes.iter().find(|node| node.is_self);
+        let is_offline = own.is_some_and(|own| self.offline_sites.contains_key(&own.cell));
+        (self.partial && !is_offline).then_some(
             "this node sees only its own cell and the hubs; for the other sites, run this command \
              on a node of a hub, such as the office",
         )

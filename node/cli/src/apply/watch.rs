@@ -158,8 +158,9 @@ fn check_sleepers(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRunning> {
 
 /// A note about the unreachable nodes that ran the app when they were last heard.
 fn unreachable_replicas(app: &AppName, nodes: &NodesReply) -> Option<String> {
-    let away =
-        nodes.nodes.iter().filter(|node| !is_alive(node) && node.status != MemberStatus::Left);
+    let away = nodes.nodes.iter().filter(|node| {
+        !is_alive(node) && !matches!(node.status, MemberStatus::Left | MemberStatus::Offline)
+    });
     let away = away.filter(|node| node.runs.iter().any(|id| id.app == *app));
     let away: Vec<_> = away.map(|node| node.id).collect();
     (!away.is_empty()).then(|| {

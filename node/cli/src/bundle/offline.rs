@@ -13,6 +13,9 @@ use wattle_node_api::{ChangeReply, Client, NodesReply};
 use crate::output::changed;
 use crate::{NodeArgs, units};
 
+/// Declare that a cell has no network, or change its settings.
+///
+/// It is then not dialled and dials nobody, is not shown as failing, and exchanges bundles with one connected cell.
 #[derive(Args)]
 pub(crate) struct Offline {
     /// The cell that has no network. It need not exist yet.
@@ -27,6 +30,7 @@ pub(crate) struct Offline {
     node: NodeArgs,
 }
 
+/// Declare that an offline site has a network again.
 #[derive(Args)]
 pub(crate) struct Online {
     /// The offline site that has a network again.

@@ -114,6 +114,9 @@ impl Setup {
         let apps = readiness::until_serving(&client, self.timeout).await;
         let apps = apps.map_err(|error| packed.errors.push(format!("{error:#}"))).ok();
         if !answers.is_empty() {
+            if apps.is_some() {
+                super::settle::settle(&client, self.timeout).await?;
+            }
             let mut writer = loop {
                 match stick.writer() {
                     // The node may watch this folder.

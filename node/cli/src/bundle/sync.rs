@@ -1,6 +1,7 @@
 //! `wattle bundle sync`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
@@ -8,10 +9,11 @@ use wattle_node_api::{BundleArrival, BundlesReply, Client, PackRequest, TakeRepo
 use wattle_node_bundle::{FoundIndex, Stick};
 
 use super::pack::{PackOptions, Packed, fail_with};
+use super::settle::settle;
 use super::transfer::Bundle;
 use super::{labelled, listed};
 use crate::output::{print, print_json, rfc3339};
-use crate::{NodeArgs, upgrade};
+use crate::{NodeArgs, units, upgrade};
 
 /// Take the bundles on a stick that are for this cell, and pack the answers.
 ///
@@ -24,6 +26,9 @@ pub(crate) struct SyncVerb {
     /// Only take, and write nothing: for a read-only medium.
     #[arg(long)]
     no_answer: bool,
+    /// At an offline site: the longest wait for the apps to start, update or roll back, so that the answer reports it.
+    #[arg(long, value_name = "TIME", default_value = "10min", value_parser = units::duration(units::SECONDS, 0..=86_400))]
+    wait: Duration,
     #[command(flatten)]
     options: PackOptions,
     #[command(flatten)]
@@ -72,13 +77,24 @@ impl SyncVerb {
             print(outcome)?;
         }
 
+        let mut apps = Vec::new();
+        if !taken.is_empty() {
+            match settle(&client, self.wait).await {
+                Ok(lines) => apps = lines,
+                Err(error) => errors.push(format!("can't tell how the apps run: {error:#}")),
+            }
+        }
+        if !self.node.json {
+            print(&apps.iter().map(|line| format!("{line}\n")).collect::<String>())?;
+        }
+
         let mut packed = Packed { errors, ..Packed::default() };
         if let Some(mut writer) = writer {
             packed.pack_all(&client, &mut writer, answers).await;
         }
         if self.node.json {
             print_json(
-                &serde_json::json!({ "taken": taken, "upgrade": upgrade, "packed": packed.reports, "errors": packed.errors }),
+                &serde_json::json!({ "taken": taken, "upgrade": upgrade, "apps": apps, "packed": packed.reports, "errors": packed.errors }),
             )?;
         } else {
             print(&packed.text())?;

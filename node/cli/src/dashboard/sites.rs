@@ -56,12 +56,14 @@ pub(super) struct CellSummary {
 impl CellSummary {
     /// Whether none of its nodes is alive.
     pub(super) fn is_silent(&self) -> bool {
-        self.state == HealthState::NoContact.as_str()
+        [HealthState::NoContact.as_str(), HealthState::Offline.as_str()].contains(&self.state)
     }
 
     fn add(&mut self, site: &SiteHealthInfo) {
         self.attention |= site.needs_attention;
-        if !self.is_silent() && site.state != HealthState::NoContact {
+        if site.state == HealthState::Offline {
+            self.since = site.last_contact;
+        } else if !self.is_silent() && site.state != HealthState::NoContact {
             let is_either = |state: &&str| [self.state, site.state.as_str()].contains(state);
             self.state = STATES.into_iter().find(is_either).unwrap_or(self.state);
         }
@@ -98,7 +100,9 @@ pub(super) fn cells(state: &MeshState) -> BTreeMap<&str, CellSummary> {
         let cell = cells.entry(node.cell.as_str()).or_insert_with(silent);
         if node.is_self || node.status == MemberStatus::Alive {
             (cell.state, cell.since) = ("idle", None);
-        } else if cell.is_silent() {
+        } else if cell.is_silent() && node.status == MemberStatus::Offline {
+            (cell.state, cell.since) = ("offline", None);
+        } else if cell.state == "no-contact" {
             cell.since = cell.since.max(node.last_contact);
         }
         cell_of.insert(node.id, node.cell.as_str());

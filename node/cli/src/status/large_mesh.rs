@@ -132,6 +132,7 @@ fn with_chain(shops: usize, read: impl FnOnce(&MeshSnapshot<'_>)) {
             Some(VersionHistory { earlier: Vec::new(), current, is_kept: false })
         },
         update: &|_, _| None,
+        exchanges: &[],
         replicas: &|_, spec| spec.replicas,
     });
 }

@@ -35,6 +35,9 @@ impl PartsView<'_> {
         let state = |node: &NodeInfo| match failing.get(&node.id) {
             _ if running.contains(&node.id) => Some((1, runs(component, node.id))),
             Some(why) => Some((0, format!("can't run it: {why}"))),
+            None if silent.contains(&node.id) && node.status == MemberStatus::Offline => {
+                Some((4, "runs it offline, by its last word".into()))
+            }
             None if silent.contains(&node.id) => Some((4, "ran it at the last contact".into())),
             None if node.status != MemberStatus::Alive => None,
             None if node.runs.contains(id) => Some((2, "still runs an earlier version".into())),
@@ -45,9 +48,14 @@ impl PartsView<'_> {
         states.sort_by_key(|((rank, _), _)| *rank);
         let many = if *replicas == 1 { "node" } else { "nodes" };
         let runs = format!("runs on {} of {replicas} {many}", component.serving().len());
+        let mut away = self.nodes.iter().filter(|node| silent.contains(&node.id));
+        let is_offline = away.all(|node| node.status == MemberStatus::Offline);
         let heading = match (self.site, per) {
             (Some(_), _) if states.is_empty() => return String::new(),
             (Some(site), _) => format!("{id} at {}", shown(&site.title())),
+            (None, _) if component.is_out_of_contact() && is_offline => {
+                format!("{id} runs offline")
+            }
             (None, _) if component.is_out_of_contact() => {
                 format!("{id}: no contact with its nodes")
             }
@@ -101,9 +109,13 @@ impl PartsView<'_> {
             (Some(home), _) => {
                 let is_alive =
                     |node: &&NodeInfo| node.id == home && node.status == MemberStatus::Alive;
+                let is_offline =
+                    |node: &&NodeInfo| node.id == home && node.status == MemberStatus::Offline;
                 let is_silent = self.site.is_some_and(|site| site.state == HealthState::NoContact);
                 let away = if self.nodes.iter().any(is_alive) {
                     ""
+                } else if self.nodes.iter().any(is_offline) {
+                    ", which is offline"
                 } else if is_silent || provider.no_contact {
                     ", with whose site there is no contact"
                 } else {

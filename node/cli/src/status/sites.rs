@@ -27,7 +27,7 @@ pub(super) fn text(app: &AppName, health: &AppHealthInfo, rows: SiteRows<'_>, no
         let (listed, folded): (Vec<_>, Vec<_>) = match rows {
             SiteRows::One(site) => (vec![site], Vec::new()),
             SiteRows::Folded if health.sites.len() > MAX_UNFOLDED => {
-                health.sites.iter().partition(|site| site.needs_attention)
+                health.sites.iter().partition(|site| site.needs_attention || site.state.is_silent())
             }
             SiteRows::Folded | SiteRows::All => (health.sites.iter().collect(), Vec::new()),
         };
@@ -49,7 +49,7 @@ pub(super) fn text(app: &AppName, health: &AppHealthInfo, rows: SiteRows<'_>, no
 }
 
 fn row(site: &SiteHealthInfo, now: u64) -> [String; 7] {
-    let is_silent = site.state == HealthState::NoContact;
+    let is_silent = site.state.is_silent();
     // The numbers of a silent site have probably grown since.
     let count = |count: u64| match (is_silent, count) {
         (true, 0) => "?".into(),
@@ -59,6 +59,7 @@ fn row(site: &SiteHealthInfo, now: u64) -> [String; 7] {
     let state = match &site.state {
         HealthState::NoContact => "no contact",
         HealthState::Serving if site.needs_attention => "serving (!)",
+        HealthState::Offline if site.needs_attention => "offline (!)",
         state => state.as_str(),
     };
     let contact = match site.last_contact {
@@ -103,12 +104,16 @@ fn fold(sites: &[&SiteHealthInfo]) -> Vec<[String; 7]> {
 
 /// The notes about a site, beginning with its last contact if there is none now.
 pub(crate) fn site_notes(site: &SiteHealthInfo, now: u64) -> Vec<String> {
-    let silence = (site.state == HealthState::NoContact).then(|| silence(site, now));
+    let silence = site.state.is_silent().then(|| silence(site, now));
     silence.into_iter().chain(site.notes.iter().map(ToString::to_string)).collect()
 }
 
-/// `no contact since 05:43 UTC, when it ran version 2`.
+/// `no contact since 05:43 UTC, when it ran version 2`, or `last word 9 days ago, runs version 4`.
 pub(crate) fn silence(site: &SiteHealthInfo, now: u64) -> String {
+    if site.state == HealthState::Offline {
+        let word = site.last_contact.map_or("offline".into(), |at| format!("last word {}", ago(at, now)));
+        return word + &site.version().map(|one| format!(", runs version {one}")).unwrap_or_default();
+    }
     match (site.last_contact.map(|at| time_of_day(at, now)), site.version()) {
         (Some(at), Some(version)) => {
             format!("no contact since {at}, when it ran version {version}")
@@ -129,6 +134,7 @@ fn time_of_day(at: u64, now: u64) -> String {
     }
 }
 
+/// The age of the time `at`, such as `9 days ago`.
 pub(crate) fn ago(at: u64, now: u64) -> String {
     match now.saturating_sub(at) / 1000 {
         seconds @ 0..120 => format!("{seconds} s ago"),

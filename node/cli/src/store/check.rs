@@ -226,7 +226,7 @@ async fn check_all(
     let members = nodes
         .nodes
         .iter()
-        .filter(|node| scope.has_node(node.id))
+        .filter(|node| scope.has_node(node.id) && node.status != MemberStatus::Offline)
         .filter(|node| node.status != MemberStatus::Left || homes.contains(&node.id));
     let checks = members.map(|node| ask(asker, node.id, &target, "check-stores"));
     let mut reports: Vec<NodeReport> =

@@ -55,7 +55,7 @@ impl Bundles {
     }
 
     /// The sites for which this node's cell is an end, each with the revision of this node's state. Reads the disk.
-    pub(super) fn served_sites(
+    pub(crate) fn served_sites(
         &self,
         counts_records: bool,
     ) -> Result<Vec<(u64, OfflineSiteInfo)>, BundleError> {

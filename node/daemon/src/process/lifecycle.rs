@@ -324,6 +324,7 @@ async fn start_mesh(
     config.advertise.clone_from(&options.advertise);
     config.join.clone_from(&options.join);
     config.mdns = options.mdns && !options.dev;
+    config.has_joined_offline = data_dir.has_invitation_key();
     config.host_directory =
         if options.dev { HostDirectory::Off } else { options.host_directory.clone() };
     config.data = Some(data_dir.root().to_path_buf());

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use wattle_contracts::id::CellName;
 use wattle_contracts::record::App;
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::deployment::Deployment;
 use wattle_mesh_core::health::{
-    AppHealth, FindingLevel, HealthFinding, HealthObserver, SiteHealth,
+    AppHealth, FindingLevel, HealthFinding, HealthObserver, ServiceState, SiteHealth,
 };
 use wattle_mesh_core::rollout::Outcome;
-use wattle_node_api::{AppHealthInfo, HealthNote, SiteHealthInfo};
+use wattle_mesh_net::WallClock;
+use wattle_node_api::{AppHealthInfo, HealthNote, OfflineSiteInfo, SiteHealthInfo};
 
 use super::MeshSnapshot;
 
@@ -21,7 +24,23 @@ impl MeshSnapshot<'_> {
             is_leaf: self.view.is_partial,
             update: &|site| (self.update)(&app.name, site),
         };
-        AppHealth::assess(deployment, app, &observer)
+        let mut health = AppHealth::assess(deployment, app, &observer);
+        for site in health.sites.iter_mut().filter(|site| site.state == ServiceState::Offline) {
+            let node = site.site.and_then(|site| deployment.nodes_at(site).first());
+            self.add_last_word(site, node.map(|node| node.cell));
+        }
+        health
+    }
+
+    /// Dates the news of an offline site by the last bundle from its `cell`. Its summary may be much older.
+    fn add_last_word(&self, site: &mut SiteHealth<'_>, cell: Option<&CellName>) {
+        let mut all = self.exchanges.iter();
+        let exchange = all.find(|one| cell.is_some_and(|cell| [&one.site, &one.via].contains(&cell)));
+        site.last_contact = exchange.and_then(|one| Some(UnixMillis(one.last.as_ref()?.packed)));
+        let overdue = exchange.and_then(|one| one.overdue(WallClock::default().now().0));
+        let delivered = exchange.and_then(OfflineSiteInfo::delivered);
+        site.findings.extend(overdue.map(|text| HealthFinding::new(FindingLevel::Warning, text)));
+        site.findings.extend(delivered.map(|text| HealthFinding::new(FindingLevel::Info, text)));
     }
 
     pub(super) fn health<'a>(

@@ -98,8 +98,12 @@ pub(super) fn notes(all: &SitesUpdateInfo, version: Option<u64>, command: &str) 
         let since = site.last_contact.map(|at| format!(" since {}", rfc3339(at)));
         let then = match &site.why {
             Some(why) if has_failed(site) => format!("{version} has failed there: {}", shown(why)),
+            _ if site.offline => format!("it takes {version} with its next bundle"),
             _ => format!("it takes {version} when it returns"),
         };
+        if site.offline {
+            return format!("{} is offline; {then}", shown(site.title()));
+        }
         format!("{}: no contact{}; {then}", shown(site.title()), since.unwrap_or_default())
     };
     let mut notes: Vec<String> = silent.iter().take(MAX_LINES).map(note).collect();

@@ -13,7 +13,9 @@ const LOOKS = {
   starting: { kind: "pending", sign: "…", word: "starting", rank: 3 },
   warning: { kind: "warning", sign: "!", word: "serving, with a warning", rank: 4 },
   serving: { kind: "serving", sign: "✓", word: "serving", rank: 5 },
-  idle: { kind: "idle", sign: "–", word: "runs no app", rank: 6 },
+  "offline-warning": { kind: "warning", sign: "!", word: "offline, with a warning", rank: 4 },
+  offline: { kind: "idle", sign: "⇄", word: "offline", rank: 6 },
+  idle: { kind: "idle", sign: "–", word: "runs no app", rank: 7 },
 };
 
 /**
@@ -21,7 +23,7 @@ const LOOKS = {
  * @returns {Look}
  */
 export function look({ state, attention }) {
-  const name = state === "serving" && attention ? "warning" : state;
+  const name = state === "serving" && attention ? "warning" : state === "offline" && attention ? "offline-warning" : state;
   return (Object.hasOwn(LOOKS, name) ? LOOKS[name] : undefined) ?? { kind: "pending", sign: "?", word: state, rank: 2 };
 }
 

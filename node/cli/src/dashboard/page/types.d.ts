@@ -40,7 +40,7 @@ export interface Notice {
   node?: NodeId;
 }
 
-export type State = "serving" | "failing" | "no-contact" | "starting" | "waiting";
+export type State = "serving" | "failing" | "no-contact" | "starting" | "waiting" | "offline";
 
 export interface CellInfo {
   /** The worst state of the apps in it. */
@@ -105,6 +105,7 @@ export type Seen =
   | "heard-of"
   | "suspect"
   | "unreachable"
+  | "offline"
   | "left";
 
 export interface Calls {

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{App, OfflineSite, TimerSpec};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
+use wattle_contracts::record::{App, OfflineSite, RecordBody, RecordKey, TimerSpec};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::cells::listing;
 use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
 use wattle_mesh_core::membership::reach;
 use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
@@ -166,7 +167,7 @@ pub(super) fn apps(
 
 /// Adds what only this node knows to the apps of `snapshot`.
 fn describe_apps(
-    SnapshotSources { state, replicas, updates }: &SnapshotSources,
+    SnapshotSources { state, replicas, updates, .. }: &SnapshotSources,
     snapshot: &MeshSnapshot<'_>,
     loader: &ArtifactLoader,
     running: &Running,
@@ -205,7 +206,24 @@ fn describe_apps(
     let elsewhere = components.flat_map(|component| compiling_elsewhere(component, view));
     let compiling = here.chain(elsewhere).collect();
     let clock_off = state.mesh().and_then(Mesh::wrong_clock).map(|wrong| wrong.to_string());
-    AppsReply { apps, compiling, clock_off, names: snapshot.names() }
+    let unreported = desired.own_offline_site().zip(state.mesh()).is_some_and(|(cell, mesh)| {
+        updates.with(|rollouts| rollouts.has_unwritten()) || !is_summarised(mesh, view, cell)
+    });
+    AppsReply { unreported, apps, compiling, clock_off, names: snapshot.names() }
+}
+
+/// Whether the summary of `cell` lists what its live nodes run, and what fails on them.
+fn is_summarised(mesh: &Mesh, view: &View, cell: &CellName) -> bool {
+    let records = mesh.records();
+    let record = records.get(&RecordKey::Cell(cell.clone()));
+    let Some(RecordBody::Cell(summary)) = record.map(|record| &record.body) else { return false };
+    view.alive().filter(|node| node.cell == *cell).all(|node| {
+        let listed = summary.members.iter().find(|member| member.node == node.id);
+        listed.filter(|member| !listing::has_left(member)).map(listing::runs).is_some_and(|listed| {
+            listed.components == node.runs.components
+                && listed.failing.is_empty() == node.runs.failing.is_empty()
+        })
+    })
 }
 
 /// The other nodes that are compiling a component. Nodes don't report this, so it is inferred: the node should run the

@@ -41,10 +41,12 @@ export function lines(summary, [own, ...others]) {
     const { state, since } = summary.cells?.[region.cell] ?? {};
     const [x, top, middle] = [drop(region), region.y - LINE, region.y - LINE / 2];
     const isSilent = state === "no-contact";
-    const text = isSilent ? `no contact${since ? ` since ${minute(since)}` : ""}` : "connected";
+    const isOffline = state === "offline";
+    const usual = isOffline ? `offline${since ? `, last word at ${minute(since)}` : ""}` : "connected";
+    const text = isSilent ? `no contact${since ? ` since ${minute(since)}` : ""}` : usual;
     const broken = `M${x} ${top} V${middle - 5} m-6 0 h12 M${x - 6} ${middle + 5} h12 m-6 0 V${region.y}`;
     return s("g", { class: isSilent ? "line silent" : "line", "data-key": region.cell },
-      s("path", { d: isSilent ? broken : `M${x} ${top} V${region.y}` }),
+      s("path", { d: isSilent || isOffline ? broken : `M${x} ${top} V${region.y}` }),
       s("text", { x: x + 12, y: middle + 4 }, text));
   })];
 }

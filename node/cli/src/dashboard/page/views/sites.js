@@ -45,7 +45,7 @@ export function sites({ summary, place }, apps) {
 
 /** @param {SiteInfo} site */
 function isSilent(site) {
-  return site.state === "no-contact";
+  return site.state === "no-contact" || site.state === "offline";
 }
 
 /**
@@ -64,7 +64,8 @@ function contact(name, site) {
 }
 
 /** @param {SiteInfo} site */
-function silence({ since, version }) {
+function silence({ state, since, version }) {
+  if (state === "offline") return `${since ? `last word at ${minute(since)}` : "offline"}${version ? `, runs version ${version}` : ""}`;
   const ran = version ? `, when it ran version ${version}` : "";
   return `${since ? `no contact since ${minute(since)}${ran}` : "no contact"}; it may still be serving`;
 }

@@ -1,0 +1,114 @@
+//! Waits at an offline site until its apps have taken what a bundle brought, so that the answer has their verdicts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::time::{Instant, sleep};
+use wattle_contracts::id::{AppName, NodeId};
+use wattle_node_api::{
+    AppInfo, AppsReply, Client, HealthState, NodesReply, SiteUpdateState, UpdateState,
+};
+
+use crate::output::shown;
+
+/// Interval between two checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Time for which an app may fail without rolling back, before that is its outcome. Its parts start together.
+const FAILURE_PATIENCE: Duration = Duration::from_secs(15);
+
+/// Time after which the wait is announced.
+const NOTICE_DELAY: Duration = Duration::from_secs(2);
+
+/// The state of an app at this site.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// It is starting, or a version is on trial.
+    Busy,
+    /// It fails, and may yet recover.
+    Failing,
+    /// Nothing will change by itself.
+    Settled,
+}
+
+/// Waits at most `timeout` until the apps of this site have started, finished their update or rolled back, and the
+/// records say so. Returns a line for each app; none outside an offline site.
+pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<String>> {
+    let nodes: NodesReply = client.get("/v1/nodes").await?;
+    let own = nodes.nodes.iter().find(|node| node.is_self);
+    let Some(own) = own.filter(|own| nodes.offline_sites.contains_key(&own.cell)) else {
+        return Ok(Vec::new());
+    };
+    let (begun, mut is_announced, mut before) = (Instant::now(), false, None);
+    let mut last_busy = begun;
+    loop {
+        let reply: AppsReply = client.get("/v1/apps").await?;
+        let states =
+            reply.apps.iter().filter_map(|app| Some((app.name.clone(), state(app, own.id)?)));
+        let states: BTreeMap<AppName, (Progress, String)> = states.collect();
+        let any = |wanted| states.values().any(|(progress, _)| *progress == wanted);
+        if any(Progress::Busy) {
+            last_busy = Instant::now();
+        }
+        let is_settled = !any(Progress::Busy)
+            && (!any(Progress::Failing) || last_busy.elapsed() >= FAILURE_PATIENCE)
+            && !reply.unreported;
+        // A node's view follows its own state a moment later, so one check is not enough.
+        if (is_settled && before.as_ref() == Some(&states)) || begun.elapsed() >= timeout {
+            let line = |(app, (progress, text)): (AppName, (Progress, String))| {
+                let later = if progress == Progress::Busy {
+                    "; a later sync reports the outcome"
+                } else {
+                    ""
+                };
+                shown(&format!("{app} {text}{later}"))
+            };
+            return Ok(states.into_iter().map(line).collect());
+        }
+        if !is_announced && any(Progress::Busy) && begun.elapsed() >= NOTICE_DELAY {
+            eprintln!(
+                "waiting for the apps, so that the answer reports how they run (--wait 0 skips this)"
+            );
+            is_announced = true;
+        }
+        before = is_settled.then_some(states);
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The state of `app` at the site of the node `me`, with the words that follow its name; `None` if it has no part there.
+fn state(app: &AppInfo, me: NodeId) -> Option<(Progress, String)> {
+    // Sites are listed worst first.
+    let site = app.health.as_ref()?.sites.iter().find(|site| site.nodes.contains(&me))?;
+    let version = site.version().map(|number| format!(" version {number}")).unwrap_or_default();
+    let notes: Vec<String> = site.notes.iter().map(ToString::to_string).collect();
+    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
+    let update = app.update.as_ref();
+    let unit =
+        update.and_then(|update| update.sites.as_ref()?.sites.iter().find(|one| one.reachable));
+    let is_outdated = || app.components.iter().any(|one| !one.outdated.is_empty());
+    let is_updating = match (unit, update) {
+        (Some(unit), _) if unit.state == SiteUpdateState::Done => {
+            unit.why.is_none() && (!unit.serves || is_outdated())
+        }
+        (Some(unit), _) => {
+            matches!(unit.state, SiteUpdateState::Updating | SiteUpdateState::NotSeen)
+        }
+        (None, Some(update)) if !update.is_done() => update.state == UpdateState::Updating,
+        (None, _) => is_outdated(),
+    };
+    let is_obstructed = unit.is_some_and(|unit| unit.state == SiteUpdateState::Failing);
+    let is_on_trial = is_updating && unit.is_some_and(|unit| unit.state != SiteUpdateState::Done);
+    let (progress, text) = match &site.state {
+        // A version that fails on trial is about to be rolled back.
+        HealthState::Failing if !is_on_trial => (Progress::Failing, "fails".into()),
+        HealthState::Serving if is_obstructed => (Progress::Failing, format!("runs{version}")),
+        HealthState::Starting if is_obstructed => (Progress::Failing, "can't start".into()),
+        HealthState::Starting => (Progress::Busy, "is still starting".into()),
+        HealthState::Waiting => (Progress::Settled, "waits for machines".into()),
+        _ if is_updating => (Progress::Busy, "is still updating".into()),
+        _ => (Progress::Settled, format!("runs{version}")),
+    };
+    Some((progress, text + &notes))
+}
