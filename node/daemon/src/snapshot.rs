@@ -102,7 +102,8 @@ impl SnapshotSources {
         };
         let at_sites: BTreeMap<_, _> = apps.iter().filter_map(at_sites).collect();
         let served = (!view.across_gap.is_empty()).then(|| bundles.served_sites(false).ok());
-        let exchanges: Vec<_> = served.into_iter().flatten().flatten().map(|(_, one)| one).collect();
+        let exchanges: Vec<_> =
+            served.into_iter().flatten().flatten().map(|(_, one)| one).collect();
         read(&MeshSnapshot {
             exchanges: &exchanges,
             me: state.id(),

@@ -4,6 +4,7 @@ mod bad_input;
 mod certificates;
 mod journal;
 mod new_site;
+mod offline;
 mod secrets;
 mod stores;
 mod trips;

@@ -125,3 +125,39 @@ fn is_per_cell(per: &Option<String>) -> bool {
 fn named(sites: &BTreeSet<&CellName>) -> String {
     list(&sites.iter().map(|cell| cell.as_str()).collect::<Vec<_>>())
 }
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::record::{LinkSpec, OfflineSite, ProviderSpec};
+
+    use super::*;
+    use crate::desired_state::tests::component;
+
+    #[test]
+    fn a_shared_component_that_would_run_twice_or_lose_its_store_is_reported() {
+        let site = OfflineSite::new("hq".parse().unwrap());
+        let sites: OfflineSites = [("ship".parse().unwrap(), site)].into_iter().collect();
+        let office = Labels::from([("cell".into(), "hq".into())]);
+        let warnings = |per: Option<&str>, on: &[&str]| {
+            let on: LabelSelector = on.iter().map(|cell| ("cell".into(), (*cell).into())).collect();
+            let mut app = App::new("shop".parse().unwrap());
+            let web = ComponentSpec { per: per.map(Into::into), on: on.clone(), ..component() };
+            app.components.insert("web".parse().unwrap(), web);
+            let carts = ProviderSpec { on, ..ProviderSpec::new(ProviderKind::KeyValue) };
+            app.providers.insert("carts".parse().unwrap(), carts);
+            let (from, to) = ("web".parse().unwrap(), "carts".parse().unwrap());
+            let (contract, (name, options)) =
+                ("wasi:keyvalue".parse().unwrap(), Default::default());
+            app.links.push(LinkSpec { from, contract, name, to, options });
+            (sites.warnings(&app, &[&office]), sites.needing_units(&app, &[&office]).len())
+        };
+        let (both, units) = warnings(None, &[]);
+        assert!(both[0].starts_with("`shop/web` also runs offline at ship") && units == 1);
+        assert!(both[1].starts_with("calls from `shop/web` to `shop/carts` fail offline at ship"));
+        assert_eq!(warnings(Some("cell"), &[]), (vec![both[1].clone()], 0));
+        assert_eq!(
+            [warnings(None, &["hq"]), warnings(None, &["ship"])],
+            [(vec![], 0), (vec![], 1)]
+        );
+    }
+}

@@ -111,8 +111,10 @@ pub(crate) fn site_notes(site: &SiteHealthInfo, now: u64) -> Vec<String> {
 /// `no contact since 05:43 UTC, when it ran version 2`, or `last word 9 days ago, runs version 4`.
 pub(crate) fn silence(site: &SiteHealthInfo, now: u64) -> String {
     if site.state == HealthState::Offline {
-        let word = site.last_contact.map_or("offline".into(), |at| format!("last word {}", ago(at, now)));
-        return word + &site.version().map(|one| format!(", runs version {one}")).unwrap_or_default();
+        let word =
+            site.last_contact.map_or("offline".into(), |at| format!("last word {}", ago(at, now)));
+        return word
+            + &site.version().map(|one| format!(", runs version {one}")).unwrap_or_default();
     }
     match (site.last_contact.map(|at| time_of_day(at, now)), site.version()) {
         (Some(at), Some(version)) => {

@@ -35,7 +35,8 @@ impl MeshSnapshot<'_> {
     /// Dates the news of an offline site by the last bundle from its `cell`. Its summary may be much older.
     fn add_last_word(&self, site: &mut SiteHealth<'_>, cell: Option<&CellName>) {
         let mut all = self.exchanges.iter();
-        let exchange = all.find(|one| cell.is_some_and(|cell| [&one.site, &one.via].contains(&cell)));
+        let exchange =
+            all.find(|one| cell.is_some_and(|cell| [&one.site, &one.via].contains(&cell)));
         site.last_contact = exchange.and_then(|one| Some(UnixMillis(one.last.as_ref()?.packed)));
         let overdue = exchange.and_then(|one| one.overdue(WallClock::default().now().0));
         let delivered = exchange.and_then(OfflineSiteInfo::delivered);

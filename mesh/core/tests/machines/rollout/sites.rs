@@ -255,3 +255,25 @@ fn the_office_serves_the_shared_parts_of_every_version_that_a_site_runs() {
     heal(&mut mesh);
     assert_eq!(served(&mesh), ["c"]);
 }
+
+#[test]
+fn an_offline_site_rolls_back_alone_even_in_an_app_without_sites() {
+    let shared = |version| {
+        let mut app = chain(version, version);
+        app.components.values_mut().for_each(|spec| spec.per = None);
+        app
+    };
+    let mut mesh = Chain::new(1, LabelSelector::new());
+    let declaration = wattle_contracts::record::OfflineSite::new("hq".parse().unwrap());
+    mesh.offline = [("east".parse().unwrap(), declaration)].into_iter().collect();
+    mesh.deploy(shared(1), ALL, 10);
+    assert_eq!(mesh.versions(), [1; 7]);
+    mesh.cut.insert("east");
+    mesh.deploy(shared(2), ALL, 600);
+    mesh.deploy(shared(3), ALL, 600);
+    assert_eq!(mesh.versions(), [3, 3, 3, 3, 3, 1, 1]);
+    mesh.nodes[5].refuses.insert(3);
+    heal(&mut mesh);
+    assert_eq!(mesh.versions(), [3, 3, 3, 3, 3, 1, 1]);
+    assert!(matches!(mesh.state("east"), SiteUpdate::RolledBack(_)));
+}

@@ -219,10 +219,12 @@ fn is_summarised(mesh: &Mesh, view: &View, cell: &CellName) -> bool {
     let Some(RecordBody::Cell(summary)) = record.map(|record| &record.body) else { return false };
     view.alive().filter(|node| node.cell == *cell).all(|node| {
         let listed = summary.members.iter().find(|member| member.node == node.id);
-        listed.filter(|member| !listing::has_left(member)).map(listing::runs).is_some_and(|listed| {
-            listed.components == node.runs.components
-                && listed.failing.is_empty() == node.runs.failing.is_empty()
-        })
+        listed.filter(|member| !listing::has_left(member)).map(listing::runs).is_some_and(
+            |listed| {
+                listed.components == node.runs.components
+                    && listed.failing.is_empty() == node.runs.failing.is_empty()
+            },
+        )
     })
 }
 

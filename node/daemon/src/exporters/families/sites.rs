@@ -47,7 +47,10 @@ pub(super) fn families(sites: &[SiteSample]) -> [Family; 5] {
         gauge("site_needs_attention", "1 if an app does not serve at a site, or has a warning"),
         gauge("site_messages_waiting", "Durable messages for an app that wait at a site"),
         gauge("site_messages_parked", "Durable messages for an app that are parked at a site"),
-        gauge("site_last_word_timestamp_seconds", "The time at which an offline site packed its last bundle"),
+        gauge(
+            "site_last_word_timestamp_seconds",
+            "The time at which an offline site packed its last bundle",
+        ),
     ];
     sites.iter().fold(families, |[state, attention, waiting, parked, word], one| {
         let labels = || vec![("app", one.app.clone()), ("site", one.site.clone())];
