@@ -8,6 +8,7 @@ mod offline;
 mod secrets;
 mod stores;
 mod trips;
+mod upgrade;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

@@ -95,3 +95,4 @@ mod trust;
 mod tutorial;
 mod ui;
 mod updates;
+mod upgrade;

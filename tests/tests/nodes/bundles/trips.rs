@@ -8,7 +8,7 @@ use wattle_tests::{TestNode, command};
 
 use super::{Gap, bundle, count, node_of};
 
-const APP: &str = r#"app = "chain"
+pub(super) const APP: &str = r#"app = "chain"
 
 [component.till]
 wasm = "counter.wasm"

@@ -1,0 +1,115 @@
+//! Upgrades of Wattle itself over the network. Releases are scripts, since a development binary is large.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::Value;
+use tokio::process::Command;
+use wattle_tests::node::meet;
+use wattle_tests::wait::{PATIENCE, eventually, holds, within};
+use wattle_tests::{TestMesh, TestNode, Up, paths};
+
+/// The timeout of a command that waits for several restarts.
+const RESTARTS_TIME: Duration = Duration::from_secs(240);
+
+/// A signed release that runs the shell command `body`.
+pub(crate) async fn release(mesh: &TestMesh, version: &str, body: &str) -> PathBuf {
+    let script = format!("#!/bin/sh\n# wattle release {version}\n{body}\n");
+    let file = mesh.write(&format!("wattle-{version}"), script);
+    mesh.publisher().sign_beside(&file).await;
+    file
+}
+
+/// A release that works.
+pub(crate) async fn good_release(mesh: &TestMesh, version: &str) -> PathBuf {
+    release(mesh, version, &format!("exec '{}' \"$@\"", paths::wattle().display())).await
+}
+
+/// Runs `command` to its end. Returns its exit status, and all that it has printed.
+pub(crate) async fn finished(mut command: Command) -> (Option<i32>, String) {
+    let output = command.kill_on_drop(true).output();
+    let output = within("the upgrade", RESTARTS_TIME, output).await.unwrap();
+    (output.status.code(), String::from_utf8([output.stderr, output.stdout].concat()).unwrap())
+}
+
+/// Runs `wattle upgrade FILE FLAGS`, signed with `key`.
+pub(crate) async fn upgrade(
+    node: &TestNode,
+    file: &Path,
+    key: &Path,
+    flags: &str,
+) -> (Option<i32>, String) {
+    let start = ["upgrade".as_ref(), file.as_os_str(), "--key".as_ref(), key.as_os_str()];
+    finished(node.command(start.into_iter().chain(flags.split_whitespace().map(OsStr::new)))).await
+}
+
+/// Waits until `node` sees these versions and states, in any order.
+pub(crate) async fn shows(node: &TestNode, expected: &[&str]) {
+    eventually(&format!("the nodes are {expected:?}"), RESTARTS_TIME, async || {
+        let answer = node.verb(["upgrade", "status", "--json"]).await;
+        let status: Value = serde_json::from_str(&answer.stdout).map_err(|_| answer.stderr)?;
+        let state = |row: &Value| format!("{} {}", row["version"], row["state"]).replace('"', "");
+        let states = status["nodes"].as_array().unwrap().iter().map(state);
+        let mut states: Vec<_> =
+            states.map(|it| it.replace(env!("CARGO_PKG_VERSION"), "old")).collect();
+        states.sort();
+        holds(states == expected, status)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn nodes_roll_a_hanging_release_back_and_keep_a_good_one_across_restarts() {
+    let mesh = TestMesh::new().await;
+    let nodes = [mesh.node("a"), mesh.node("b"), mesh.node("packaged").args(["--no-upgrades"])];
+    let [mut a, b, mut packaged] = Up::start_all(nodes).await;
+    meet(&[&a, &b, &packaged], PATIENCE).await;
+    let hanging = release(&mesh, "9.0.0", "exec sleep 600").await;
+
+    // Even without operators, a node's key can't name a program.
+    let (code, said) = upgrade(&a, &hanging, &a.data().join("node.key"), "").await;
+    assert!(code == Some(1) && said.contains("admin"), "{said}");
+
+    let (code, said) = upgrade(&a, &hanging, mesh.key(), "--healthy-after 1 --deadline 2").await;
+    assert!(
+        code == Some(1) && said.contains("9.0.0 failed: it was not healthy within 2 s"),
+        "{said}"
+    );
+    shows(&b, &["old opted-out", "old rolled-back", "old waiting"]).await;
+    assert!(b.verb(["status"]).await.ok().contains("the upgrade of Wattle has stopped"));
+
+    let good = good_release(&mesh, "9.1.0").await;
+    let (code, said) = upgrade(&a, &good, mesh.key(), "--healthy-after 1").await;
+    assert!(code == Some(1) && said.contains("not all nodes run Wattle 9.1.0"), "{said}");
+    shows(&b, &["9.1.0 done", "9.1.0 done", "old opted-out"]).await;
+    a.assert_running();
+
+    packaged.stop(PATIENCE).await;
+    a.restart_without_flags().await;
+    let (code, said) = upgrade(&a, &good, mesh.key(), "").await;
+    assert!(code == Some(0) && !said.contains("switching"), "{said}");
+    shows(&a, &["9.1.0 done", "9.1.0 done", "old waiting"]).await;
+    a.verb(["leave"]).await.ok();
+    assert_eq!(a.end(PATIENCE).await.code(), Some(0));
+}
+
+#[tokio::test]
+async fn a_trial_survives_one_power_cut_and_is_rolled_back_after_the_second() {
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").start().await;
+    let (code, said) = upgrade(&node, &good_release(&mesh, "0.2.9").await, mesh.key(), "").await;
+    assert!(code == Some(1) && said.contains("add --force"), "{said}");
+
+    let (good, flags) =
+        (good_release(&mesh, "9.0.0").await, "--healthy-after 1h --deadline 2h --no-wait");
+    assert_eq!(upgrade(&node, &good, mesh.key(), flags).await.0, Some(0));
+    for _ in 0..2 {
+        shows(&node, &["9.0.0 on-trial"]).await;
+        node.restart().await;
+    }
+    shows(&node, &["old rolled-back"]).await;
+    assert!(node.verb(["upgrade", "status"]).await.ok().contains("interrupted 2 times"));
+    node.verb(["upgrade".as_ref(), "cancel".as_ref(), "--key".as_ref(), mesh.key()]).await.ok();
+    assert!(node.verb(["upgrade", "status"]).await.ok().starts_with("no upgrade is declared"));
+}
