@@ -7,6 +7,7 @@ mod new_site;
 mod offline;
 mod secrets;
 mod stores;
+mod messages;
 mod trips;
 mod upgrade;
 

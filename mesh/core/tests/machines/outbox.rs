@@ -1,5 +1,6 @@
 //! Tests of both halves.
 
+mod carried;
 mod cases;
 mod handling;
 mod outages;

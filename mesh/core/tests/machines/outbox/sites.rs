@@ -99,7 +99,7 @@ fn member(number: usize, cell: &str, role: &str, millis: u64) -> Member {
 }
 
 /// A shared office that subscribes to everything, and a printer on the tills of each cell that subscribes to `subject`.
-fn chain(subject: &str) -> App {
+pub(super) fn chain(subject: &str) -> App {
     let mut app = App::new("chain".parse().unwrap());
     let spec = serde_json::json!({
         "digest": Digest::of(b""), "publisher": PublisherKey::from_bytes([1; 32]), "size": 1, "exports": [], "imports": [],
