@@ -95,7 +95,8 @@ async fn messages_cross_once_and_in_order_whichever_node_has_the_stick_and_when_
         let script = format!("\"begin; publish sales {}; commit\"", book(what));
         ship.call("chain/till", "run", &script).await.unwrap();
     };
-    let price = async |what: &str| desk.verb(["publish", "prices", &book(what), "--durable"]).await.ok();
+    let price =
+        async |what: &str| desk.verb(["publish", "prices", &book(what), "--durable"]).await.ok();
 
     // The publisher is not the node with the stick. The answer is lost, so the next bundle has the message again.
     price("a").await;

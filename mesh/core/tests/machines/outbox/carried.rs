@@ -124,14 +124,16 @@ impl Holder {
 
     fn store(&mut self, sequence: u64, origin: Option<Origin>, subject: Subject, number: u8) {
         let (taken, groups) = (OutboxTime(self.now), vec![(office(), None)]);
-        let message = StoredMessage { sequence, subject, size: SIZE, taken, through: None, origin, groups };
+        let message =
+            StoredMessage { sequence, subject, size: SIZE, taken, through: None, origin, groups };
         self.messages.insert(sequence, (message, number));
         self.next = sequence + 1;
     }
 
     fn publish(&mut self, subject: &str, number: u8, through: Option<&PublishedThrough>) {
         let (subject, time) = (subject.parse().unwrap(), OutboxTime(self.now));
-        let sequence = self.outbox.publish(time, &subject, SIZE, &[office()].into(), through).unwrap();
+        let sequence =
+            self.outbox.publish(time, &subject, SIZE, &[office()].into(), through).unwrap();
         self.store(sequence, None, subject, number);
         self.outbox.written(sequence, true);
     }
@@ -142,12 +144,15 @@ impl Holder {
             match action {
                 Action::Deliver(sending) => sendings.push(sending),
                 Action::Assign { .. } => {}
-                Action::Save(StreamRow { key, value: Some(value) }) => _ = self.rows.insert(key, value),
+                Action::Save(StreamRow { key, value: Some(value) }) => {
+                    _ = self.rows.insert(key, value)
+                }
                 Action::Save(StreamRow { key, value: None }) => _ = self.rows.remove(&key),
                 Action::Settle { group, sequence, how } => {
                     match &how {
                         Settled::Parked(why) => {
-                            self.messages.get_mut(&sequence).unwrap().0.groups[0].1 = Some(why.clone());
+                            self.messages.get_mut(&sequence).unwrap().0.groups[0].1 =
+                                Some(why.clone());
                         }
                         _ => _ = self.messages.remove(&sequence),
                     }
@@ -168,7 +173,13 @@ impl Holder {
                 let bodies = sending.sequences.iter().map(|one| (*one, vec![self.messages[one].1]));
                 let reply = to.receive(sending.delivery(self.id(), self.id(), bodies.collect()));
                 let (outcome, mut actions) = (SendOutcome::Answered(reply), Vec::new());
-                self.outbox.outcome(now, &sending, outcome, &mut SmallRng::seed_from_u64(1), &mut actions);
+                self.outbox.outcome(
+                    now,
+                    &sending,
+                    outcome,
+                    &mut SmallRng::seed_from_u64(1),
+                    &mut actions,
+                );
                 self.act(actions);
             }
         }
@@ -177,9 +188,11 @@ impl Holder {
     fn pack(&mut self, theirs: &[Holding], one_way: Option<Duration>) -> Vec<Batch> {
         let (mut actions, mut frames) = (Vec::new(), Vec::new());
         let request = PackRequest { me: self.id(), key: &self.key, site: &ship(), theirs, one_way };
-        let mut packing = self.outbox.begin_packing(OutboxTime(self.now), request, &self.side, &mut actions);
+        let mut packing =
+            self.outbox.begin_packing(OutboxTime(self.now), request, &self.side, &mut actions);
         while let Some(draft) = self.outbox.next_frame(&mut packing, &mut actions) {
-            let bodies = draft.sequences().iter().map(|one| Some(vec![self.messages[one].1])).collect();
+            let bodies =
+                draft.sequences().iter().map(|one| Some(vec![self.messages[one].1])).collect();
             frames.push(self.outbox.finish_frame(&mut packing, draft, bodies, &mut actions));
         }
         self.act(actions);
@@ -191,7 +204,8 @@ impl Holder {
         let router = MessageRouter { me: self.id(), subscriptions: &subscriptions, sites: &sites };
         let mut problems = Vec::new();
         for frame in frames {
-            let intake = self.outbox.take(OutboxTime(self.now), &ship(), frame.clone(), router).unwrap();
+            let intake =
+                self.outbox.take(OutboxTime(self.now), &ship(), frame.clone(), router).unwrap();
             for (sequence, origin, message) in intake.messages {
                 self.store(sequence, Some(origin), message.subject, message.body[0]);
             }
@@ -203,7 +217,12 @@ impl Holder {
     }
 
     fn holdings(&self) -> Vec<Holding> {
-        let holding = |(name, position)| Holding { kind: CargoKind::MESSAGES, node: self.id(), name, position };
+        let holding = |(name, position)| Holding {
+            kind: CargoKind::MESSAGES,
+            node: self.id(),
+            name,
+            position,
+        };
         self.outbox.holdings(&ship()).into_iter().map(holding).collect()
     }
 
@@ -333,7 +352,8 @@ fn a_message_that_is_parked_across_the_gap_stays_with_its_publisher_until_its_re
 fn only_keep_expires_a_message_behind_a_gap_and_both_sides_report_it() {
     let (mut publisher, mut site, mut subscriber) = pair(config());
     let limits = QueueLimits { keep: Some(Retention::Millis(DAY)), ..QueueLimits::default() };
-    let through = PublishedThrough { provider: "chain/news".parse().unwrap(), limits, relayed: None };
+    let through =
+        PublishedThrough { provider: "chain/news".parse().unwrap(), limits, relayed: None };
     publisher.publish("a", 0, Some(&through));
     publisher.publish("a", 1, None);
     publisher.deliver(&mut subscriber, 1);
@@ -394,7 +414,9 @@ fn a_group_is_behind_the_gap_if_no_member_on_this_side_may_run_its_subscriber() 
     let peer = |members: &[(&str, &str)], group: &str| {
         let (subscriptions, mut sites) = (subscriptions(), SiteDirectory::default());
         for (number, (cell, role)) in (1..).zip(members) {
-            let labels: Labels = [("cell", cell), ("role", role)].map(|(key, value)| (key.into(), (*value).into())).into();
+            let labels: Labels = [("cell", cell), ("role", role)]
+                .map(|(key, value)| (key.into(), (*value).into()))
+                .into();
             sites.presume(NodeId::from_bytes([number; 32]), &labels);
         }
         let router = MessageRouter { me: PUBLISHER, subscriptions: &subscriptions, sites: &sites };
