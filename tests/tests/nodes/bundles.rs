@@ -3,11 +3,11 @@
 mod bad_input;
 mod certificates;
 mod journal;
+mod messages;
 mod new_site;
 mod offline;
 mod secrets;
 mod stores;
-mod messages;
 mod trips;
 mod upgrade;
 

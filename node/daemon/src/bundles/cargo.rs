@@ -81,6 +81,11 @@ pub(crate) trait Cargo: Send + Sync {
     /// The sections to pack, most important first. Runs on the node with the stick. An unreachable source is reported.
     fn sources<'a>(&'a self, turn: &'a Turn) -> Work<'a, Vec<Source>>;
 
+    /// What the operator should know before the bundle leaves. Runs on the node with the stick.
+    fn warnings(&self, _: &Turn) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The frames that the other end lacks; none if it lacks nothing. Runs on the source's node. Nothing may count as
     /// delivered because of this.
     fn pack<'a>(&'a self, turn: &'a Turn, name: &'a str) -> Work<'a, Frames>;

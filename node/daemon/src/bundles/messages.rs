@@ -10,6 +10,7 @@ use wattle_contracts::bundle::{CargoKind, Section};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::outbox::GroupStatus;
 use wattle_mesh_net::{CarryError, Messenger, NodeStatus};
 
 use super::cargo::{Cargo, Frame, Frames, Source, Taken, Turn, Work};
@@ -96,6 +97,15 @@ impl Cargo for MessageCargo {
             let nodes = [self.state.id()].into_iter().chain(others.map(|node| node.id));
             Ok(nodes.map(|node| Source { node, name: String::new() }).collect())
         })
+    }
+
+    fn warnings(&self, turn: &Turn) -> Vec<String> {
+        let queues = self.state.messenger().map(Messenger::status).unwrap_or_default().into_iter();
+        let crossing =
+            queues.filter(|one| one.gap.as_ref().is_some_and(|gap| gap.cell == *turn.route.peer()));
+        let warning =
+            |one: GroupStatus| Some(format!("messages for `{}`: {}", one.group, one.problem?));
+        crossing.filter_map(warning).take(MAX_WARNINGS).collect()
     }
 
     fn pack<'a>(&'a self, turn: &'a Turn, _: &'a str) -> Work<'a, Frames> {

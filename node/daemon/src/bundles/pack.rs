@@ -267,6 +267,7 @@ impl Packer<'_> {
         let (bundles, kind) = (self.bundles, cargo.kind());
         let one_way = request.one_way_seconds.map(Duration::from_secs);
         let turn = bundles.turn(&self.route, &self.exchange, kind, one_way);
+        self.report.warnings.extend(cargo.warnings(&turn));
         let sources = bundles.wait(cargo.sources(&turn))?.unwrap_or_else(|error| {
             self.report.failures.push(format!("{kind}: {}", error.message));
             Vec::new()
