@@ -192,8 +192,11 @@ impl Setup {
         if let Some(code) = &self.code {
             return Ok(code.parse()?);
         }
+        let is_typed = io::stdin().is_terminal();
         loop {
-            eprint!("setup code: ");
+            if is_typed {
+                eprint!("setup code: ");
+            }
             let mut line = zeroize::Zeroizing::new(String::new());
             if io::stdin().read_line(&mut line).context("can't read the setup code")? == 0 {
                 bail!(
@@ -201,7 +204,7 @@ impl Setup {
                 );
             }
             match line.parse::<SetupCode>() {
-                Err(why) if io::stdin().is_terminal() => eprintln!("{why}"),
+                Err(why) if is_typed => eprintln!("{why}"),
                 code => return Ok(code?),
             }
         }

@@ -5,8 +5,12 @@ set -eu
 umask 022
 
 fail() {
-    echo "setup: $*" >&2
+    echo "wattle: $*" >&2
     exit 1
+}
+
+say() {
+    [ "$is_json" ] || echo "$*"
 }
 
 can_set_up() {
@@ -14,7 +18,7 @@ can_set_up() {
 }
 
 here=$(cd "$(dirname "$0")" && pwd)
-is_service=''
+is_service='' is_json=''
 if [ "$(id -u)" = 0 ]; then
     prefix=${PREFIX:-/usr/local}
     [ ! -d /run/systemd/system ] || is_service=yes
@@ -22,7 +26,10 @@ else
     prefix=${PREFIX:-$HOME/.local}
 fi
 for flag; do
-    case $flag in --data | --data=*) is_service='' ;; esac
+    case $flag in
+    --data | --data=*) is_service='' ;;
+    --json) is_json=yes ;;
+    esac
 done
 
 # An installed program stays: it may be newer than that of the stick.
@@ -50,10 +57,10 @@ If its glibc is too old, pack a static build with --program. If $prefix is mount
     can_set_up "$new" || fail "the program of the stick ($version) can't set up a site: pack a later one"
     sync "$new" 2>/dev/null || sync
     mv -f "$new" "$program"
-    echo "$version is installed as $program (SHA-256 $digest)" >&2
+    say "$version is installed as $program (sha256:$digest)"
     case ":$PATH:" in
     *":$prefix/bin:"*) ;;
-    *) echo "that folder is not in your PATH yet: export PATH=\"$prefix/bin:\$PATH\"" >&2 ;;
+    *) say "that folder is not in your PATH yet: export PATH=\"$prefix/bin:\$PATH\"" ;;
     esac
 fi
 
