@@ -65,9 +65,28 @@ impl Route {
     }
 }
 
-/// The tags of those `records` that travel on `route`.
-pub fn record_tags<'a>(route: &Route, records: impl Iterator<Item = &'a Record>) -> Tags {
-    records.filter(|record| route.carries(record)).filter_map(tag_of).collect()
+/// The tags of the records that travel on `route`.
+pub fn record_tags<'a>(
+    route: &Route,
+    current: impl Iterator<Item = &'a Record>,
+    lost: impl Iterator<Item = &'a Record>,
+) -> Tags {
+    carried(route, current, lost).map(|(_, _, tag)| tag).collect()
+}
+
+/// The records that travel on `route`, each with whether it is a superseded write, and with its tag.
+///
+/// A superseded write has another tag, since a peer that holds it as current may replace it without keeping it.
+fn carried<'a>(
+    route: &Route,
+    current: impl Iterator<Item = &'a Record>,
+    lost: impl Iterator<Item = &'a Record>,
+) -> impl Iterator<Item = (&'a Record, bool, Tag)> {
+    let all = current.map(|record| (record, false)).chain(lost.map(|record| (record, true)));
+    all.filter(|(record, _)| route.carries(record)).filter_map(|(record, is_lost)| {
+        let Tag(bytes) = tag_of(record)?;
+        Some((record, is_lost, Tag(if is_lost { bytes.map(|byte| !byte) } else { bytes })))
+    })
 }
 
 pub(super) fn tag_of(record: &Record) -> Option<Tag> {
@@ -96,11 +115,9 @@ impl<'a> Lacking<'a> {
         current: impl Iterator<Item = &'a Record>,
         lost: impl Iterator<Item = &'a Record>,
     ) -> Vec<Self> {
-        let all = current.map(|record| (record, false)).chain(lost.map(|record| (record, true)));
         let declaration = (!route.is_at_site).then(|| OfflineSite::key(&route.site));
-        let lacking = all.filter(|(record, _)| route.carries(record));
-        let lacking = lacking.filter_map(|(record, is_lost)| {
-            let is_repeated = theirs.contains(&tag_of(record)?);
+        let lacking = carried(route, current, lost).filter_map(|(record, is_lost, tag)| {
+            let is_repeated = theirs.contains(&tag);
             if is_repeated && (is_lost || declaration.as_ref() != Some(&record.key)) {
                 return None;
             }

@@ -64,7 +64,7 @@ impl Bundles {
         }
         let gathered = self.wait(self.gather(&route, &mut exchange))?;
         let records = mesh.records();
-        let mut tags = record_tags(&route, records.iter().chain(records.all_lost()));
+        let mut tags = record_tags(&route, records.iter(), records.all_lost());
         tags.extend(&gathered.files);
         let (sequence, seen, inventory) = exchange.pack(now, tags, gathered.away_nodes());
         self.wait(self.share_exchange(&to, &exchange))??;
