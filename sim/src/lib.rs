@@ -8,6 +8,7 @@
 //!
 //! The simulator opens no socket, reads no wall clock and never sleeps.
 
+mod bundles;
 pub mod explore;
 mod machine;
 pub mod mutant;

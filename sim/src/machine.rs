@@ -6,6 +6,7 @@
 
 mod authorize;
 mod backlog;
+mod bundles;
 mod calls;
 mod connections;
 mod frame;
@@ -58,7 +59,7 @@ use crate::wasm::{Guests, StoreServer};
 pub(crate) use calls::Calling;
 pub(crate) use frame::{SimFrame, answer_size};
 pub(crate) use homes::WitnessMessage;
-pub(crate) use replicas::{Lineages, ReplicaFrame};
+pub(crate) use replicas::{Lineages, ReplicaFrame, StoreChanges};
 pub(crate) use requests::Asking;
 pub use requests::OutsideHost;
 pub use settings::{Behaviour, Fidelity, GossipBy, Settings};
@@ -140,6 +141,8 @@ pub(crate) enum Then {
         sequence: u64,
         groups: Vec<Group>,
     },
+    /// A frame of messages from a bundle.
+    Carried(Box<outbox::Stream>),
     Settled(Vec<messages::Settling>),
     Handled {
         delivery: u64,
@@ -400,6 +403,7 @@ impl Machine {
             }
             Then::Records => self.records_written(is_done, cx),
             Then::Kept { sequence, groups } => self.message_kept(sequence, groups, is_done, cx),
+            Then::Carried(stream) => self.frame_written(&stream, is_done, cx),
             Then::Settled(settled) => self.messages_settled(settled, is_done, cx),
             Then::Handled { delivery, message } => {
                 self.handled_written(delivery, message, is_done, cx);

@@ -69,7 +69,8 @@ impl Scene<'_> {
         self.calm.is_some_and(|since| self.mesh.now() >= since.plus(time))
     }
 
-    /// The nodes of each site, up or down, by the value of the label `per`. Without a label, all nodes are one site.
+    /// The nodes of each site, up or down, by the value of the label `per`. Without a label, the connected nodes are one
+    /// site, and so is each offline cell.
     fn sites(&self, per: Option<&str>) -> BTreeMap<String, Vec<usize>> {
         let mut sites = BTreeMap::<String, Vec<usize>>::new();
         for number in 0..self.mesh.len() {
@@ -82,7 +83,11 @@ impl Scene<'_> {
 
     /// The site of a node; `None` if it lacks the label `per`.
     fn site_of(&self, number: usize, per: Option<&str>) -> Option<String> {
-        per.map_or(Some(String::new()), |label| self.mesh.labels_of(number)?.get(label).cloned())
+        let Some(label) = per else {
+            let offline = self.scenario.couriers.iter().find(|courier| courier.nodes.has(number));
+            return Some(offline.map(|courier| courier.site.to_string()).unwrap_or_default());
+        };
+        self.mesh.labels_of(number)?.get(label).cloned()
     }
 
     /// The honest nodes that have been up for at least `time`.

@@ -2,6 +2,7 @@
 //! follows the browser's light or dark theme.
 
 mod curve;
+mod journeys;
 mod page;
 mod status_timeline;
 mod topology;
@@ -35,6 +36,9 @@ pub fn html(scenario: &Scenario, outcome: &RunOutcome) -> String {
     section(&mut body, "Invariants", &verdicts(outcome));
     section(&mut body, "Topology", &topology::svg(scenario));
     section(&mut body, "Timeline", &curve::all(outcome));
+    if !outcome.journeys.is_empty() {
+        section(&mut body, "Bundles", &journeys::table(outcome));
+    }
     section(&mut body, "Node status", &status_timeline::svg(outcome));
     section(&mut body, "Traffic", &sent(outcome));
     if !outcome.around.is_empty() {

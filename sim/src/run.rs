@@ -1,6 +1,7 @@
 //! Runs a scenario: sets up the mesh, executes the scenario's timeline, and consults the oracles.
 
 mod active_faults;
+mod couriers;
 mod record;
 mod timeline;
 
@@ -12,6 +13,8 @@ use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_mesh_core::time::Time;
 
 use self::active_faults::ActiveFaults;
+use self::couriers::Couriers;
+pub use self::couriers::Journey;
 use self::record::Recorder;
 pub use self::record::{Leader, Line, MeshSample, SingleResponse, StatusChange};
 use self::timeline::{Act, Timeline};
@@ -81,6 +84,9 @@ pub struct RunOutcome {
     pub leaders: BTreeMap<String, Vec<Leader>>,
     /// The apps whose new version has failed, each with the reason.
     pub failed_updates: BTreeMap<String, String>,
+    /// The bundles that couriers have carried.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub journeys: Vec<Journey>,
     /// Periodic samples of the mesh's state.
     pub samples: Vec<MeshSample>,
     /// Changes in the nodes' views of each other's status.
@@ -194,6 +200,7 @@ struct Run<'a> {
     mesh: SimulatedMesh,
     timeline: Timeline,
     active_faults: ActiveFaults,
+    couriers: Couriers,
     jury: Jury,
     recorder: Recorder,
     up: Vec<Option<Time>>,
@@ -230,7 +237,12 @@ impl<'a> Run<'a> {
         }
         scenario.nats.iter().for_each(|inside| mesh.hide(inside.clone()));
         let faults: Vec<Fault> = scenario.faults.iter().chain(&options.faults).cloned().collect();
-        let timeline = Timeline::new(scenario, &faults, mesh.rng());
+        let mut timeline = Timeline::new(scenario, &faults, mesh.rng());
+        for (index, courier) in scenario.couriers.iter().enumerate() {
+            for (at, step) in Couriers::begin(&mut mesh, courier) {
+                timeline.put(Time::since_start(at), Act::Courier(index, step));
+            }
+        }
         Self {
             scenario,
             active_faults: ActiveFaults::new(&faults, scenario.expect.loss_ppm),
@@ -238,6 +250,7 @@ impl<'a> Run<'a> {
             up: vec![None; mesh.len()],
             mesh,
             timeline,
+            couriers: Couriers::default(),
             jury: Jury::new(scenario),
             recorder: Recorder::default(),
         }
@@ -335,6 +348,12 @@ impl<'a> Run<'a> {
                 }
             }
             Act::Up { number } => mesh.start(number),
+            Act::Courier(index, step) => {
+                let Some(courier) = self.scenario.couriers.get(index) else { return };
+                for (delay, next) in self.couriers.step(mesh, courier, &self.faults, step) {
+                    self.timeline.put(mesh.now().plus(delay), Act::Courier(index, next));
+                }
+            }
             Act::Look => {}
         }
         self.drain();
@@ -399,6 +418,7 @@ impl<'a> Run<'a> {
             timers: self.recorder.timers,
             leaders: self.recorder.leaders,
             failed_updates: self.recorder.failed_updates,
+            journeys: self.couriers.journeys,
             samples: self.recorder.samples,
             status_changes: self.recorder.status_changes,
             faults: self.recorder.faults,

@@ -3,6 +3,7 @@
 
 mod app;
 mod change;
+mod courier;
 mod fault;
 mod migrations;
 mod nodes;
@@ -21,6 +22,7 @@ pub use wattle_contracts::manifest::ManifestError as ScenarioError;
 use wattle_contracts::manifest::{MAX_TEXT_FILE, decode, read_limited};
 use wattle_contracts::record::{App, UpdatePolicy};
 
+pub use self::courier::Courier;
 pub use self::fault::{Fault, FaultKind};
 pub use self::migrations::MigrationFiles;
 use crate::machine::{Behaviour, GossipBy, OutsideHost};
@@ -60,6 +62,8 @@ pub struct Scenario {
     pub usual: Quality,
     /// Links with a different quality.
     pub links: Vec<NetworkLink>,
+    /// The offline sites, each with its courier.
+    pub couriers: Vec<Courier>,
     /// The app declarations, each with its time and node.
     pub apps: Vec<Declared>,
     /// The behaviour of stub components.
@@ -137,7 +141,8 @@ pub enum LoadKind {
     },
 }
 
-/// The expectations of a scenario. Times count from the end of the last fault.
+/// The expectations of a scenario. Times count from the end of the last fault, and include two round trips of the slowest
+/// courier.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expect {
     /// Time until all nodes hold every acknowledged record.

@@ -4,6 +4,7 @@
 //! It has one thread, one event queue and one random source. Events are recorded in a [`trace`](crate::trace),
 //! whose hash is the same for the same seed, and as [`TimedEvent`]s for the oracles and the report.
 
+mod bundles;
 pub mod clock;
 mod dialling;
 pub mod disk;
@@ -37,6 +38,7 @@ use wattle_mesh_core::outbox::PublishedFrom;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
+pub(crate) use self::bundles::Bundle;
 use self::clock::Clocks;
 use self::disk::Disk;
 use self::event::{SimEvent, TimedEvent};

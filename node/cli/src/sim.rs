@@ -308,6 +308,15 @@ fn outcome_text(outcome: &RunOutcome, took: Duration) -> String {
         text += &format!("store {store} was led by {}\n", led.collect::<Vec<_>>().join(", "));
     }
     let at = |micros: u64| format!("{:>12.3} s", micros as f64 / 1e6);
+    if !outcome.journeys.is_empty() {
+        let rows = outcome.journeys.iter().map(|one| {
+            let (packed, route) = (span(one.packed_micros / 1_000_000), [&one.from, &one.to]);
+            let [from, to] = route.map(ToString::to_string);
+            [packed, from, to, one.contents.clone(), one.outcome.clone()]
+        });
+        let heading = ["PACKED", "FROM", "TO", "BUNDLE", "OUTCOME"];
+        text += &format!("\n{}", table(heading, &rows.collect::<Vec<_>>()));
+    }
     for breach in outcome.verdicts.iter().flat_map(|verdict| &verdict.breaches) {
         text += &format!("\n{}  {}: {}", at(breach.at_micros), breach.oracle, breach.text);
     }
@@ -326,6 +335,7 @@ fn span(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),
-        _ => format!("{:.1} h", seconds as f64 / 3600.0),
+        7200..172_800 => format!("{:.1} h", seconds as f64 / 3600.0),
+        _ => format!("{:.1} days", seconds as f64 / 86_400.0),
     }
 }

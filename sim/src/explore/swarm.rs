@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use rand::Rng as _;
-use rand::seq::SliceRandom as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use crate::rng::Seeded;
 use crate::scenario::{Fault, FaultKind, Scenario};
@@ -15,6 +15,7 @@ use crate::simulated_mesh::nodes::NodeSet;
 const MAX_FAULTS: usize = 10;
 /// Delay from the start of a run until faults may begin.
 const FIRST_FAULT_AFTER: Duration = Duration::from_secs(30);
+/// Number of kinds of faults. A scenario with a courier has one more.
 const KINDS: u8 = 9;
 
 /// Draws the random faults of a seed. All of them end before the final invariants are checked.
@@ -27,9 +28,10 @@ pub fn swarm(scenario: &Scenario, seed: u64) -> Vec<Fault> {
     let Some(room) = until.checked_sub(FIRST_FAULT_AFTER).filter(|room| room.as_secs() >= 5) else {
         return Vec::new();
     };
-    let mut kinds: Vec<u8> = (0..KINDS).filter(|_| rng.random_bool(0.5)).collect();
+    let all = KINDS + u8::from(!scenario.couriers.is_empty());
+    let mut kinds: Vec<u8> = (0..all).filter(|_| rng.random_bool(0.5)).collect();
     if kinds.is_empty() {
-        kinds.push(rng.random_range(0..KINDS));
+        kinds.push(rng.random_range(0..all));
     }
     let count = rng.random_range(1..=MAX_FAULTS);
     let mut faults: Vec<Fault> = (0..count)
@@ -50,7 +52,11 @@ fn draw(scenario: &Scenario, kind: u8, room: Duration, rng: &mut Seeded) -> Faul
     let lasts = Duration::from_millis(rng.random_range(step..=step * 2).min(longest));
     let latest = room.saturating_sub(lasts).as_millis() as u64;
     let at = FIRST_FAULT_AFTER + Duration::from_millis(rng.random_range(0..=latest));
-    let (on, name) = some_nodes(scenario, rng);
+    let courier = (kind == KINDS).then(|| scenario.couriers.choose(rng)).flatten();
+    let (on, name) = match courier {
+        Some(courier) => (courier.nodes.clone(), courier.site.to_string()),
+        None => some_nodes(scenario, rng),
+    };
     let all = 0..scenario.nodes.len();
     let others = NodeSet::of(all.filter(|number| !on.has(*number)));
     let millis =
@@ -87,6 +93,7 @@ fn draw(scenario: &Scenario, kind: u8, room: Duration, rng: &mut Seeded) -> Faul
                 (FaultKind::FullDisk, "full disk of")
             }
         }
+        KINDS => (FaultKind::LoseStick, "lost stick of"),
         _ => {
             let offset_millis = rng.random_range(-40_000..=40_000);
             let drift_ppm = rng.random_range(-500..=500);

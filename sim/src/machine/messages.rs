@@ -1,17 +1,18 @@
 //! The outbox, which keeps messages until every subscribed group has handled them. The publisher's side of
 //! `mesh::net::messages`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use wattle_contracts::call::ErrorKind;
-use wattle_contracts::id::{NodeId, Subject};
+use wattle_contracts::id::{CellName, NodeId, Subject};
 use wattle_contracts::message::{DeliveryReply, Group, GroupSite, MessageId, Published};
+use wattle_contracts::record::RecordBody;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::{
-    Action, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, MessageRouter,
-    Outbox, OutboxTime, PublishedFrom, Reach, SendOutcome, Sending, Settled, SiteDirectory,
-    call_header,
+    Action, Batch, CONTRACT, Config, DELIVERY_FUNCTION, DELIVERY_TIMEOUT, DISK_RETRY_DELAY, Gap,
+    MessageRouter, Outbox, OutboxTime, PublishedFrom, Reach, SendOutcome, Sending, Settled,
+    SiteDirectory, Subscriptions, call_header,
 };
 use wattle_mesh_core::statement::Runs;
 use wattle_mesh_core::time::Time;
@@ -35,12 +36,15 @@ pub(super) struct Messages {
     wakes: Time,
     /// The settlements that the disk refused, for the next attempt.
     unsettled: Vec<Settling>,
+    /// The frames of bundles that are not on disk yet, each with the site of its route.
+    pub(super) arriving: VecDeque<(CellName, Batch)>,
 }
 
 impl Messages {
     pub(super) fn load(kept: &DiskContents, config: Config, wall: UnixMillis) -> Self {
         let (next, messages, groups) = kept.messages();
-        let outbox = Outbox::new(config, Outbox::next_sequence(next, wall), messages, groups);
+        let mut outbox = Outbox::new(config, Outbox::next_sequence(next, wall), messages, groups);
+        outbox.load_streams(kept.streams());
         let sites = SiteDirectory::from_bytes(kept.sites()).unwrap_or_default();
         Self {
             outbox,
@@ -48,12 +52,21 @@ impl Messages {
             publishing: BTreeMap::new(),
             wakes: Time::NEVER,
             unsettled: Vec::new(),
+            arriving: VecDeque::new(),
         }
+    }
+
+    pub(super) fn outbox_and_router<'a>(
+        &'a mut self,
+        me: NodeId,
+        subscriptions: &'a Subscriptions,
+    ) -> (&'a mut Outbox, MessageRouter<'a>) {
+        (&mut self.outbox, MessageRouter { me, subscriptions, sites: &self.sites })
     }
 }
 
 /// A snapshot of the reachable nodes.
-struct ReachNow<'a>(&'a Machine);
+pub(super) struct ReachNow<'a>(&'a Machine);
 
 impl Reach for ReachNow<'_> {
     fn connected(&self, node: NodeId) -> bool {
@@ -67,6 +80,10 @@ impl Reach for ReachNow<'_> {
 
     fn vacated(&self, site: &GroupSite) -> Option<OutboxTime> {
         self.0.messages.sites.vacated(site)
+    }
+
+    fn gap(&self, group: &Group) -> Option<Gap> {
+        self.0.message_router().gap(group)
     }
 }
 
@@ -90,6 +107,14 @@ impl Machine {
             if !labels.is_empty() {
                 let runs = self.node.runs(id).unwrap_or(&nothing);
                 sites.hear(cx.age, (id, labels, runs), &self.subscriptions);
+            }
+        }
+        // The members of an offline site are known only by the summaries that bundles bring.
+        let records =
+            self.replicator.records().filter(|_| !self.desired.offline_sites().is_empty());
+        for record in records.into_iter().flat_map(|records| records.iter()) {
+            if let RecordBody::Cell(summary) = &record.body {
+                summary.members.iter().for_each(|one| sites.presume(one.node, &one.labels));
             }
         }
         if let Some(bytes) = sites.take_changes() {
@@ -132,7 +157,8 @@ impl Machine {
         }
         self.messages.publishing.extend(asked_by.map(|asked_by| (sequence, asked_by)));
         let (subject, taken) = (subject.clone(), cx.age);
-        let mut ops = vec![Op::Keep { sequence, subject, size, taken, through, groups: set }];
+        let mut ops =
+            vec![Op::Keep { sequence, subject, size, taken, through, origin: None, groups: set }];
         ops.extend(body.map(|body| Op::Body(sequence, body)));
         cx.out.push(Effect::Write { ops, then: Then::Kept { sequence, groups } });
         true
@@ -177,16 +203,28 @@ impl Machine {
         if self.messages.outbox.is_empty() || self.is_stopping() {
             return;
         }
+        let (now, age) = (cx.now, cx.age);
+        self.with_outbox(cx, |outbox, reach, actions| {
+            outbox.set_limits(reach.0.message_router());
+            if has_new_reach {
+                outbox.step(now, age, reach, actions);
+            } else {
+                outbox.step_changed(now, age, reach, actions);
+            }
+        });
+    }
+
+    /// Runs `step` on the outbox, executes its actions, and plans its next wake-up.
+    pub(super) fn with_outbox(
+        &mut self,
+        cx: &mut Cx<'_>,
+        step: impl FnOnce(&mut Outbox, &ReachNow<'_>, &mut Vec<Action>),
+    ) {
         let mut actions = Vec::new();
         // Taken out, so that it can borrow the rest of the machine.
         let empty = Outbox::new(self.settings.outbox.clone(), 0, [], []);
         let mut outbox = std::mem::replace(&mut self.messages.outbox, empty);
-        outbox.set_limits(self.message_router());
-        if has_new_reach {
-            outbox.step(cx.now, cx.age, &ReachNow(self), &mut actions);
-        } else {
-            outbox.step_changed(cx.now, cx.age, &ReachNow(self), &mut actions);
-        }
+        step(&mut outbox, &ReachNow(self), &mut actions);
         let wake = outbox.wake_at(cx.now);
         self.messages.outbox = outbox;
         self.act_on_messages(actions, cx);
@@ -202,8 +240,9 @@ impl Machine {
             match action {
                 Action::Deliver(sending) => self.deliver(sending, cx),
                 Action::Settle { group, sequence, how } => settled.push((group, sequence, how)),
-                // Only a node that reports air gaps has such rows.
-                Action::Save(_) => {}
+                Action::Save(row) => {
+                    cx.out.push(Effect::Write { ops: vec![Op::Stream(row)], then: Then::Nothing });
+                }
                 Action::Assign { group, node } => {
                     let ops = vec![Op::Assign(group, node)];
                     cx.out.push(Effect::Write { ops, then: Then::Nothing });

@@ -92,7 +92,8 @@ impl Machine {
             );
         }
         let answers = Whom::Peer { connection, id };
-        let first = self.node.status(publisher).map(|_| publisher);
+        // Nor does a simulated node claim messages that no bundle has brought it.
+        let first = self.node.status(publisher).map(|_| delivery.remembered_as());
         let target = &header.route.target;
         match check_delivery(delivery, target, first, self.message_router()) {
             Ok(()) => self.handle_all(target.clone(), delivery.clone(), answers, cx),

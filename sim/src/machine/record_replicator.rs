@@ -1,5 +1,6 @@
 //! Drives the replicator of `mesh::core` on the simulated disk, and reports record changes to the oracles.
 
+use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{Hlc, HomeClaims, OfflineSite, Record, RecordBody, RecordKey};
@@ -154,6 +155,13 @@ impl Machine {
         self.advance_replicator(cx);
     }
 
+    /// Inserts the records of a bundle.
+    pub(crate) fn import(&mut self, records: RecordBatch, cx: &mut Cx<'_>) {
+        self.replicator.handle_put(Put::Import { records, answer: () });
+        self.advance_replicator(cx);
+        self.settle(cx);
+    }
+
     pub(super) fn records_written(&mut self, is_done: bool, cx: &mut Cx<'_>) {
         let written = if is_done { Ok(()) } else { Err(StoreError("the disk is full".into())) };
         self.replicator.handle_written(cx.now, written);
@@ -238,6 +246,7 @@ impl Machine {
         }
         if has_new_summaries {
             self.read_summaries();
+            self.changed |= !self.desired.offline_sites().is_empty();
         }
         if declares {
             self.read_declarations();

@@ -1,5 +1,6 @@
 //! Replicated stores on a simulated node: the messages between replicas, and the node that serves a store.
 
+mod carried;
 mod each_side;
 mod groups;
 mod locate;
@@ -14,6 +15,7 @@ use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::Standing;
 use wattle_mesh_core::desired_state::Target;
 
+pub(crate) use self::carried::StoreChanges;
 pub(crate) use self::requests::Lineages;
 use super::{Cx, Effect, Machine, Payload};
 

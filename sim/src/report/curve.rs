@@ -100,6 +100,9 @@ pub(super) fn all(outcome: &RunOutcome) -> String {
         ),
     ];
     let mut page = faults(outcome);
+    if !outcome.journeys.is_empty() {
+        page += &super::journeys::svg(outcome);
+    }
     for (title, unit, curves) in &figures {
         let figure = figure(outcome, title, unit, curves);
         page += &figure.unwrap_or_default();

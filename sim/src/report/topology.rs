@@ -68,6 +68,11 @@ pub(super) fn svg(scenario: &Scenario) -> String {
         let (one, other) = (text(&name(&link.one)), text(&name(&link.other)));
         links = format!("<li>{one} and {other}: {}</li>{links}", quality(link.quality));
     }
+    for courier in &scenario.couriers {
+        let (site, via) = (text(courier.site.as_str()), text(courier.via.as_str()));
+        let every = super::span(courier.every.as_secs());
+        links = format!("<li>{site} is offline: a courier leaves {via} every {every}</li>{links}");
+    }
     format!(
         "<figure><svg viewBox=\"0 0 760 {:.0}\" role=\"img\" aria-label=\"The groups of nodes and the \
          links between them\">{inside}</svg><figcaption>Links:<ul>{links}</ul></figcaption></figure>",

@@ -132,6 +132,7 @@ fn set(mesh: &mut SimulatedMesh, number: usize, what: &FaultKind, begins: bool) 
         FaultKind::Cut { .. }
         | FaultKind::Degrade { .. }
         | FaultKind::Crash { .. }
-        | FaultKind::Leave { .. } => {}
+        | FaultKind::Leave { .. }
+        | FaultKind::LoseStick => {}
     }
 }

@@ -6,6 +6,7 @@ use rand::Rng as _;
 use wattle_contracts::record::{ConfigRecord, RecordBody, RecordKey};
 use wattle_mesh_core::time::Time;
 
+use super::couriers::Step;
 use crate::queue::Queue;
 use crate::rng::Seeded;
 use crate::scenario::{Fault, FaultKind, LoadKind, Scenario, ScheduledLoad};
@@ -26,6 +27,7 @@ pub(super) enum Act {
     Flap { index: usize, closes: bool },
     Down { index: usize, number: usize },
     Up { number: usize },
+    Courier(usize, Step),
     Look,
 }
 

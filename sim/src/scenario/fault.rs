@@ -5,10 +5,10 @@ use std::time::Duration;
 use toml::Spanned;
 use wattle_contracts::manifest::Text;
 
-use super::ScenarioError;
 use super::nodes::Nodes;
 use super::quantity::{drift, offset, share, time, time_or};
 use super::raw::{RawFault, RawQuality};
+use super::{Courier, ScenarioError};
 use crate::simulated_mesh::fabric::Quality;
 use crate::simulated_mesh::nodes::NodeSet;
 
@@ -77,6 +77,8 @@ pub enum FaultKind {
     },
     /// The nodes send messages that no honest node sends.
     Hostile,
+    /// The bundles that are on their way to or from the nodes' offline sites are lost.
+    LoseStick,
 }
 
 impl FaultKind {
@@ -84,7 +86,8 @@ impl FaultKind {
     pub fn is_hard(&self, loss_ppm: u32) -> bool {
         match self {
             FaultKind::Degrade { quality, .. } => quality.loss_ppm > loss_ppm,
-            FaultKind::SlowDisk(_) | FaultKind::FullDisk | FaultKind::Hostile => false,
+            FaultKind::SlowDisk(_) | FaultKind::FullDisk => false,
+            FaultKind::Hostile | FaultKind::LoseStick => false,
             FaultKind::Clock { drift_ppm, .. } => drift_ppm.abs() > 10_000,
             _ => true,
         }
@@ -112,7 +115,7 @@ impl Fault {
 
 pub(super) fn read(
     at: Text<'_>,
-    nodes: &Nodes,
+    (nodes, couriers): (&Nodes, &[Courier]),
     usual: Quality,
     spanned: &Spanned<RawFault>,
 ) -> Result<Fault, ScenarioError> {
@@ -127,6 +130,7 @@ pub(super) fn read(
         ("full-disk", &raw.full_disk),
         ("clock", &raw.clock),
         ("hostile", &raw.hostile),
+        ("lose-stick", &raw.lose_stick),
     ];
     let named: Vec<_> =
         kinds.iter().filter_map(|(kind, text)| text.as_ref().map(|text| (*kind, text))).collect();
@@ -165,7 +169,11 @@ pub(super) fn read(
             offset_millis: raw.offset.as_ref().map_or(Ok(0), |text| offset(at, text))?,
             drift_ppm: raw.drift.as_ref().map_or(Ok(0), |text| drift(at, text))?,
         },
-        _ => FaultKind::Hostile,
+        "hostile" => FaultKind::Hostile,
+        _ if couriers.iter().any(|it| on.iter().any(|node| it.nodes.has(node))) => {
+            FaultKind::LoseStick
+        }
+        _ => return Err(at.error(whom.span(), "expected nodes of a site that has a [[courier]]")),
     };
     let from = raw.from.as_ref().map(|from| format!(" from {}", from.get_ref()));
     let verb = if upgrade { "upgrade" } else { *kind };

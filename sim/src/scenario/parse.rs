@@ -16,7 +16,8 @@ use super::raw::{
     RawApp, RawCall, RawEdit, RawExpect, RawGossip, RawPublish, RawQuality, RawRequest, RawScenario,
 };
 use super::{
-    Declared, Expect, LoadKind, Read, Scenario, ScenarioError, ScheduledLoad, app, fault, request,
+    Courier, Declared, Expect, LoadKind, Read, Scenario, ScenarioError, ScheduledLoad, app,
+    courier, fault, request,
 };
 use crate::machine::{Behaviour, GossipBy};
 use crate::oracle;
@@ -41,13 +42,16 @@ pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenar
         .map_err(|error| at.error(error.span().unwrap_or(0..0), with_hint(error.message())))?;
     let run = time(at, &raw.run)?;
     let known_peers = raw.mesh.known_peers.as_ref().map(|count| *count.get_ref());
-    let nodes = Nodes::read(at, &raw.nodes, known_peers)?;
+    let mut nodes = Nodes::read(at, &raw.nodes, known_peers)?;
+    let couriers = courier::read(at, &raw.courier, &mut nodes)?;
     let usual = fault::quality(at, &raw.mesh.links, Quality::default())?;
-    let expect = expect(at, &raw.expect)?;
+    let trips = couriers.iter().map(Courier::two_round_trips).max().unwrap_or_default();
+    let expect = expect(at, &raw.expect, trips)?;
     let quiet = expect.deliver.max(expect.converge);
     let Some(until) = run.checked_sub(quiet).filter(|until| *until > LOAD_FROM) else {
+        let why = if trips.is_zero() { "" } else { ", for two round trips of the courier" };
         let message = format!(
-            "expected a run longer than {:?}: the load runs first, and the final checks need the last {quiet:?}",
+            "expected a run longer than {:?}: the load runs first, and the final checks need the last {quiet:?}{why}",
             quiet + LOAD_FROM
         );
         return Err(at.error(raw.run.span(), message));
@@ -81,7 +85,7 @@ pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenar
     let publishes = raw.publish.iter().map(|publish| names.publish(publish));
     let edits = raw.edit.iter().map(|edit| names.edit(edit));
     let load = calls.chain(requests).chain(publishes).chain(edits).collect::<Result<_, _>>()?;
-    let faults = raw.fault.iter().map(|raw| fault::read(at, &nodes, usual, raw));
+    let faults = raw.fault.iter().map(|raw| fault::read(at, (&nodes, &couriers), usual, raw));
     let faults = faults.collect::<Result<_, _>>()?;
     let pace = raw.mesh.pace.as_ref();
     if let Some(pace) = pace.filter(|pace| !(1..=1000).contains(pace.get_ref())) {
@@ -105,6 +109,7 @@ pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenar
         nats: nodes.nats,
         usual,
         links,
+        couriers,
         apps,
         behaviours,
         made_up,
@@ -165,7 +170,8 @@ fn declared(
     Ok(Declared { app, files, adapters, migrations, update, fails_on, at: when, on })
 }
 
-fn expect(at: Text<'_>, raw: &RawExpect) -> Result<Expect, ScenarioError> {
+/// The expectations, with `trips` added to their times.
+fn expect(at: Text<'_>, raw: &RawExpect, trips: Duration) -> Result<Expect, ScenarioError> {
     let usual = Expect::default();
     for name in &raw.off {
         if !oracle::NAMES.contains(&name.get_ref().as_str()) {
@@ -174,9 +180,9 @@ fn expect(at: Text<'_>, raw: &RawExpect) -> Result<Expect, ScenarioError> {
         }
     }
     Ok(Expect {
-        converge: time_or(at, &raw.converge, usual.converge)?,
-        deliver: time_or(at, &raw.deliver, usual.deliver)?,
-        place: time_or(at, &raw.place, usual.place)?,
+        converge: time_or(at, &raw.converge, usual.converge)? + trips,
+        deliver: time_or(at, &raw.deliver, usual.deliver)? + trips,
+        place: time_or(at, &raw.place, usual.place)? + trips,
         loss_ppm: raw.alive_under.as_ref().map_or(Ok(usual.loss_ppm), |text| share(at, text))?,
         bytes: raw.bytes.as_ref().map_or(Ok(usual.bytes), |text| rate(at, text))?,
         records: raw.records.as_ref().map_or(usual.records, |count| *count.get_ref() as usize),

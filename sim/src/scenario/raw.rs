@@ -22,6 +22,8 @@ pub(super) struct RawScenario {
     #[serde(default)]
     pub(super) link: Vec<RawLink>,
     #[serde(default)]
+    pub(super) courier: Vec<RawCourier>,
+    #[serde(default)]
     pub(super) app: Vec<RawApp>,
     #[serde(default)]
     pub(super) component: BTreeMap<Text, RawComponent>,
@@ -96,6 +98,17 @@ pub(super) struct RawLink {
     pub(super) duplicate: Option<Text>,
     pub(super) reorder: Option<Text>,
     pub(super) bandwidth: Option<Text>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct RawCourier {
+    pub(super) site: Text,
+    pub(super) via: Text,
+    pub(super) every: Text,
+    pub(super) travel: Text,
+    pub(super) stay: Option<Text>,
+    pub(super) start: Option<Text>,
 }
 
 #[derive(Deserialize)]
@@ -204,6 +217,7 @@ pub(super) struct RawFault {
     pub(super) full_disk: Option<Text>,
     pub(super) clock: Option<Text>,
     pub(super) hostile: Option<Text>,
+    pub(super) lose_stick: Option<Text>,
     /// The other side. Defaults to all other nodes.
     pub(super) from: Option<Text>,
     pub(super) one_way: Option<Text>,

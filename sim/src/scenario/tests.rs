@@ -95,6 +95,7 @@ fn an_error_gives_its_position_and_the_expected_value() {
         ("[outside.\"a.example\"]\nstatus = 99\n", "12:10", "from 200 to 599"),
         ("[outside.\"a.example:80\"]\n", "11:10", "the name of a host"),
         ("[[app]]\nmanifest = \"other.toml\"\n", "12:12", "can't read other.toml"),
+        ("[[fault]]\nat = \"1s\"\nlose-stick = \"dc\"\n", "13:14", "has a [[courier]]"),
         ("[expect]\noff = [\"luck\"]\n", "12:8", "converge"),
         ("[[nodes]]\ngroup = \"dc\"\n", "12:9", "there is a group `dc` already"),
         ("[[nodes]]\ngroup = \"sea\"\nlabels = { cell = \"\" }\n", "12:9", "the label `cell`"),
@@ -104,6 +105,27 @@ fn an_error_gives_its_position_and_the_expected_value() {
         let shown = error.to_string();
         assert!(shown.starts_with(&format!("s.toml:{place}:")), "{more:?} gave {shown}");
         assert!(shown.contains(part), "{more:?} gave {shown}");
+    }
+}
+
+#[test]
+fn a_courier_needs_two_cells_and_time_for_its_trips() {
+    let read = |site: &str, every: &str| {
+        let ship = "[[nodes]]\ngroup = \"ship\"\nlabels = { cell = \"ship\" }\n[[nodes]]\n\
+            group = \"hq\"\nlabels = { cell = \"hq\" }\n[[courier]]\nvia = \"hq\"\ntravel = \"10s\"\n";
+        read(&format!("{GOOD}{ship}site = \"{site}\"\nevery = \"{every}\"\n"))
+    };
+    let scenario = read("ship", "1min").unwrap();
+    assert_eq!(scenario.expect.converge, Duration::from_secs(30 + 2 * 60 + 30));
+    assert!(scenario.nodes[4].join.is_empty() && !scenario.nodes[5].join.contains(&4));
+    for (site, every, part) in [
+        ("moon", "1min", "no node is in the cell `moon`"),
+        ("hq", "1min", "expected a connected cell"),
+        ("ship", "30s", "expected at least 40s"),
+        ("ship", "5min", "for two round trips"),
+    ] {
+        let error = read(site, every).unwrap_err();
+        assert!(error.message.contains(part), "{error}");
     }
 }
 

@@ -10,11 +10,14 @@ use std::sync::Arc;
 
 use rand::Rng;
 use wattle_contracts::control::RecordMessage;
-use wattle_contracts::id::{AppName, NodeId, Subject};
+use wattle_contracts::id::{AppName, CellName, NodeId, Subject};
 use wattle_contracts::message::Group;
 use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::bundles::Exchange;
 use wattle_mesh_core::consensus::{DiskWrite, Saved};
-use wattle_mesh_core::outbox::{OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage};
+use wattle_mesh_core::outbox::{
+    Origin, OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage, StreamRow,
+};
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_core::rollout::KeptVersions;
 use wattle_mesh_core::versions::Versions;
@@ -39,6 +42,8 @@ pub enum Op {
         taken: OutboxTime,
         /// The provider whose limits apply to it.
         through: Option<PublishedThrough>,
+        /// Its source, if it came in a bundle.
+        origin: Option<Origin>,
         /// The subscribed groups.
         groups: BTreeSet<Group>,
     },
@@ -69,6 +74,10 @@ pub enum Op {
     Body(u64, Arc<[u8]>),
     /// The encoded directory of sites.
     Sites(Vec<u8>),
+    /// A row about messages that cross an air gap.
+    Stream(StreamRow),
+    /// The state of the exchange of bundles with a cell.
+    Exchange(CellName, Box<Exchange>),
     /// A write of a store, which applies it when the flush has ended.
     Store,
     /// A change of a replica's log.
@@ -91,6 +100,8 @@ pub struct DiskContents {
     stores: DiskStores,
     replicas: BTreeMap<StoreInstance, Saved>,
     bodies: BTreeMap<u64, Arc<[u8]>>,
+    streams: BTreeMap<String, Vec<u8>>,
+    exchanges: BTreeMap<CellName, Exchange>,
 }
 
 /// Writes that are under way.
@@ -155,6 +166,11 @@ impl Disk {
         self.is_full = is_full;
     }
 
+    /// Whether it refuses new data.
+    pub(crate) fn is_full(&self) -> bool {
+        self.is_full
+    }
+
     /// Replaces the disk with an empty one.
     pub fn wipe(&mut self) {
         *self = Self { next: self.next, ..Self::default() };
@@ -186,6 +202,16 @@ impl DiskContents {
     pub fn messages(&self) -> (u64, Vec<StoredMessage>, Vec<(Group, StoredGroup)>) {
         let groups = self.groups.iter().map(|(group, known)| (group.clone(), known.clone()));
         (self.next, self.messages.values().cloned().collect(), groups.collect())
+    }
+
+    /// The rows about messages that cross an air gap.
+    pub(crate) fn streams(&self) -> impl Iterator<Item = &Vec<u8>> {
+        self.streams.values()
+    }
+
+    /// The state of the exchange of bundles with `peer`.
+    pub(crate) fn exchange(&self, peer: &CellName) -> Option<&Exchange> {
+        self.exchanges.get(peer)
     }
 
     /// The encoded directory of sites; empty if none was saved.
@@ -245,11 +271,11 @@ impl DiskContents {
     fn apply(&mut self, op: Op) {
         match op {
             Op::Record(write) => self.records.write(&write),
-            Op::Keep { sequence, subject, size, taken, through, groups } => {
+            Op::Keep { sequence, subject, size, taken, through, origin, groups } => {
                 self.next = self.next.max(sequence + 1);
                 let groups = groups.into_iter().map(|group| (group, None)).collect();
                 let message =
-                    StoredMessage { sequence, subject, size, taken, through, origin: None, groups };
+                    StoredMessage { sequence, subject, size, taken, through, origin, groups };
                 self.messages.insert(sequence, message);
             }
             Op::Settle(group, sequence, how) => self.settle(&group, sequence, &how),
@@ -268,6 +294,11 @@ impl DiskContents {
             Op::AppVersions(app, kept) => _ = self.app_versions.insert(app, *kept),
             Op::Body(sequence, body) => _ = self.bodies.insert(sequence, body),
             Op::Sites(sites) => self.sites = sites,
+            Op::Stream(StreamRow { key, value: Some(value) }) => {
+                _ = self.streams.insert(key, value)
+            }
+            Op::Stream(StreamRow { key, value: None }) => _ = self.streams.remove(&key),
+            Op::Exchange(peer, exchange) => _ = self.exchanges.insert(peer, *exchange),
             Op::Store => {}
             Op::Log(instance, write) => self.replicas.entry(*instance).or_default().apply(*write),
         }
@@ -300,7 +331,15 @@ mod tests {
 
     fn keep(sequence: u64) -> Vec<Op> {
         let (subject, groups) = ("a".parse().unwrap(), ["shop/g".parse().unwrap()].into());
-        vec![Op::Keep { sequence, subject, size: 1, taken: OutboxTime(0), through: None, groups }]
+        vec![Op::Keep {
+            sequence,
+            subject,
+            size: 1,
+            taken: OutboxTime(0),
+            through: None,
+            origin: None,
+            groups,
+        }]
     }
 
     #[test]

@@ -191,6 +191,8 @@ pub enum SimEvent {
     },
     /// A node begins to serve a store in `majority` mode.
     Leads(StoreInstance),
+    /// A bundle was packed, taken, refused or lost.
+    Bundle(String),
     /// Input that no honest node sends was refused.
     Fault(String),
     /// A fault of the scenario begins.
@@ -264,6 +266,7 @@ impl fmt::Display for SimEvent {
                 }
             },
             Self::Leads(store) => write!(f, "leads {store}"),
+            Self::Bundle(what) => f.write_str(what),
             Self::Fault(what) => write!(f, "refuses {what}"),
             Self::Begins(what) => write!(f, "begins: {what}"),
             Self::Ends(what) => write!(f, "is over: {what}"),

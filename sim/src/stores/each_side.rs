@@ -28,7 +28,7 @@ enum Mutant {
 }
 
 #[derive(Clone, Default)]
-struct Rows(BTreeMap<String, Vec<u8>>);
+pub(crate) struct Rows(BTreeMap<String, Vec<u8>>);
 
 impl Table for Rows {
     type Error = MergeError;
@@ -69,20 +69,20 @@ struct Event {
 }
 
 #[derive(Clone, Default)]
-struct Disk {
-    rows: Rows,
-    values: BTreeMap<String, Vec<u8>>,
+pub(crate) struct Disk {
+    pub(crate) rows: Rows,
+    pub(crate) values: BTreeMap<String, Vec<u8>>,
     known: Known,
     /// The knowledge of the replica whose difference is being merged.
     incoming: Known,
 }
 
 impl Disk {
-    fn head(&self) -> Head {
+    pub(crate) fn head(&self) -> Head {
         Replica::open(&self.rows).unwrap().head().clone()
     }
 
-    fn step<T>(
+    pub(crate) fn step<T>(
         &mut self,
         step: impl FnOnce(&mut Replica<'_, Rows>) -> Result<T, MergeError>,
     ) -> Result<(T, Vec<String>), MergeError> {

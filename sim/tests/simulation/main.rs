@@ -5,6 +5,7 @@
 mod bridges;
 mod common;
 mod corpus;
+mod couriers;
 mod found;
 mod golden;
 mod gossip;

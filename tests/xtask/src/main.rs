@@ -23,8 +23,8 @@ mod programs;
 mod python_package;
 mod seeded;
 mod setup;
+mod simulations;
 mod skipped;
-mod stores;
 mod test;
 mod threads;
 
@@ -58,7 +58,9 @@ enum Task {
     /// Run the simulator's library of scenarios at full size, with up to 2,000 nodes
     Library,
     /// Simulate 10,000 seeded schedules of faults for each mode of replicated stores
-    Stores(stores::Options),
+    Stores(simulations::Options),
+    /// Simulate 10,000 seeded schedules of faults for the bundles of an offline site
+    Bundles(simulations::Options),
     /// Run the benchmarks, with the release profile
     Bench(bench::Options),
     /// Fuzz the parsers of untrusted input
@@ -88,7 +90,8 @@ fn run(task: &Task) -> Result<()> {
         Task::Faults(options) => faults::run(options),
         Task::Parity(options) => parity::run(options),
         Task::Library => test::library(),
-        Task::Stores(options) => stores::run(options),
+        Task::Stores(options) => simulations::run("stores::", options),
+        Task::Bundles(options) => simulations::run("bundles::", options),
         Task::Bench(options) => bench::run(options),
         Task::Fuzz(options) => fuzz::run(options),
         Task::Package(options) => package::run(options),

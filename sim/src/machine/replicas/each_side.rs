@@ -7,6 +7,7 @@ use rand::Rng as _;
 use serde::Serialize;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::consensus::Placement;
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::merge::{Eligible, Exchange, Layout, Peers, Summary, Vector};
@@ -149,6 +150,14 @@ impl Machine {
                 (node, labels, cell.unwrap_or_default())
             })
             .collect();
+        // Each side of an air gap has its own replicas, and bundles are their only link.
+        let offline = self.desired.offline_sites();
+        let (far, nodes): (Vec<_>, Vec<_>) =
+            nodes.into_iter().partition(|(_, _, cell)| offline.separates(&self.cell, cell));
+        let has_holder_across_gap = far.iter().any(|(node, _, cell)| {
+            announcers.contains(node)
+                && Route::between(&self.cell, cell, |key| self.record_of(key)).is_some()
+        });
         let eligible = nodes.iter().map(|(node, labels, cell)| Eligible {
             node: *node,
             labels,
@@ -160,6 +169,8 @@ impl Machine {
         });
         let (eligible, replication) = (eligible.collect::<Vec<_>>(), spec.replication.as_ref()?);
         let is_eligible = eligible.iter().any(|one| one.node == self.me);
-        is_eligible.then(|| Layout::new(&instance.store, replication, self.me, &eligible))
+        let layout =
+            is_eligible.then(|| Layout::new(&instance.store, replication, self.me, &eligible))?;
+        Some(Layout { has_holder: layout.has_holder || has_holder_across_gap, ..layout })
     }
 }

@@ -71,3 +71,37 @@ fn both_sides_of_a_partition_count_in_an_each_side_store_and_the_totals_merge() 
     counts(&mut mesh, NORTH[0], "/visits", 5);
     counts(&mut mesh, SOUTH[0], "/visits", 6);
 }
+
+#[test]
+fn the_counts_of_an_offline_site_merge_only_when_a_courier_comes() {
+    let wasm = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/guests/counter.wasm");
+    let manifest = format!(
+        "app = \"a\"\ncomponent.visits = {{ wasm = {wasm:?}, per = \"cell\" }}\n\
+         provider.totals = {{ contract = \"wasi:keyvalue\", replicas = \"all\", during_partition = \"each-side\" }}\n\
+         link = [{{ from = \"visits\", contract = \"wasi:keyvalue\", to = \"totals\" }}]\n\
+         http = [{{ component = \"visits\", path = \"/\" }}]\n"
+    );
+    // The bundles that leave the office at 140 s and 260 s are taken there 35 s later, and at the ship after 15 s.
+    let visits = [
+        ("office", 100, 1),
+        ("office", 105, 2),
+        ("ship", 110, 1),
+        ("ship", 170, 4),
+        ("office", 200, 4),
+        ("ship", 300, 6),
+    ];
+    let request = |(on, at, _)| format!("[[request]]\non = \"{on}\"\nat = \"{at}s\"\n");
+    let text = format!(
+        "name = \"ship\"\nrun = \"11min\"\napp = [{{ manifest = \"a\", on = \"office\" }}]\n\
+         nodes = [{{ group = \"office\", labels.cell = \"office\" }}, {{ group = \"ship\", labels.cell = \"ship\" }}]\n\
+         courier = [{{ site = \"ship\", via = \"office\", every = \"2min\", travel = \"10s\" }}]\n{}",
+        visits.map(request).concat()
+    );
+    let scenario =
+        Scenario::parse("s", &text, &|name| Ok((name.into(), manifest.clone()))).unwrap();
+    let code = Some(Code::load(&scenario).unwrap());
+    let outcome = run(&scenario, &Options { code, ..Options::default() }, |_| {});
+    assert!(outcome.is_good(), "{:?}", outcome.first_breach());
+    let bodies: Vec<Digest> = outcome.single_responses.values().map(|one| one.body).collect();
+    assert_eq!(bodies, visits.map(|(.., count)| Digest::of(format!("{count}\n").as_bytes())));
+}

@@ -1,10 +1,10 @@
-//! A long run of the simulations of replicated stores.
+//! Long runs of the seeded simulations of replicated stores and of bundles.
 
 use anyhow::{Result, ensure};
 
 use crate::command;
 
-/// Options of `cargo xtask stores`.
+/// Options of `cargo xtask stores` and `cargo xtask bundles`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// One seed, or a range of them
@@ -12,8 +12,8 @@ pub(crate) struct Options {
     seeds: String,
 }
 
-/// Runs the seeds in both modes of replication.
-pub(crate) fn run(Options { seeds }: &Options) -> Result<()> {
+/// Runs the seeds in the simulator's tests whose names contain `filter`.
+pub(crate) fn run(filter: &str, Options { seeds }: &Options) -> Result<()> {
     let (first, last) = seeds.split_once('-').unwrap_or((seeds, seeds));
     let range = first.parse::<u64>().ok().zip(last.parse::<u64>().ok());
     ensure!(
@@ -21,6 +21,6 @@ pub(crate) fn run(Options { seeds }: &Options) -> Result<()> {
         "`{seeds}` is not a seed or a range of seeds; write 17 or 1-10000"
     );
     let mut cargo = command::cargo_for_tests();
-    cargo.args(["test", "-p", "wattle-sim", "--lib", "--test", "simulation", "stores::"]);
-    command::run(cargo.args(["--", "--nocapture"]).env("WATTLE_STORE_SEEDS", seeds))
+    cargo.args(["test", "-p", "wattle-sim", "--lib", "--test", "simulation", filter]);
+    command::run(cargo.args(["--", "--nocapture"]).env("WATTLE_MODEL_SEEDS", seeds))
 }

@@ -1,0 +1,82 @@
+//! The changes of `each-side` stores in bundles. A bundle is a pull whose request is the last inventory.
+
+use rand::Rng as _;
+use wattle_contracts::bundle::{CargoKind, Holding};
+use wattle_contracts::id::{CellName, ComponentId, Labels};
+use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_mesh_core::bundles::Exchange;
+use wattle_mesh_core::consensus::Placement;
+
+use crate::bundles::{store_position, their_vector};
+use crate::machine::{Cx, Machine};
+use crate::simulated_mesh::disk::DiskContents;
+use crate::wasm::Changes;
+
+/// The changes of one store.
+#[derive(Debug)]
+pub(crate) struct StoreChanges {
+    store: ComponentId,
+    /// Number of writes in them.
+    pub(crate) writes: u64,
+    changes: Changes,
+}
+
+impl Machine {
+    /// The positions of its replicas whose stores reach into the cell `peer`.
+    pub(crate) fn store_holdings(&self, peer: &CellName, disk: &DiskContents) -> Vec<Holding> {
+        let holding = |store: ComponentId| {
+            let summary = disk.stores().merging(&store, false)?.summary();
+            let position = store_position(summary.serves.then_some(&summary.vector));
+            Some(Holding {
+                kind: CargoKind::EACH_SIDE,
+                node: self.me,
+                name: store.to_string(),
+                position,
+            })
+        };
+        self.crossing_stores(peer).filter_map(holding).collect()
+    }
+
+    /// Adds the changes that `peer` lacks to `packed`, for the stores that no other node has packed.
+    pub(crate) fn pack_stores(
+        &self,
+        (peer, exchange): (&CellName, &Exchange),
+        packed: &mut Vec<StoreChanges>,
+        cx: &mut Cx<'_>,
+    ) {
+        for store in self.crossing_stores(peer) {
+            let Some(data) = cx.disk.stores().merging(&store, false) else { continue };
+            let (own, theirs) = (data.summary().vector, their_vector(exchange, &store.to_string()));
+            let is_known = theirs.as_ref().is_some_and(|theirs| theirs.includes(&own));
+            if !is_known && packed.iter().all(|one| one.store != store) {
+                let base = theirs.unwrap_or_default();
+                let (writes, changes) = (base.lacks(&own), data.changes(cx.rng.random(), base));
+                packed.extend(changes.map(|changes| StoreChanges { store, writes, changes }));
+            }
+        }
+    }
+
+    /// Merges changes into its replica. Returns false if it has none, or one that lacks their base.
+    pub(crate) fn take_store(&mut self, carried: &StoreChanges, cx: &mut Cx<'_>) -> bool {
+        let data = cx.disk.stores().merging(&carried.store, false);
+        let is_merged = data.is_some_and(|data| data.merge(carried.changes.clone()).is_ok());
+        self.spread_writes(cx);
+        self.settle(cx);
+        is_merged
+    }
+
+    /// The stores whose `on` and `per` select a node of the cell `peer`.
+    fn crossing_stores(&self, peer: &CellName) -> impl Iterator<Item = ComponentId> {
+        let bare = Labels::from([(CellName::LABEL.into(), peer.to_string())]);
+        let known = self.node.everybody().map(|node| self.node.labels(node));
+        let known = known.filter(|labels| labels.get(CellName::LABEL) == bare.get(CellName::LABEL));
+        let mut labels: Vec<Labels> = known.cloned().collect();
+        labels.extend(labels.is_empty().then_some(bare));
+        let crosses = move |instance: &StoreInstance| {
+            let Some(spec) = self.declaration_of(instance) else { return false };
+            labels.iter().any(|labels| Placement::role(instance, spec, labels) == Some(false))
+        };
+        let instances = self.declared_instances(ReplicationMode::EachSide).into_iter();
+        instances.filter(crosses).map(|instance| instance.store)
+    }
+}
