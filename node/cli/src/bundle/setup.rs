@@ -100,6 +100,11 @@ impl Setup {
             // The site's other machines may have taken later ones.
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
             packed.errors.extend(sync::errors_of(&report).into_iter().filter(|_| is_current));
+            if is_current && !bundle.index.omitted.is_empty() {
+                packed.errors.push(format!(
+                    "apps may be missing, since {from} has left something out: sync the next bundle"
+                ));
+            }
             self.say(&sync::text(&report))?;
             taken.push(report);
             if !self.no_answer && !bundle.index.is_one_way {
