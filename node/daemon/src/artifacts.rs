@@ -20,7 +20,7 @@ use wattle_runtime::{Allocator, Engine};
 use self::compiling::Compiling;
 pub(crate) use self::components::{Adapters, NotLoaded, limits, load, obtain};
 use self::fetch::ArtifactFetchError;
-pub(crate) use self::fetch::{FailedSources, fetch};
+pub(crate) use self::fetch::{FailedSources, fetch, wait_for_holder};
 pub(crate) use self::models::model_file_of;
 pub(crate) use self::policy::PublisherPolicy;
 pub(crate) use self::programs::{

@@ -24,7 +24,7 @@ pub(crate) use self::folder::{OwnProgram, ProgramFolder, RELEASE_VARIABLE, launc
 pub(crate) use self::identity::own_version;
 pub use self::identity::{NotARelease, ReleaseIdentity};
 use crate::apps::{Replicas, Running};
-use crate::artifacts::{ArtifactLoader, FailedSources, fetch};
+use crate::artifacts::{ArtifactLoader, FailedSources, fetch, wait_for_holder};
 use crate::providers::ProviderHost;
 use crate::state::NodeState;
 
@@ -188,6 +188,9 @@ impl Upgrader {
     async fn fetch(&self, file: ReleaseFile, failed_sources: &FailedSources) -> Result<()> {
         // No app has this file, so the name only appears in logs.
         let (artifacts, name) = (self.loader.artifacts(), "wattle/program".parse::<ComponentId>()?);
+        if !artifacts.holds(file.digest) {
+            wait_for_holder(&self.mesh, &name, file.digest).await;
+        }
         fetch(artifacts, &self.mesh, failed_sources, &name, file.digest, &[file.publisher]).await?;
         artifacts.set_aside(file.digest);
         self.state.wake_scheduler();

@@ -3,10 +3,12 @@ use std::time::Duration;
 use proptest::prelude::*;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
-use wattle_contracts::id::{Digest, NodeId, PublisherKey};
-use wattle_contracts::record::{Hlc, ReleaseFile, ReleaseVersion, Upgrade, UpgradeState};
+use wattle_contracts::id::{CellName, Digest, NodeId, PublisherKey};
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{Hlc, OfflineSite, Record, ReleaseFile, ReleaseVersion, Upgrade, UpgradeState};
 
 use super::*;
+use crate::bundles::{Route, files_of};
 use crate::time::Time;
 
 const ID: Hlc = Hlc { millis: 7, counter: 0 };
@@ -218,4 +220,22 @@ fn a_version_only_rises_unless_it_is_forced() {
     assert_eq!(state(&other, "0.5.0", false), UpgradeState::Unable);
     let opted_out = UpgradingNode { is_opted_out: true, ..node };
     assert_eq!(state(&opted_out, "0.5.0", true), UpgradeState::OptedOut);
+}
+
+#[test]
+fn a_bundle_has_only_the_programs_that_its_site_may_need() {
+    let (mut upgrade, arm) = (upgrade("0.4.0"), Digest::of(b"arm"));
+    let file = ReleaseFile { digest: arm, publisher: PublisherKey::from_bytes([1; 32]) };
+    upgrade.programs.insert("aarch64".into(), file);
+    let files = |upgrade: &Upgrade, processor: Option<&str>| {
+        let office: CellName = "hq".parse().unwrap();
+        let site = ("ship".parse().unwrap(), OfflineSite::new(office.clone()));
+        let mut route = Route::new(&office, site, &|_: &_| None);
+        route.processors = processor.map(|processor| [processor.to_owned()].into());
+        let key = SigningKey::from_seed([6; 32]).unwrap();
+        files_of(&route, &Record::sign(&key, Upgrade::key(), ID, upgrade.to_body()).unwrap())
+    };
+    assert_eq!((files(&upgrade, None).len(), files(&upgrade, Some("aarch64"))), (2, vec![arm]));
+    upgrade.cells.insert("hq".parse().unwrap());
+    assert!(files(&upgrade, None).is_empty());
 }

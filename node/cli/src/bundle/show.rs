@@ -10,7 +10,7 @@ use clap::Args;
 use serde::Serialize;
 use wattle_contracts::bundle::CargoKind;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
-use wattle_contracts::record::{AppVersion, Record, RecordKey};
+use wattle_contracts::record::{AppVersion, Record, RecordKey, Upgrade};
 use wattle_node_api::{BundleArrival, BundlesReply, CargoCount, CheckReply, Client};
 use wattle_node_bundle::{FoundIndex, Stick};
 use wattle_node_daemon::frame_as_json;
@@ -67,7 +67,7 @@ struct Declared {
     change: &'static str,
     writer: NodeId,
     written: u64,
-    /// The components of an app, with their files.
+    /// The components of an app, or the processors of an upgrade, with their files.
     components: Vec<String>,
 }
 
@@ -142,12 +142,20 @@ fn describe(bundle: &Bundle) -> Result<Description> {
 
 fn declared(record: &Record) -> Result<Declared> {
     record.verify()?;
+    let upgrade = Upgrade::of(record);
     let (change, key) = match &record.key {
+        key if Upgrade::is_key(key) => match &upgrade {
+            Some(upgrade) => ("declares", format!("the upgrade to Wattle {}", upgrade.version)),
+            None => ("removes", "the upgrade of Wattle".into()),
+        },
         RecordKey::Revocation(revoked) => ("revokes", revoked.to_string()),
         key => (if record.is_tombstone() { "removes" } else { "declares" }, key.to_string()),
     };
     let components = record.app().into_iter().flat_map(|app| &app.components);
-    let components = components.map(|(name, spec)| format!("{name} {}", spec.digest)).collect();
+    let components = components.map(|(name, spec)| format!("{name} {}", spec.digest));
+    let programs = upgrade.into_iter().flat_map(|upgrade| upgrade.programs);
+    let programs = programs.map(|(processor, file)| format!("{} {}", shown(&processor), file.digest));
+    let components = components.chain(programs).collect();
     Ok(Declared {
         key,
         change,

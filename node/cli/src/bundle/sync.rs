@@ -72,7 +72,7 @@ impl SyncVerb {
         }
 
         // This comes before other waits, since the node restarts.
-        let upgrade = upgrade::settle(&client, &own.cell).await;
+        let upgrade = upgrade::settle(&client, &own.cell, self.wait).await;
         if let Some(outcome) = upgrade.as_ref().filter(|_| !self.node.json) {
             print(outcome)?;
         }

@@ -80,15 +80,15 @@ pub(super) async fn follow(
 }
 
 /// Waits for the outcome if an upgrade is under way in the node's cell, so that a bundle's answer reports it. Returns a
-/// line about that outcome.
-pub(crate) async fn settle(client: &Client, cell: &CellName) -> Option<String> {
+/// line about that outcome. A `wait` of zero skips it.
+pub(crate) async fn settle(client: &Client, cell: &CellName, wait: Duration) -> Option<String> {
     let reply: UpgradeReply = client.get(PATH).await.ok()?;
     let is_due =
         |node: &NodeUpgrade| node.cell == *cell && node.is_reachable && !node.state.is_final();
-    if !covered(&reply).any(is_due) || failure(&reply).is_some() {
+    if wait.is_zero() || !covered(&reply).any(is_due) || failure(&reply).is_some() {
         return None;
     }
-    let (reply, outcome) = follow(client, reply, SETTLE_TIME).await;
+    let (reply, outcome) = follow(client, reply, wait.min(SETTLE_TIME)).await;
     Some(
         outcome.map_or_else(
             |why| format!("warning: {}\n", shown(&why.to_string())),

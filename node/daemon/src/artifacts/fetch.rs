@@ -79,7 +79,7 @@ impl FailedSources {
 
 /// Waits at most [`HOLDER_WAIT`] until a reachable node holds an artifact: a record arrives before the gossip about
 /// the holders of its files.
-pub(super) async fn wait_for_holder(mesh: &Mesh, id: &ComponentId, digest: Digest) {
+pub(crate) async fn wait_for_holder(mesh: &Mesh, id: &ComponentId, digest: Digest) {
     let mut view = mesh.watch_view();
     let held = async {
         loop {

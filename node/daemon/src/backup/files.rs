@@ -140,7 +140,7 @@ pub(super) fn digest(file: &File) -> io::Result<Digest> {
 }
 
 /// Whether the file at `path` can be read and has this digest.
-pub(super) fn has_digest(path: &Path, expected: Digest) -> bool {
+pub(crate) fn has_digest(path: &Path, expected: Digest) -> bool {
     File::open(path).and_then(|file| digest(&file)).is_ok_and(|found| found == expected)
 }
 

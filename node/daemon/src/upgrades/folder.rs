@@ -5,14 +5,14 @@ use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
-use wattle_contracts::artifact::MAX_ARTIFACT;
+use anyhow::{Result, ensure};
 use wattle_contracts::id::Digest;
 use wattle_mesh_core::upgrade::{Programs, Release, UpgradingNode};
 use wattle_node_local::data_dir::{PROGRAM, make_private_folder, replace_file};
-use wattle_node_local::input::{read_file, variable};
+use wattle_node_local::input::variable;
 
 use super::own_version;
+use crate::backup::has_digest;
 
 /// The environment variable in which the launcher passes the digest of the release that it has started.
 pub(crate) const RELEASE_VARIABLE: &str = "WATTLE_LAUNCHED_RELEASE";
@@ -74,9 +74,7 @@ impl ProgramFolder {
     /// Checks that the program of `release` is as it was unpacked.
     pub(crate) fn check(&self, release: &Release) -> Result<()> {
         let path = self.program(release);
-        let program = read_file(&path, MAX_ARTIFACT)
-            .with_context(|| format!("can't read {}", path.display()))?;
-        ensure!(Digest::of(&program) == release.checksum, "{} is damaged", path.display());
+        ensure!(has_digest(&path, release.checksum), "{} is missing or damaged", path.display());
         Ok(())
     }
 
