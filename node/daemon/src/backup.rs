@@ -16,8 +16,8 @@ mod tests;
 use anyhow::Result;
 use wattle_node_api::Progress;
 
-pub(crate) use self::make::make;
 pub(crate) use self::files::has_digest;
+pub(crate) use self::make::make;
 pub use self::make::{make_of_stopped, with_stopped};
 pub use self::restore::{OnDamage, restore};
 

@@ -5,7 +5,9 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{CellName, Digest, NodeId, PublisherKey};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Hlc, OfflineSite, Record, ReleaseFile, ReleaseVersion, Upgrade, UpgradeState};
+use wattle_contracts::record::{
+    Hlc, OfflineSite, Record, ReleaseFile, ReleaseVersion, Upgrade, UpgradeState,
+};
 
 use super::*;
 use crate::bundles::{Route, files_of};

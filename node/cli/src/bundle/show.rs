@@ -154,7 +154,8 @@ fn declared(record: &Record) -> Result<Declared> {
     let components = record.app().into_iter().flat_map(|app| &app.components);
     let components = components.map(|(name, spec)| format!("{name} {}", spec.digest));
     let programs = upgrade.into_iter().flat_map(|upgrade| upgrade.programs);
-    let programs = programs.map(|(processor, file)| format!("{} {}", shown(&processor), file.digest));
+    let programs =
+        programs.map(|(processor, file)| format!("{} {}", shown(&processor), file.digest));
     let components = components.chain(programs).collect();
     Ok(Declared {
         key,
