@@ -53,6 +53,21 @@ impl Bundles {
         self.neighbours().into_iter().filter_map(|(node, is_up)| is_up.then_some(node))
     }
 
+    /// Waits until the records show that this node belongs to `cell`, so that the answer can be encrypted for it. They
+    /// do so a moment after the node has joined, or has learned of the route.
+    pub(super) async fn until_introduced(&self, cell: &CellName) -> Result<(), BundleError> {
+        let (mesh, summary) = (self.mesh()?, RecordKey::Cell(cell.clone()));
+        let is_introduced = |records: &Arc<RecordSnapshot>| {
+            recipients(cell, records.get(&summary), [], &mesh.rights()).contains(&self.state.id())
+        };
+        if timeout(DECLARATION_WAIT, mesh.watch_records().wait_for(is_introduced)).await.is_err() {
+            tracing::warn!(
+                "packing a bundle although the summary of this cell does not list this node"
+            );
+        }
+        Ok(())
+    }
+
     /// The newest state of the exchange with `peer` that a reachable node of this cell has. Reads the disk.
     pub(super) async fn newest_exchange(self: &Arc<Self>, peer: &CellName) -> Exchange {
         let own = self.exchanges.load(peer);

@@ -58,6 +58,7 @@ impl Bundles {
             return Err(BundleError::ClockUnset(now));
         }
         let (route, to) = (self.route_to(&request.to)?, request.to.clone());
+        self.wait(self.until_introduced(route.near()))??;
         let mut exchange = self.wait(self.newest_exchange(&to))?;
         if request.from_nothing {
             exchange.forget_inventory();
