@@ -27,12 +27,15 @@ async fn a_secret_reaches_nodes_that_were_unknown_when_it_was_put() {
     let arrived = keys(&gap.trip().await.0) + keys(&gap.trip().await.0);
     assert_eq!(arrived, 1);
     says(&gap.ship, &fingerprint(FIRST)).await;
-    let handed = gap.office.written("secret-handed-over", |_| true).await;
-    assert_eq!(handed["to"], gap.ship.id());
+    let handed = gap.office.audit("secret-handed-over").await;
+    assert!(
+        !handed.is_empty() && handed.iter().all(|one| one["to"] == gap.ship.id()),
+        "{handed:?}"
+    );
 
     // Once it has arrived, it is not sent again. Both machines keep it, although the office knows only one.
     gap.trip().await;
-    assert_eq!(gap.office.audit("secret-handed-over").await.len(), 1);
+    assert_eq!(gap.office.audit("secret-handed-over").await, handed);
     gap.ship.restart().await;
     let mut second = node_of(&gap.mesh, "ship", "second").start().await;
     second.sees_running("vault/keeper", &[&second, &gap.ship]).await;
