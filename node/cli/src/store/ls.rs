@@ -12,8 +12,8 @@ use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{
-    AppsReply, ClientError, DeclaredStore, Names, NodesReply, OfficeCopy, STORES_OF_ALL, StoreInfo,
-    StoreState,
+    AppsReply, ClientError, DeclaredStore, MemberStatus, Names, NodesReply, OfficeCopy,
+    STORES_OF_ALL, StoreInfo, StoreState,
 };
 
 use super::office_copy;
@@ -51,6 +51,9 @@ pub(super) struct Row {
     pub(super) node: NodeId,
     /// Whether the node can be reached now.
     pub(super) reachable: bool,
+    /// Whether the node is across an air gap.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    offline: bool,
     /// `home`, `undeclared`, `arriving`, `copy`, `switched`, `disputed`, `replica`, `fenced` or `office-copy`.
     pub(super) state: StoreState,
     /// The provider that it was switched to, if any.
@@ -121,6 +124,9 @@ impl Ls {
                 ..Row::unknown(StoreInstance { store: store.clone(), site }, home, StoreState::Home)
             });
         }
+        let far = nodes.nodes.iter().filter(|node| node.status == MemberStatus::Offline);
+        let far: BTreeSet<NodeId> = far.map(|node| node.id).collect();
+        rows.iter_mut().for_each(|row| row.offline = far.contains(&row.node));
         rows.sort_by_cached_key(|row| {
             let role = row.replica.as_ref().map(ReplicaRow::role);
             (row.store.clone(), row.site.clone(), role.is_none(), role, row.state, row.node)
@@ -230,6 +236,7 @@ pub(super) async fn stored(
                         site,
                         node,
                         reachable: true,
+                        offline: false,
                         state,
                         switched_to,
                         damaged,
@@ -287,6 +294,7 @@ impl Row {
             site,
             node,
             reachable,
+            offline: false,
             state,
             switched_to,
             damaged,
@@ -304,6 +312,7 @@ impl Row {
         let dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
         let state = match (self.state, self.reachable) {
             _ if self.damaged => "damaged (see wattle store check)".into(),
+            _ if self.offline => "across an air gap".into(),
             (StoreState::Replica, _) => self
                 .replica
                 .as_ref()

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::id::{LabelSelector, NodeId};
-use wattle_contracts::record::{ProviderSpec, StoreInstance};
+use wattle_contracts::record::{OfflineSite, ProviderSpec, RecordKey, StoreInstance};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::merge::{Eligible, Layout};
@@ -53,12 +53,20 @@ impl Plan {
         let (far, near): (Vec<&NodeView>, Vec<_>) =
             view.nodes.values().filter(is_eligible).partition(|node| view.is_offline(node));
         let (records, own) = (mesh.records(), view.node(me));
-        let has_holder_across_gap = far.iter().any(|node| {
-            node.runs.components.contains_key(&instance.store)
-                && own.is_some_and(|own| {
-                    Route::between(&own.cell, &node.cell, |key| records.get(key)).is_some()
-                })
+        // A new site has the summary of its office a moment before its view shows those nodes.
+        let office =
+            own.and_then(|own| OfflineSite::of(records.get(&OfflineSite::key(&own.cell))?));
+        let is_office_pending = office.is_some_and(|(_, OfflineSite { via, .. })| {
+            view.nodes.values().all(|node| node.cell != via)
+                && records.get(&RecordKey::Cell(via)).is_some()
         });
+        let has_holder_across_gap = is_office_pending
+            || far.iter().any(|node| {
+                node.runs.components.contains_key(&instance.store)
+                    && own.is_some_and(|own| {
+                        Route::between(&own.cell, &node.cell, |key| records.get(key)).is_some()
+                    })
+            });
         let eligible = near.into_iter().map(|node| Eligible {
             node: node.id,
             labels: &node.about.labels,

@@ -181,6 +181,12 @@ impl StoreAdmin {
             Some(format!("{instance} does not serve here: {NODE_IS_REVOKED}"))
         } else if set.members.is_empty() {
             Some(self.why_unfounded(group))
+        } else if set
+            .members
+            .iter()
+            .all(|one| view.node(one.node).is_some_and(|node| view.is_offline(node)))
+        {
+            None
         } else {
             judge.problem(&set)
         };
