@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_node_api::{
-    ClientError, MemberStatus, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine,
-    OfflineLogQuery,
+    ClientError, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine, OfflineLogQuery,
 };
 
 use super::{NodeLine, Wanted};
@@ -82,7 +81,6 @@ impl OfflineSites {
             .filter(|(cell, _)| query.cell.as_ref().is_none_or(|only| only == *cell));
         let is_office = |cell: &CellName| sites.clone().any(|(_, via)| via == cell);
         let keepers = nodes.nodes.iter().filter(|node| is_office(&node.cell));
-        let keepers = keepers.filter(|node| node.status != MemberStatus::Left);
         let questions = keepers
             .map(|node| asker.question(node.id, &wanted.target, OFFLINE_LOGS_QUESTION, query));
         let (answers, failed) =
@@ -134,7 +132,9 @@ impl OfflineSites {
 
 fn note(cell: &CellName, arrived: Option<&BTreeMap<NodeId, Option<u64>>>, names: &Names) -> String {
     let Some(arrived) = arrived else {
-        return format!("{cell} is offline, and no bundle has brought its logs yet");
+        return format!(
+            "{cell} is offline, and no reachable node has taken a bundle with its logs"
+        );
     };
     let Some(newest) = arrived.values().copied().max().flatten() else {
         return format!(
