@@ -25,9 +25,9 @@ pub(super) enum BundleVerb {
     Show(Box<show::Show>),
     Sync(Box<sync::SyncVerb>),
     Setup(Box<setup::Setup>),
-    Status(status::Status),
-    Offline(offline::Offline),
-    Online(offline::Online),
+    Status(Box<status::Status>),
+    Offline(Box<offline::Offline>),
+    Online(Box<offline::Online>),
 }
 
 impl BundleVerb {

@@ -1,9 +1,12 @@
 //! Declares cells as offline sites, and as connected again.
 
-use wattle_contracts::id::CellName;
-use wattle_contracts::record::{App, OfflineSite, RecordBody};
+use wattle_contracts::id::{CellName, ComponentId};
+use wattle_contracts::record::{App, OfflineSite, RecordBody, ReplicationMode};
 use wattle_contracts::wire::RELEASE_0_3;
+use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::offline::OfflineSites;
+use wattle_mesh_core::routing::carries;
+use wattle_mesh_net::View;
 
 use super::Deployer;
 use super::versions::members_behind;
@@ -42,7 +45,14 @@ impl Deployer {
         self.change(OfflineSite::key(cell), site.to_body()).await?;
         let sites: OfflineSites = [(cell.clone(), site.clone())].into_iter().collect();
         let apps = desired.apps().filter_map(|app| desired.unlocalized(&app.name));
-        Ok(self.offline_warnings(&sites, apps))
+        let mut notes = self.offline_warnings(&sites, apps);
+        notes.extend(stranded_stores(&desired, &view, cell).map(|store| {
+            format!(
+                "store `{store}` has data at {cell}, which other cells can no longer use; to move it: \
+                 wattle bundle online {cell}, and then wattle store move"
+            )
+        }));
+        Ok(notes)
     }
 
     /// Warnings about the parts of `apps` that work differently at the offline `sites`.
@@ -72,4 +82,24 @@ impl Deployer {
                 .into(),
         ])
     }
+}
+
+/// The stores that all sites share, and that have their home or a replica in `cell` although `on` selects others too.
+fn stranded_stores(
+    desired: &DesiredState,
+    view: &View,
+    cell: &CellName,
+) -> impl Iterator<Item = ComponentId> {
+    let providers = desired.apps().flat_map(|app| app.providers.iter().map(move |one| (app, one)));
+    providers.filter_map(move |(app, (name, spec))| {
+        let store = ComponentId::new(app.name.clone(), name.clone());
+        let mut inside = view.nodes.values().filter(|node| node.cell == *cell);
+        let mut outside = view.nodes.values().filter(|node| node.cell != *cell);
+        let is_stranded = spec.kind.is_stateful()
+            && spec.per.is_none()
+            && spec.replication_mode() != Some(ReplicationMode::EachSide)
+            && inside.any(|node| node.runs.components.contains_key(&store))
+            && outside.any(|node| carries(&node.about.labels, &spec.on));
+        is_stranded.then_some(store)
+    })
 }
