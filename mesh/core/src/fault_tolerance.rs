@@ -114,7 +114,7 @@ impl<'a> FaultTolerance<'a> {
                 };
                 gateways.retain(|node| node.serves_http && carries(node.labels, &route.on));
                 // A mesh or a site that never had a gateway is not missing one.
-                if !gateways.is_empty() {
+                if gateways.iter().any(|node| !node.is_offline) {
                     self.add((Need::Http(app.name.clone()), *site), gateways);
                 }
             }

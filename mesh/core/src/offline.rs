@@ -10,6 +10,7 @@ use wattle_contracts::record::{OfflineSite, Record, Summary};
 use wattle_contracts::trust::UnixMillis;
 
 use crate::cells::listing;
+pub use apps::OfflinePilot;
 pub(crate) use apps::is_confined_to;
 
 /// The declared offline sites, by cell.

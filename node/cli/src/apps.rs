@@ -62,7 +62,7 @@ pub(super) fn rows(app: &AppInfo, names: &Names) -> Vec<[String; 8]> {
             count(total.calls),
             count(total.failures),
             if is_offline && component.is_out_of_contact() {
-                "runs offline".into()
+                "runs across an air gap".into()
             } else {
                 note(component, &total, names)
             },

@@ -1,5 +1,6 @@
 //! `wattle plan`.
 
+mod offline;
 mod placement;
 mod step_lines;
 
@@ -81,7 +82,7 @@ struct Planned {
     unplaced: Vec<Unplaced>,
     /// The reasons why the manifest would be refused.
     refusals: Vec<String>,
-    /// Data that it would share with other apps.
+    /// Data that it would share with other apps, and parts that work differently at offline sites.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
     /// The paused or stopped update that applying the same manifest would continue or retry.
@@ -139,6 +140,7 @@ impl PlanVerb {
         let alive = alive.map(|node| Candidate { node: node.id, labels: &node.labels });
         let alive: Vec<Candidate<'_>> = alive.collect();
         let (steps, unplaced) = placement::steps(declared.as_ref(), manifest, &plan, &alive);
+        let (offline_refusals, offline_warnings) = offline::check(manifest, &nodes);
         let mut planned = Planned {
             app: manifest.app.clone(),
             version: history.version,
@@ -148,10 +150,11 @@ impl PlanVerb {
             refusals: [
                 taken_routes(manifest, &apps),
                 invalid_settings(manifest),
+                offline_refusals,
                 refused_migrations(&app, &history)?,
             ]
             .concat(),
-            warnings: shared_data(&client, manifest, &apps).await?,
+            warnings: [shared_data(&client, manifest, &apps).await?, offline_warnings].concat(),
             unfinished: unfinished.map(|update| update.text.clone()),
             rehearsal: None,
         };

@@ -1,9 +1,10 @@
 //! Decides whether one instance of a component or provider can be called, regardless of its dependencies.
 
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::ReplicationMode::Majority;
 use wattle_contracts::wire::reasons::Reason;
 
-use super::FindingLevel::{Failure, Starting, Waiting};
+use super::FindingLevel::{Failure, Starting, Waiting, Warning};
 use super::{HealthFinding, list};
 use crate::deployment::{DataLocation, Deployment, ObservedNode, PartInstance, PartSpec};
 use crate::membership::NodeStatus;
@@ -54,6 +55,30 @@ pub(super) fn obstacle(
     }
 }
 
+/// The warning that a `caller` across an air gap needs one of `targets`, which are all on the observer's side.
+pub(super) fn cut_off<'a>(
+    deployment: &Deployment<'a>,
+    (caller, node): (&ComponentId, &ObservedNode<'a>),
+    targets: &[&ComponentId],
+) -> Option<HealthFinding> {
+    let is_near = |target: &ComponentId| {
+        let part = deployment.part(target)?;
+        let (_, instance) = part.instance_for(node)?;
+        let nodes = match (&instance.data, part.spec) {
+            (Some(DataLocation::On(home)), _) => return Some(!deployment.node(*home)?.is_offline),
+            (Some(DataLocation::Replicated), _) if part.spec.replication()?.mode == Majority => {
+                &instance.serving
+            }
+            (_, PartSpec::Component(_)) => &instance.eligible,
+            _ => return None,
+        };
+        Some(!nodes.is_empty() && nodes.iter().all(|node| !node.is_offline))
+    };
+    let is_cut_off = node.is_offline && targets.iter().all(|target| is_near(target) == Some(true));
+    let target = targets.first().filter(|_| is_cut_off)?;
+    Some(HealthFinding::new(Warning, format!("{caller} can't call {target} across the air gap")))
+}
+
 /// The finding about a part that no machine has the labels for.
 pub(super) fn no_machine(id: &ComponentId, spec: PartSpec<'_>) -> HealthFinding {
     let on = Some(spec.on()).filter(|on| !on.is_empty()).map(ToString::to_string);
@@ -76,6 +101,8 @@ pub(super) fn absent(nodes: &[&ObservedNode<'_>]) -> String {
     let names: Vec<String> = nodes.iter().map(|node| node.display_name()).collect();
     let state = match nodes {
         [node] if node.status == NodeStatus::Left => "has stopped",
+        [_] if nodes.iter().all(|node| node.is_offline) => "is across an air gap",
+        [_, ..] if nodes.iter().all(|node| node.is_offline) => "are across an air gap",
         _ => "can't be reached",
     };
     format!("{}, which {state}", list(&names))

@@ -8,7 +8,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Info, Starting, Waiting, Warning};
-use super::availability::{fails_on, no_machine, obstacle};
+use super::availability::{cut_off, fails_on, no_machine, obstacle};
 use super::{AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list, replicas};
 use crate::deployment::{
     DataLocation, DeployedPart, Deployment, ObservedNode, PartInstance, PartSpec, SiteRef,
@@ -129,6 +129,12 @@ impl<'d, 'a> Assessor<'d, 'a> {
         self.site(site).findings.insert(finding);
     }
 
+    /// Adds a finding that holds at an offline site.
+    fn carry(&mut self, site: Site<'a>, finding: HealthFinding) {
+        self.site(site);
+        self.carried.entry(site).or_default().insert(finding);
+    }
+
     fn obstacle(
         &mut self,
         id: &'d ComponentId,
@@ -163,8 +169,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
                 let (at, reported) =
                     (Some(site.unwrap_or(node.cell_site())), fails_on(id, node, error));
                 let level = if reported.level == Failure { Warning } else { Info };
-                self.site(at);
-                self.carried.entry(at).or_default().insert(HealthFinding { level, ..reported });
+                self.carry(at, HealthFinding { level, ..reported });
             }
             if let Some(obstacle) = &obstacle {
                 let nowhere = hosts.is_empty().then_some(*site);
@@ -182,6 +187,8 @@ impl<'d, 'a> Assessor<'d, 'a> {
                 for targets in &dependencies {
                     let lack = self.lack(id, targets, node);
                     self.site(Some(*at)).findings.extend(lack);
+                    let warning = cut_off(self.deployment, (id, node), targets);
+                    warning.into_iter().for_each(|finding| self.carry(Some(*at), finding));
                 }
             }
             match part.spec {

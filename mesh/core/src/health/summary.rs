@@ -57,7 +57,7 @@ pub(super) fn of(health: &AppHealth<'_>) -> String {
         Starting => (serves, Some(format!("starting at {}", named(&starting)))),
         Offline => {
             let but = if health.needs_attention() { ", and needs attention" } else { "" };
-            (format!("runs offline at {}{but}", named(&offline)), None)
+            (format!("runs across an air gap, at {}{but}", named(&offline)), None)
         }
         Serving if !health.needs_attention() => {
             let is = if offline.len() == 1 { "is" } else { "are" };

@@ -232,4 +232,6 @@ fn an_offline_site_needs_attention_only_for_what_it_has_reported() {
     chain.node("ship-2").fail("till", "no room");
     assert_eq!(site(&chain, "ship").1, "chain/till fails on ship-2: no room");
     assert_eq!(summary(&chain), "serves at both sites, but ship needs attention");
+    chain.link("till", "books");
+    assert!(site(&chain, "ship").1.contains("can't call chain/books across the air gap"));
 }

@@ -12,9 +12,29 @@ use wattle_contracts::record::{
 use super::OfflineSites;
 use crate::health::list;
 
+/// An offline site that `first` selects.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "`first` selects the offline site {0}, so every other site would wait for its bundles: choose a connected pilot, or \
+     try the version there with --only cell={0}"
+)]
+pub struct OfflinePilot(CellName);
+
 impl OfflineSites {
+    /// Checks that no offline site is among the pilots that `first` selects.
+    pub fn check_pilots(
+        &self,
+        first: &LabelSelector,
+        nodes: &[&Labels],
+    ) -> Result<(), OfflinePilot> {
+        match self.selected_by(first, nodes).first() {
+            Some(site) if !first.is_empty() => Err(OfflinePilot((*site).clone())),
+            _ => Ok(()),
+        }
+    }
+
     /// The sites at which `on` selects one of the known `nodes`, or a node that may join there.
-    pub fn selected_by(&self, on: &LabelSelector, nodes: &[&Labels]) -> BTreeSet<&CellName> {
+    fn selected_by(&self, on: &LabelSelector, nodes: &[&Labels]) -> BTreeSet<&CellName> {
         let known = nodes.iter().filter(|labels| on.matches(labels));
         let expected = self.iter().filter(|(cell, site)| {
             let bare = Labels::from([(CellName::LABEL.into(), cell.to_string())]);

@@ -24,7 +24,7 @@ pub(super) use self::code::SetupCode;
 use self::kit::Program;
 pub(super) use self::kit::{Kit, write_file};
 use super::offline::{declare, declared_or_new};
-use crate::output::rfc3339;
+use crate::output::{notes, rfc3339};
 use crate::units::lifetime;
 use crate::up::label;
 use crate::user_keys::usual_mesh_key;
@@ -142,7 +142,7 @@ impl NewSite {
         let programs = kit.write_programs(&programs)?;
         site.invitations.drain(..site.invitations.len().saturating_sub(MAX_INVITATIONS - 1));
         site.invitations.push(SiteInvitation::of(&body));
-        declare(client, cell, &site).await?;
+        eprint!("{}", notes(&declare(client, cell, &site).await?.notes));
         kit.write_invitation(cell, &token, code.as_ref())?;
         let (cell, code) = (cell.clone(), code.map(|code| code.to_string()));
         Ok(Some(Prepared {

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time for which an app may fail without rolling back, before that is its outcome. Its parts start together.
 const FAILURE_PATIENCE: Duration = Duration::from_secs(15);
 
-/// Time after which the wait is announced.
+/// Time after which the wait is announced, and for which an app may fail if none is starting.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
 /// The state of an app at this site.
@@ -41,7 +41,7 @@ pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<Str
         return Ok(Vec::new());
     };
     let (begun, mut is_announced, mut before) = (Instant::now(), false, None);
-    let mut last_busy = begun;
+    let mut patient_until = begun + NOTICE_DELAY;
     loop {
         let reply: AppsReply = client.get("/v1/apps").await?;
         let states =
@@ -49,10 +49,10 @@ pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<Str
         let states: BTreeMap<AppName, (Progress, String)> = states.collect();
         let any = |wanted| states.values().any(|(progress, _)| *progress == wanted);
         if any(Progress::Busy) {
-            last_busy = Instant::now();
+            patient_until = Instant::now() + FAILURE_PATIENCE;
         }
         let is_settled = !any(Progress::Busy)
-            && (!any(Progress::Failing) || last_busy.elapsed() >= FAILURE_PATIENCE)
+            && (!any(Progress::Failing) || Instant::now() >= patient_until)
             && !reply.unreported;
         // A node's view follows its own state a moment later, so one check is not enough.
         if (is_settled && before.as_ref() == Some(&states)) || begun.elapsed() >= timeout {

@@ -54,7 +54,7 @@ impl PartsView<'_> {
             (Some(_), _) if states.is_empty() => return String::new(),
             (Some(site), _) => format!("{id} at {}", shown(&site.title())),
             (None, _) if component.is_out_of_contact() && is_offline => {
-                format!("{id} runs offline")
+                format!("{id} runs across an air gap")
             }
             (None, _) if component.is_out_of_contact() => {
                 format!("{id}: no contact with its nodes")
@@ -98,7 +98,12 @@ impl PartsView<'_> {
         let replicas = stores.filter_map(|one| {
             let at = one.instance.site.as_ref().filter(|_| self.site.is_none());
             let at = at.map(|site| format!("at {}, ", site.value)).unwrap_or_default();
-            Some(format!("  {at}{}", replicas::summary(one.replication.as_ref()?, self.names)))
+            let set = one.replication.as_ref()?;
+            let members: Vec<NodeId> = set.members.iter().map(|member| member.node).collect();
+            if !members.is_empty() && members.iter().all(|node| self.is_offline(*node)) {
+                return Some(format!("  {at}offline on {}", self.names.all(&members)));
+            }
+            Some(format!("  {at}{}", replicas::summary(set, self.names)))
         });
         let replicas: Vec<String> = replicas.collect();
         let place = match (home, &provider.per) {
@@ -109,12 +114,10 @@ impl PartsView<'_> {
             (Some(home), _) => {
                 let is_alive =
                     |node: &&NodeInfo| node.id == home && node.status == MemberStatus::Alive;
-                let is_offline =
-                    |node: &&NodeInfo| node.id == home && node.status == MemberStatus::Offline;
                 let is_silent = self.site.is_some_and(|site| site.state == HealthState::NoContact);
                 let away = if self.nodes.iter().any(is_alive) {
                     ""
-                } else if self.nodes.iter().any(is_offline) {
+                } else if self.is_offline(home) {
                     ", which is offline"
                 } else if is_silent || provider.no_contact {
                     ", with whose site there is no contact"
@@ -140,6 +143,10 @@ impl PartsView<'_> {
         let failing: String = failing.collect();
         [vec![format!("{} ({}): {place}{failing}", provider.id, provider.contract)], replicas]
             .concat()
+    }
+
+    fn is_offline(&self, id: NodeId) -> bool {
+        self.nodes.iter().any(|node| node.id == id && node.status == MemberStatus::Offline)
     }
 }
 

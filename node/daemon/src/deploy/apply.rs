@@ -82,11 +82,8 @@ pub(crate) enum ApplyError {
     )]
     NoSuchSite(wattle_contracts::id::LabelSelector),
     /// `first` selects an offline site.
-    #[error(
-        "`first` selects the offline site {0}, so every other site would wait for its bundles; nothing was changed. \
-         Choose a connected pilot, or try the version there with --only cell={0}"
-    )]
-    OfflinePilot(wattle_contracts::id::CellName),
+    #[error(transparent)]
+    OfflinePilot(#[from] wattle_mesh_core::offline::OfflinePilot),
     /// No app has this name.
     #[error("no app `{0}` is declared in this mesh")]
     NoSuchApp(AppName),

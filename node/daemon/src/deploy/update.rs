@@ -75,10 +75,7 @@ impl Deployer {
         let (desired, is_paused) = (self.state.desired(), request.pause);
         let offline = desired.offline_sites();
         let labels: Vec<_> = nodes.iter().map(|(labels, _)| *labels).collect();
-        let pilots = offline.selected_by(&policy.first, &labels);
-        if let Some(site) = pilots.first().filter(|_| !policy.first.is_empty()) {
-            return Err(ApplyError::OfflinePilot((*site).clone()));
-        }
+        offline.check_pilots(&policy.first, &labels)?;
         let asked = UpdateRequest { policy, is_paused, only, nodes: &nodes, offline, now };
         let update = self.updates.with(|rollouts| rollouts.plan(record, &app, &asked));
         let Some(mut update) = update else {

@@ -55,7 +55,8 @@ fn run(me: u8, cell: &str, crew: &[u8]) -> (MeshNode<u64>, BTreeSet<String>, Vec
     node.handle_summaries(records.iter());
     node.dial_due(Time::ZERO, &mut rng);
     for second in 0..1500 {
-        let (now, wall) = (Time::since_start(Duration::from_secs(second)), WALL + 1 + second * 1000);
+        let (now, wall) =
+            (Time::since_start(Duration::from_secs(second)), WALL + 1 + second * 1000);
         node.handle_called(signer(if me == 1 { crew[0] } else { 1 }));
         node.handle_timeout(now, UnixMillis(wall), &mut rng, &Idle);
         for output in outputs(&mut node) {

@@ -55,7 +55,7 @@ impl MeshSnapshot<'_> {
         let of = |node: &NodeView| {
             let mut info = describe(node, &ids, certificate(node.id));
             if view.is_offline(node) && node.status != NodeStatus::Left {
-                info.status = MemberStatus::Offline;
+                (info.status, info.bridge) = (MemberStatus::Offline, false);
             }
             info
         };
