@@ -14,7 +14,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{RecordKey, SealedKey};
 use wattle_contracts::secret::{self, SecretError};
 use wattle_mesh_core::bundles::{Exchange, Route, Tags, open_invitations, recipients};
-use wattle_mesh_net::{NodeStatus, WallClock};
+use wattle_mesh_net::{NodeStatus, RecordSnapshot, WallClock};
 use wattle_node_bundle::BundleKey;
 
 use super::cargo::{Frames, Known, Turn};
