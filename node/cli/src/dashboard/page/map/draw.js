@@ -170,7 +170,7 @@ function point(summary, id, runs, { x, y, isUp }, isLabelled, radius) {
   // A node of a cell without contact may be running well.
   const isSilent = summary.cells?.[node?.cell ?? ""]?.state === "no-contact";
   const isAway = ["unreachable", "suspect", "left", "heard-of"].includes(node?.seen ?? "");
-  const absence = isSilent ? "no contact" : node?.seen === "left" ? "stopped" : node?.seen !== "heard-of" && isAway && "unreachable";
+  const absence = isSilent ? "no contact" : node?.seen === "offline" ? "offline" : node?.seen === "left" ? "stopped" : node?.seen !== "heard-of" && isAway && "unreachable";
   const how = `${called}: ${absence || `${seen(node?.seen ?? "")}, runs ${counted(runs, "component")}`}${data}`;
   const kind = ["node", isAway && "away", isSilent && "silent", node?.seen === "here" && "here", runs === 0 && "idle"].filter(Boolean).join(" ");
   const [first, second] = isUp ? [y - radius - 22, y - radius - 9] : [y + radius + 18, y + radius + 32];

@@ -78,7 +78,7 @@ function component(summary, name, part) {
   const failures = errors(summary, part.failing);
   return [
     h("span", { title: `${part.digest}, signed by ${part.publisher}` }, name),
-    part.silent ? badge({ state: "no-contact" }) : h("span", { class: running.length < wanted && "bad" }, `${running.length} of ${wanted}`),
+    part.silent ? badge({ state: silence(summary) }) : h("span", { class: running.length < wanted && "bad" }, `${running.length} of ${wanted}`),
     [...nodes(summary, running), ...(on ? [h("span", { class: "quiet" }, ` (${on})`)] : [])],
     count(part.calls),
     h("span", { class: (part.failed ?? 0) > 0 && "bad" }, count(part.failed)),
@@ -131,7 +131,7 @@ function replicas({ summary, place, ask, isStale }, name) {
   const rows = table(place, "Replicas", heads, all, ({ store, site, problem, replication: { mode, leader, quorum, members } }) => [
     site ? `${store} at ${site.value}` : store,
     isStale || !members.some((member) => member.reachable && member.role !== "tiebreaker")
-      ? badge({ state: "no-contact" })
+      ? badge({ state: isStale ? "no-contact" : silence(summary) })
       : badge({ state: quorum ? "serving" : "failing", attention: Boolean(problem) }, quorum ? "yes" : "no"),
     leader ? node(summary, leader) : mode === "each-side" ? "each side" : "–",
     members.slice(0, MOST_REPLICAS).map((member) => h("div", {}, node(summary, member.node),
@@ -212,4 +212,13 @@ function links({ summary, place, ask }, name) {
     link.instead_of ? `instead of ${link.instead_of}` : "",
   ]);
   return [h("h2", {}, "Links"), rows];
+}
+
+/**
+ * The state of a part whose nodes can't be asked: offline, unless a cell has lost its contact.
+ * @param {Summary} summary
+ */
+function silence(summary) {
+  const states = Object.values(summary.cells ?? {}).map((cell) => cell.state);
+  return states.includes("offline") && !states.includes("no-contact") ? "offline" : "no-contact";
 }
