@@ -114,7 +114,10 @@ pub(super) fn summary(reply: &UpgradeReply) -> String {
     let Some(version) = reply.upgrade.as_ref().map(|it| &it.release.version) else {
         return String::new();
     };
-    match covered(reply).filter(|node| node.state == UpgradeState::Done).count() {
+    let done = || covered(reply).filter(|node| node.state == UpgradeState::Done);
+    let is_exact = done().all(|node| node.version.as_ref() == Some(version));
+    let version = format!("{version}{}", if is_exact { "" } else { " or later" });
+    match done().count() {
         0 => format!("declared Wattle {version}\n"),
         1 => format!("1 node runs Wattle {version}\n"),
         count => format!("{count} nodes run Wattle {version}\n"),
@@ -163,6 +166,7 @@ pub(super) fn overview(reply: &UpgradeReply) -> String {
     });
     let row = |node: &NodeUpgrade| {
         let absence = match (node.is_offline, node.is_reachable) {
+            _ if node.state != UpgradeState::Waiting => "-",
             (true, _) => "offline",
             (_, false) => "unreachable",
             _ => "-",
