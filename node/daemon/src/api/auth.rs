@@ -228,6 +228,8 @@ async fn pass(
     let limit = match request.uri().path() {
         _ if uploads => MAX_ARTIFACT,
         "/v1/commands" => MAX_COMMAND,
+        // Its signed index bounds a bundle, which is not held in memory.
+        "/v1/bundles/check" | "/v1/bundles/take" => usize::MAX,
         _ => MAX_BODY,
     };
     let request = request.map(|body| Body::new(Limited::new(body, limit)));
