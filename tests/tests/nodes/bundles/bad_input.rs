@@ -9,6 +9,7 @@ use wattle_contracts::trust::NodeCertificate;
 use wattle_tests::clock::Clock;
 use wattle_tests::disk::SmallDisk;
 use wattle_tests::manifest::ManifestText;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, requirement};
 
 use super::{Gap, bundle};
@@ -44,7 +45,7 @@ async fn a_bad_bundle_stick_or_clock_is_named_and_changes_nothing() {
     }
     let mesh = TestMesh::new().await;
     let clock = Clock::new(mesh.folder(), "both");
-    let gap = Gap::start(mesh, |up| up.clock(&clock)).await;
+    let mut gap = Gap::start(mesh, |up| up.clock(&clock)).await;
     let Gap { office, ship, stick, mesh } = &gap;
     gap.trip().await;
     office.apply(&ManifestText::new(APP).write(mesh, "app.toml").await).await.ok();
@@ -119,6 +120,18 @@ async fn a_bad_bundle_stick_or_clock_is_named_and_changes_nothing() {
     }
     bundle(ship, "sync", stick, &[]).await.ok();
     ship.sees_running("hello/hello", &[ship]).await;
+
+    // The node died after it had committed a bundle, and the stick is gone: its next start takes the rest.
+    office.verb(["config", "put", "hello/hello", "greeting=ahoy"]).await.ok();
+    bundle(office, "pack", stick, &[]).await.ok();
+    gap.ship.kill();
+    let committed = gap.ship.data().join("bundles/.tmp-committed");
+    fs::rename(gap.copy_of_stick("staged").join("wattle/parts"), &committed).unwrap();
+    fs::copy(index_on(&gap.stick).0, committed.join("index")).unwrap();
+    gap.ship.restart().await;
+    let Gap { office, ship, stick, mesh } = &gap;
+    eventually("the staged copy is gone", PATIENCE, async || holds(!committed.exists(), ())).await;
+    assert!(ship.verb(["config", "ls"]).await.ok().contains("ahoy"));
 
     bundle(office, "sync", stick, &["--no-answer"]).await.ok();
     bundle(ship, "pack", stick, &[]).await.ok();
