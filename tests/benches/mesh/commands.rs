@@ -8,14 +8,14 @@ pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
 Measures all rows, or the named ones: across same-node http durable blobs bodies stores sql
-replicas merge idle-stores new-replica messages adapters declared telemetry update page
+replicas merge idle-stores new-replica bundles messages adapters declared telemetry update page
 first-call first-steps idle.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they are the system's.
 WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with the benchmark.
 A run without --quick writes each section of docs/performance.md of which it has measured all rows.";
 
-const ROWS: [&str; 21] = [
+const ROWS: [&str; 22] = [
     "across",
     "same-node",
     "http",
@@ -28,6 +28,7 @@ const ROWS: [&str; 21] = [
     "merge",
     "idle-stores",
     "new-replica",
+    "bundles",
     "messages",
     "adapters",
     "declared",

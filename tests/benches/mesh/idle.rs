@@ -53,8 +53,13 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 
 /// A number in the node's `/proc/PID/status`.
 pub(crate) fn status(node: &Node, key: &str) -> Result<u64> {
-    let text = fs::read_to_string(format!("/proc/{}/status", node.process_id()))
-        .context("the node is gone")?;
+    status_of(node.process_id(), key)
+}
+
+/// The same of any process.
+pub(crate) fn status_of(process: u32, key: &str) -> Result<u64> {
+    let text =
+        fs::read_to_string(format!("/proc/{process}/status")).context("the process is gone")?;
     let line = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'));
     let number = line.and_then(|line| line.split_whitespace().next());
     Ok(number.with_context(|| format!("no {key} in its status"))?.parse()?)

@@ -8,6 +8,7 @@ mod across;
 mod adapters;
 mod blobs;
 mod bodies;
+mod bundles;
 mod commands;
 mod composed;
 mod declared;
@@ -107,6 +108,10 @@ async fn measure(options: &Options) -> Result<()> {
     }
     let mut replicated = Report::default();
     replicas::measure(options, &mut replicated).await?;
+    let mut carried = Report::default();
+    if options.wants("bundles") {
+        bundles::measure(options, &mut carried).await?;
+    }
     if options.wants("messages") {
         messages::measure(options, &mut report).await?;
     }
@@ -138,6 +143,7 @@ async fn measure(options: &Options) -> Result<()> {
     for (section, report, is_complete) in [
         ("Results", report, options.is_complete()),
         ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
+        ("Bundles", carried, options.measures_all(&["bundles"])),
     ] {
         println!("\n{}", report.tables(true));
         if is_complete {

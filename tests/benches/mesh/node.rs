@@ -80,12 +80,13 @@ impl Site {
             .arg(&data)
             .arg("--mesh-key")
             .arg(self.folder.path().join("mesh.key"))
-            .arg("--host-directory")
-            .arg(self.folder.path().join("host"))
             .env("WATTLE_LOG", "warn")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(File::create(&log)?);
+        if !flags.contains(&"--host-directory") {
+            command.arg("--host-directory").arg(self.folder.path().join("host"));
+        }
         let process = command.args(flags).spawn().context("can't start a node")?;
         let mut node = Node { process, data, log };
         wait("the node's API", async || {
@@ -99,11 +100,23 @@ impl Site {
     /// Signs the guests that the manifest names, and applies it at `node`.
     pub(crate) fn apply(&self, node: &Node, manifest: &str, guests: &[&str]) -> Result<()> {
         for guest in guests {
-            let mut sign = Command::new(&self.wattle);
-            sign.arg("sign").arg(places::guest_path(guest)).arg("--out").arg(self.signed(guest));
-            run(sign.arg("--key").arg(self.folder.path().join("publisher.key")))?;
+            self.sign(&places::guest_path(guest), guest)?;
         }
         run(&mut self.apply_command(node, manifest)?).map(drop)
+    }
+
+    /// Signs `file` as the guest of that name.
+    pub(crate) fn sign(&self, file: &Path, guest: &str) -> Result<()> {
+        let mut sign = Command::new(&self.wattle);
+        sign.arg("sign").arg(file).arg("--out").arg(self.signed(guest));
+        run(sign.arg("--key").arg(self.folder.path().join("publisher.key"))).map(drop)
+    }
+
+    /// A `wattle` command for `node`.
+    pub(crate) fn command(&self, node: &Node, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.wattle);
+        command.args(args).arg("--data").arg(&node.data);
+        command
     }
 
     /// Applies a manifest whose guests are signed already, without waiting for the app.
@@ -112,10 +125,9 @@ impl Site {
     }
 
     fn apply_command(&self, node: &Node, manifest: &str) -> Result<Command> {
-        let (path, mut command) = (self.folder.path().join("app.toml"), Command::new(&self.wattle));
+        let path = self.folder.path().join("app.toml");
         fs::write(&path, manifest)?;
-        command.arg("apply").arg(&path).arg("--data").arg(&node.data);
-        Ok(command)
+        Ok(self.command(node, &["apply", &path.to_string_lossy()]))
     }
 
     /// The path of a guest that was signed for an app.
@@ -311,7 +323,7 @@ pub(crate) async fn wait(what: &str, mut attempt: impl AsyncFnMut() -> Result<()
 }
 
 /// Runs a `wattle` command, and returns its output.
-fn run(command: &mut Command) -> Result<String> {
+pub(crate) fn run(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output()?;
     if !output.status.success() {
         let program = Path::new(command.get_program()).file_name().unwrap_or_default();
