@@ -33,6 +33,7 @@ pub mod requirement;
 pub mod seeds;
 pub mod servers;
 pub mod steady;
+pub mod stick;
 pub mod ui;
 pub mod up;
 pub mod view;

@@ -66,10 +66,15 @@ impl Network {
 
     /// Adds a place on the bridge.
     pub fn place(&mut self) -> Place {
-        self.place_at("br0")
+        self.place_at(Some("br0"))
     }
 
-    fn place_at(&mut self, switch: &str) -> Place {
+    /// Adds a place whose cable has a carrier, but leads to no bridge. Its kernel sends nothing by itself.
+    pub fn isolated_place(&mut self) -> Place {
+        self.place_at(None)
+    }
+
+    fn place_at(&mut self, switch: Option<&str>) -> Place {
         let (namespace, cable, address) = self.wire(switch);
         // A default route to nowhere, so that a node's attempts to contact external hosts send packets.
         namespace.ip("route add default via 10.77.0.254");
@@ -87,7 +92,7 @@ impl Network {
 
     /// Adds a place on the second bridge.
     pub fn place_behind_link(&mut self) -> Place {
-        self.place_at("br1")
+        self.place_at(Some("br1"))
     }
 
     /// Disconnects the link between the bridges.
@@ -122,7 +127,7 @@ impl Network {
 
     /// Adds a place behind its own router. All such places have the same internal address, as in many homes.
     pub fn place_behind(&mut self, nat: Nat) -> Place {
-        let (router, _, _) = self.wire("br0");
+        let (router, _, _) = self.wire(Some("br0"));
         let address = Ipv4Addr::new(192, 168, 1, 2);
         let namespace = Arc::new(Namespace::new(format!("{}-in", router.0)));
         let cable = "lan0".to_owned();
@@ -152,8 +157,8 @@ impl Network {
         Place { namespace, cable, bridge: router, address }
     }
 
-    /// A namespace with a cable into a bridge, the cable's end there, and an address.
-    fn wire(&mut self, switch: &str) -> (Arc<Namespace>, String, Ipv4Addr) {
+    /// A namespace with a cable into a bridge (if any), the cable's end there, and an address.
+    fn wire(&mut self, switch: Option<&str>) -> (Arc<Namespace>, String, Ipv4Addr) {
         self.places += 1;
         let number = self.places;
         let address = Ipv4Addr::new(10, 77, 0, number);
@@ -161,7 +166,13 @@ impl Network {
         let cable = format!("port{number}");
         let other_end = format!("eth0 netns {}", namespace.0);
         self.bridge.ip(&format!("link add {cable} type veth peer name {other_end}"));
-        self.bridge.ip(&format!("link set {cable} master {switch} up"));
+        if let Some(switch) = switch {
+            self.bridge.ip(&format!("link set {cable} master {switch} up"));
+        } else {
+            self.bridge.ip(&format!("link set {cable} up"));
+            // With a link-local IPv6 address, it would look for routers.
+            namespace.ip("link set eth0 addrgenmode none");
+        }
         namespace.ip("link set lo up");
         namespace.ip("link set eth0 up");
         namespace.ip(&format!("address add {address}/24 dev eth0"));
@@ -306,6 +317,12 @@ impl Place {
         let mut words = said.split_whitespace();
         words.find(|word| *word == "packets").expect("nft tells packets");
         words.next().and_then(|count| count.parse().ok()).expect("nft tells how many")
+    }
+
+    /// Number of all packets that its interface has sent, including ARP and multicast.
+    pub fn sent_packets(&self) -> u64 {
+        let count = self.namespace.exec("cat", &["/sys/class/net/eth0/statistics/tx_packets"]);
+        count.trim().parse().expect("the counter is a number")
     }
 
     fn nft(&self, command: &str) -> String {

@@ -94,7 +94,11 @@ async fn get(server: SocketAddr, size: usize) -> Result<f64> {
     Ok(rate(size as u64, begun.elapsed()))
 }
 
-pub(crate) async fn ask<B>(server: SocketAddr, method: Method, body: B) -> Result<Response<Incoming>>
+pub(crate) async fn ask<B>(
+    server: SocketAddr,
+    method: Method,
+    body: B,
+) -> Result<Response<Incoming>>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
 {

@@ -6,6 +6,7 @@ mod journal;
 mod messages;
 mod new_site;
 mod offline;
+mod retail;
 mod secrets;
 mod stores;
 mod trips;

@@ -72,9 +72,23 @@ impl Machine {
         let data = self.data();
         let args = [&["up", "-d", "--data", data.to_str().unwrap()], flags].concat();
         let up = self.prepare(self.place.command(&paths::wattle()), &self.home, &args);
-        let answer = command::run(up.into()).await;
+        self.start(up).await
+    }
+
+    /// Runs the setup script of a new site from `stick`, and returns what it printed.
+    pub(super) async fn set_up(&mut self, stick: &str, code: &str) -> String {
+        let (script, data) = (format!("{stick}/wattle/setup"), self.data());
+        let args = [script.as_str(), "--code", code, "--data", data.to_str().unwrap()];
+        let mut setup = self.prepare(self.place.command(Path::new("sh")), &self.home, &args);
+        setup.env("PREFIX", &self.home);
+        self.start(setup).await
+    }
+
+    /// Runs a command that starts the node.
+    async fn start(&mut self, command: Command) -> String {
+        let answer = command::run(command.into()).await;
         // Also after a failure, which may leave the node running.
-        if let Ok(socket) = tokio::net::UnixStream::connect(data.join("api.sock")).await {
+        if let Ok(socket) = tokio::net::UnixStream::connect(self.data().join("api.sock")).await {
             self.node = socket.peer_cred().unwrap().pid().and_then(Pid::from_raw);
         }
         answer.ok()

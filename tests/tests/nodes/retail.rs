@@ -15,13 +15,13 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 use crate::machine::Machine;
 
 /// The head office, with the project that is deployed from it.
-struct Office {
-    machine: Machine,
+pub(crate) struct Office {
+    pub(crate) machine: Machine,
     folder: PathBuf,
 }
 
 impl Office {
-    async fn start(folder: &Path, place: Place) -> Self {
+    pub(crate) async fn start(folder: &Path, place: Place) -> Self {
         copy_retail(&folder.join("retail"));
         let mut machine = Machine::new(folder, "office", "office", place);
         machine.up(&["--name", "office", "--label", "cell=hq"]).await;
@@ -69,7 +69,7 @@ impl Office {
     }
 
     /// Deploys the project with this tax rate.
-    async fn deploy(&self, tax_percent: &str) -> Answer {
+    pub(crate) async fn deploy(&self, tax_percent: &str) -> Answer {
         let (project, key) = (self.folder.join("retail"), "tax-percent = \"");
         let manifest = fs::read_to_string(project.join("app.toml")).unwrap();
         let (head, rest) = manifest.split_once(key).unwrap();
@@ -79,7 +79,7 @@ impl Office {
     }
 
     /// Waits until the row of `site` in `wattle status` contains `part`.
-    async fn shows(&self, site: &str, part: &str) {
+    pub(crate) async fn shows(&self, site: &str, part: &str) {
         eventually(&format!("{site} is shown with `{part}`"), PATIENCE, async || {
             let status = self.machine.wattle(&["status", "chain"]).await.stdout;
             let mut rows = status.lines().filter(|row| row.trim_start().starts_with(site));
@@ -89,14 +89,14 @@ impl Office {
     }
 
     /// The first value of a query on the database of a shop.
-    async fn query(&self, cell: &str, query: &str) -> String {
+    pub(crate) async fn query(&self, cell: &str, query: &str) -> String {
         let args = ["sql", "chain/shop", "--cell", cell, "--csv", query];
         self.machine.wattle(&args).await.ok().lines().nth(1).unwrap().into()
     }
 }
 
 /// Sends a request until it succeeds, and returns the body.
-async fn succeeds(machine: &Machine, method: &str, path: &str) -> String {
+pub(crate) async fn succeeds(machine: &Machine, method: &str, path: &str) -> String {
     eventually(&format!("{} answers {path}", machine.name), PATIENCE, async || {
         let (status, body) = machine.request(method, "localhost", path).await;
         if status == 200 { Ok(body) } else { Err(format!("{status} {body}")) }

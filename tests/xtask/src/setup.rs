@@ -14,9 +14,14 @@ use crate::models;
 use crate::packages;
 use crate::python_package;
 
-/// Tools that give the tests' nodes their own networks. Without them, those tests are skipped.
-const FOR_TESTS: &[(&str, &str)] =
-    &[("ip", "iproute2"), ("iptables", "iptables"), ("nft", "nftables")];
+/// Tools that give the tests' nodes their own networks, without which those tests are skipped, and a FAT stick.
+const FOR_TESTS: &[(&str, &str)] = &[
+    ("fusefat", "fusefat"),
+    ("ip", "iproute2"),
+    ("iptables", "iptables"),
+    ("mkfs.vfat", "dosfstools"),
+    ("nft", "nftables"),
+];
 
 /// Servers that the benchmark compares with. With systemd, Debian's packages also start them as services.
 const FOR_BENCH: &[(&str, &str)] =

@@ -51,7 +51,11 @@ const WAYS: [(&str, [&str; 3]); 2] = [
     ),
     (
         "per = \"cell\"\noffice_copy = true",
-        ["`office_copy` blob: pack", "`office_copy` blob: take", "`office_copy` blob: additional memory"],
+        [
+            "`office_copy` blob: pack",
+            "`office_copy` blob: take",
+            "`office_copy` blob: additional memory",
+        ],
     ),
 ];
 
@@ -78,10 +82,19 @@ pub(super) async fn measure(size: u64, report: &mut Report) -> Result<()> {
             });
         }
         let [packs, takes] = [&pack, &take].map(|cost| {
-            format!("{} MiB in the node and {} MiB in the command", cost.node >> 10, cost.command >> 10)
+            format!(
+                "{} MiB in the node and {} MiB in the command",
+                cost.node >> 10,
+                cost.command >> 10
+            )
         });
         let found = (pack.node + pack.command).max(take.node + take.command) as f64 / 1024.0;
-        report.check(memory, format!("pack: {packs}; take: {takes}"), found, Target::Below(64.0, "MiB"));
+        report.check(
+            memory,
+            format!("pack: {packs}; take: {takes}"),
+            found,
+            Target::Below(64.0, "MiB"),
+        );
     }
     Ok(())
 }
@@ -141,7 +154,9 @@ fn fastest_peer(folder: &Path, size: u64) -> Result<(&'static str, f64)> {
     let mut fastest = ("", 0.0);
     for (name, _, script) in PEERS.into_iter().filter(|(_, program, _)| is_there(program)) {
         let begun = Instant::now();
-        run(Command::new("sh").args(["-c", &format!("{script} && sync copy")]).current_dir(folder))?;
+        run(Command::new("sh")
+            .args(["-c", &format!("{script} && sync copy")])
+            .current_dir(folder))?;
         let speed = rate(size, begun.elapsed());
         if speed > fastest.1 {
             fastest = (name, speed);

@@ -34,8 +34,13 @@ async fn setup(mesh: &TestMesh, machine: &Machine, stick: &Path, flags: &[&str])
 }
 
 /// A small program that starts with `start`, and states its version.
-fn program(mesh: &TestMesh, name: &str, start: &[u8]) -> PathBuf {
-    mesh.write(name, [start, b"\n# wattle release 0.3.0\n"].concat())
+fn program(start: &[u8]) -> Vec<u8> {
+    [start, b"\n# wattle release 0.3.0\n"].concat()
+}
+
+/// A program that runs the real one, which is too large to copy.
+pub(super) fn wrapper() -> Vec<u8> {
+    program(format!("#!/bin/sh\nexec '{}' \"$@\"", paths::wattle().display()).as_bytes())
 }
 
 #[tokio::test]
@@ -62,11 +67,10 @@ async fn one_command_sets_up_each_machine_of_a_site_which_then_syncs_by_itself()
         ["first", "second", "third"].map(|name| Machine::new(mesh.folder(), name));
 
     let riscv = [&b"\x7fELF"[..], &[0; 14], &[243, 0]].concat();
-    let old_code = pack(program(&mesh, "foreign", &riscv)).await;
+    let old_code = pack(mesh.write("foreign", program(&riscv))).await;
     let refusal = setup(&mesh, &first, &stick, &[]).await.refused();
     assert!(refusal.contains("has the program for: riscv64"), "{refusal}");
-    let wrapper = format!("#!/bin/sh\nexec '{}' \"$@\"", paths::wattle().display());
-    let code = pack(program(&mesh, "wrapper", wrapper.as_bytes())).await;
+    let code = pack(mesh.write("wrapper", wrapper())).await;
     let copy = stick.join("wattle/programs/any");
     let intact = fs::read(&copy).unwrap();
     fs::write(&copy, &intact[..intact.len() - 1]).unwrap();
