@@ -119,12 +119,6 @@ impl Judge<'_> {
     /// The reason why a store that has replicas does not serve or needs attention.
     pub(super) fn problem(&self, set: &ReplicaSet) -> Option<String> {
         let instance = &self.group.instance;
-        let is_offline = |one: &ReplicaInfo| {
-            self.view.node(one.node).is_some_and(|node| self.view.is_offline(node))
-        };
-        if !set.members.is_empty() && set.members.iter().all(is_offline) {
-            return Some(format!("{instance} is across an air gap"));
-        }
         let named = |is_one: &dyn Fn(&ReplicaInfo) -> bool| {
             let names: Vec<String> = set
                 .members
