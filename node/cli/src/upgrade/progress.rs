@@ -126,10 +126,14 @@ pub(super) fn summary(reply: &UpgradeReply) -> String {
 
 /// Notes about the nodes and sites that have yet to get the upgrade, and can't be reached.
 pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
-    let Some(upgrade) = reply.upgrade.as_ref().map(|it| &it.release) else { return Vec::new() };
+    let upgrade = reply.upgrade.as_ref().filter(|_| failure(reply).is_none());
+    let Some(upgrade) = upgrade.map(|it| &it.release) else { return Vec::new() };
     let sites = reply.offline_sites.iter().filter(|site| {
         let mut nodes = reply.nodes.iter().filter(|node| node.cell == **site).peekable();
-        upgrade.covers(site) && (nodes.peek().is_none() || nodes.any(|node| !node.state.is_final()))
+        // A node that waits for anything else than the record gives a reason.
+        let lacks_it =
+            |node: &NodeUpgrade| node.state == UpgradeState::Waiting && node.reason.is_none();
+        upgrade.covers(site) && (nodes.peek().is_none() || nodes.any(lacks_it))
     });
     let mut notes: Vec<String> = sites
         .map(|site| format!("the offline site {site} upgrades when it takes its next bundle"))
