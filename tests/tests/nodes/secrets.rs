@@ -178,19 +178,17 @@ async fn values_of_a_node_reach_the_apps_that_it_names_and_follow_their_files() 
 }
 
 #[tokio::test]
-async fn an_invalid_secret_is_refused_with_the_reason() {
+async fn a_secret_waits_with_a_note_for_the_first_node_with_the_labels() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
-    let file = mesh.write("secret.txt", FIRST);
-    let put = async |component: &str| {
-        let args = ["secret", "put", component, "token", "--file", file.to_str().unwrap()];
-        node.verb(args).await.refused_in_one_line()
-    };
     mesh.publisher().sign(&paths::guest("keeper"), &mesh.folder().join("keeper.wasm")).await;
     let manifest = mesh.write("app.toml", APP);
     node.verb(["apply".as_ref(), "--wait".as_ref(), "0".as_ref(), manifest.as_os_str()]).await;
-    let said = put("vault/keeper").await;
-    assert!(said.contains("a secret can't be sealed to any node"), "{said}");
+    let said = put(&node, FIRST).await;
+    assert!(said.contains("no known node has the labels that `vault/keeper` requires"), "{said}");
+    assert_eq!(secrets(&node).await["secrets"][0]["sealed_to"], serde_json::json!([node.id()]));
+    let vault = mesh.node("vault").label("role", "vault").start().await;
+    says(&vault, &fingerprint(FIRST)).await;
 }
 
 #[tokio::test]
