@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn pieces_depend_only_on_the_content_around_them() {
         let noise = (0..20_000u32).flat_map(|at| *Digest::of(&at.to_le_bytes()).as_bytes());
-        let mut bytes: Vec<u8> = noise.chain([0; 300_000]).collect();
+        let mut bytes: Vec<u8> = noise.chain(vec![0; 300_000]).collect();
         let (before, id) = split(&bytes, 1 << 20);
         assert_eq!(split(&bytes, 1_001), (before.clone(), id));
         assert_eq!(id.hex(), "acdd301fa3d9152337c49dd5989cc958919ed3dcb5c66f9fa66f91c002e7520d");

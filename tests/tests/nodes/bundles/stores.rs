@@ -63,8 +63,10 @@ async fn each_side_stores_merge_despite_lost_and_cut_bundles_and_a_restored_node
     put(&gap.office, "apple").await;
     once_served(&gap.office, &["kv", "put", "album/wages", "anna", "1"]).await;
     put_photo(&gap.office, "/first", 10).await;
-    bundle(&gap.office, "pack", &gap.stick, &["--clear"]).await.ok();
-    let contents = bundle(&gap.office, "show", &gap.stick, &["--contents"]).await.ok();
+    let clear = gap.mesh.folder().join("clear");
+    std::fs::create_dir(&clear).unwrap();
+    bundle(&gap.office, "pack", &clear, &["--clear"]).await.ok();
+    let contents = bundle(&gap.office, "show", &clear, &["--contents"]).await.ok();
     assert!(contents.contains("defaultapple") && !contents.contains("defaultanna"));
     gap.trip().await;
     assert_eq!(keys(&gap.ship).await, "apple ");
