@@ -180,7 +180,10 @@ impl Change {
             let what = if change == OutboxChange::Retry { "tried again" } else { "dropped" };
             print(&format!("{messages} of {group} {what}\n{}", holders.gaps(&unanswered)))?;
         }
-        if !unanswered.is_empty() || holders.is_partial {
+        // Nobody expects a command for all nodes to cross an air gap.
+        let is_missing =
+            unanswered.iter().any(|one| !one.holder.across_gap || !scope.is_whole_mesh());
+        if is_missing || holders.is_partial {
             bail!(
                 "not all nodes have confirmed this, so messages may remain there; run it again when they respond, \
                  or narrow it with --cell, --on or --here"

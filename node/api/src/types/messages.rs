@@ -188,6 +188,9 @@ pub struct OutboxHolder {
     pub labels: Labels,
     /// Whether its cell is a leaf.
     pub in_leaf: bool,
+    /// Whether an air gap lies between it and the connected node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub across_gap: bool,
     /// Its last reported backlog, by the receiving app; `None` if it has reported none.
     pub backlog: Option<BTreeMap<AppName, Backlog>>,
     /// The time of the last contact in milliseconds since the Unix epoch, if it is unreachable.
@@ -203,6 +206,7 @@ impl From<&NodeInfo> for OutboxHolder {
             cell: Some(node.cell.clone()),
             labels: node.labels.clone(),
             in_leaf: false,
+            across_gap: false,
             backlog: None,
             last_contact_millis: None,
         }

@@ -53,7 +53,7 @@ pub(super) struct OutboxHolders {
 #[derive(Serialize)]
 pub(super) struct UnansweredHolder<'a> {
     #[serde(flatten)]
-    holder: &'a OutboxHolder,
+    pub(super) holder: &'a OutboxHolder,
     why: String,
 }
 
@@ -76,6 +76,8 @@ impl OutboxScope {
         };
         let site = self.site.named().map(|site| GroupSite::new(&site.label, &site.value));
         let is_known = |site| all.iter().any(|holder| is_at(holder, site));
+        // At an offline site, the nodes that a leaf does not know are across the gap too.
+        let is_offline = all.iter().any(|holder| holder.across_gap && !holder.in_leaf);
         let is_site_known = site.as_ref().is_some_and(is_known);
         if let Some(site) = &site {
             // A leaf holds no messages for other sites.
@@ -95,7 +97,8 @@ impl OutboxScope {
                 _ => bail!("several nodes are called `{}`: use an id", shown(wanted)),
             }
         }
-        let is_partial = nodes.partial && !is_local && self.on.is_none() && !is_site_known;
+        let is_partial =
+            nodes.partial && !is_offline && !is_local && self.on.is_none() && !is_site_known;
         if let Some(site) = site.as_ref().filter(|_| !is_site_known) {
             eprintln!(
                 "no known node has the label {site}; only messages that wait for it are covered"
@@ -151,7 +154,9 @@ impl OutboxHolders {
         arguments: impl Fn(NodeId) -> A,
     ) -> Result<(BTreeMap<NodeId, T>, Vec<UnansweredHolder<'_>>)> {
         let (mut answers, mut failed) = (BTreeMap::new(), BTreeMap::new());
-        for batch in nodes.chunks(MAX_CONCURRENT) {
+        let is_far = |node: &NodeId| self.selected.get(node).is_some_and(|one| one.across_gap);
+        let (far, near): (Vec<NodeId>, Vec<NodeId>) = nodes.iter().copied().partition(is_far);
+        for batch in near.chunks(MAX_CONCURRENT) {
             let asker = Asker::new(args, &self.nodes)?;
             let one = |node: &NodeId| asker.question(*node, target, question, &arguments(*node));
             let questions = batch.iter().map(one).collect::<Result<_, _>>()?;
@@ -159,6 +164,7 @@ impl OutboxHolders {
             answers.extend(lines);
             failed.extend(reasons);
         }
+        failed.extend(far.into_iter().map(|node| (node, "it is across an air gap".into())));
         let missing = nodes.iter().filter(|node| !answers.contains_key(node)).filter_map(|node| {
             let why = failed.remove(node).unwrap_or_else(|| "its response was interrupted".into());
             Some(UnansweredHolder { holder: self.selected.get(node)?, why })

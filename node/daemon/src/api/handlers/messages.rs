@@ -129,6 +129,7 @@ async fn holders(State(state): State<Arc<NodeState>>) -> Response {
             in_leaf: cell
                 .as_ref()
                 .is_some_and(|cell| view.leaves.contains(cell) || is_own_leaf(cell)),
+            across_gap: seen.is_some_and(|seen| view.is_offline(seen)),
             cell,
             labels,
             backlog: reports.map(|seen| seen.backlog.clone()),
