@@ -310,8 +310,8 @@ fn outcome_text(outcome: &RunOutcome, took: Duration) -> String {
     let at = |micros: u64| format!("{:>12.3} s", micros as f64 / 1e6);
     if !outcome.journeys.is_empty() {
         let rows = outcome.journeys.iter().map(|one| {
-            let (packed, route) = (span(one.packed_micros / 1_000_000), [&one.from, &one.to]);
-            let [from, to] = route.map(ToString::to_string);
+            let packed = clock(one.packed_micros / 1_000_000);
+            let [from, to] = [&one.from, &one.to].map(ToString::to_string);
             [packed, from, to, one.contents.clone(), one.outcome.clone()]
         });
         let heading = ["PACKED", "FROM", "TO", "BUNDLE", "OUTCOME"];
@@ -329,6 +329,12 @@ fn outcome_text(outcome: &RunOutcome, took: Duration) -> String {
         outcome.views.iter().for_each(|view| text += &format!("  {view}\n"));
     }
     text
+}
+
+/// A time since the start of a run, such as `0:05:20` or `30d 2:00:00`.
+fn clock(seconds: u64) -> String {
+    let time = format!("{}:{:02}:{:02}", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    if seconds < 86_400 { time } else { format!("{}d {time}", seconds / 86_400) }
 }
 
 fn span(seconds: u64) -> String {

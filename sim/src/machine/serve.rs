@@ -266,6 +266,9 @@ impl Machine {
             (true, takes) => (takes, Err(ErrorKind::Trapped)),
             (false, takes) => (takes, Ok(CallResults::default())),
         };
+        if result.is_ok() {
+            self.count_stub_call(&header.route.target, cx);
+        }
         self.set_result(id, result);
         cx.wake(cx.now.plus(takes), Wake::Serve(id));
     }

@@ -32,9 +32,9 @@ impl Axis {
     /// Renders labelled ticks at round times below `y`.
     pub(super) fn ticks(self, y: f64) -> String {
         let steps =
-            [5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 10_800, 21_600, 43_200, 86_400];
+            [5u32, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 10_800, 21_600, 43_200, 86_400];
         let step = steps.into_iter().find(|step| self.seconds / f64::from(*step) <= 9.0);
-        let step = u64::from(step.unwrap_or(172_800u32));
+        let step = step.map_or((self.seconds / 9.0 / 86_400.0).ceil() as u64 * 86_400, u64::from);
         let mut ticks = String::new();
         let count = (self.seconds / step as f64) as u64;
         for at in (0..=count).map(|tick| tick * step) {

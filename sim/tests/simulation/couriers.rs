@@ -16,6 +16,7 @@ fn a_courier_carries_updates_verdicts_and_messages_although_a_stick_is_lost() {
     let lost: Vec<_> = outcome.journeys.iter().filter(|one| !one.is_taken()).collect();
     assert!(matches!(lost[..], [one] if one.outcome == "lost"), "{lost:#?}");
     assert!(outcome.counts.handled > 200 && outcome.counts.answered > 100, "{:?}", outcome.counts);
+    assert!(outcome.journeys.iter().any(|one| one.contents.contains("changes of stores")));
     assert!(outcome.failed_updates.contains_key("shop"));
     let page = report::html(&scenario, &outcome);
     assert!(page.contains("Bundles over time") && page.contains("<td>lost</td>"));

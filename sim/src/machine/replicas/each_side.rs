@@ -92,6 +92,14 @@ impl Machine {
         }
     }
 
+    /// Increments a counter in the replica of `target`, if it has one, so that a stub's call gives it a write to merge.
+    pub(in crate::machine) fn count_stub_call(&mut self, target: &ComponentId, cx: &mut Cx<'_>) {
+        if let Some(data) = cx.disk.stores().merging(target, false) {
+            data.count(cx.rng.random(), cx.wall.0);
+            self.spread_writes(cx);
+        }
+    }
+
     /// Passes on the writes that requests may have made.
     pub(in crate::machine) fn spread_writes(&mut self, cx: &mut Cx<'_>) {
         let stores = self.replicas.merging.keys();

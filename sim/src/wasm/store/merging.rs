@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::Serialize;
-use wattle_contracts::provider::KeyValueReply;
+use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
 use wattle_mesh_core::merge::{
     Difference, MergeError, Part, Replica, Stage, Summary, Table, Vector, split_name,
 };
@@ -38,6 +38,15 @@ impl MergingStore {
             replica.enter(Stage::Ready, None);
             Ok(())
         });
+    }
+
+    /// Increments the counter of the stubs' calls. `seed` becomes its writer's id, unless it has one.
+    pub(crate) fn count(&self, seed: u64, now_millis: u64) {
+        let mut contents = self.lock();
+        let writer = *contents.writer.get_or_insert(seed);
+        let operation = KeyValueOperation::Increment("wattle-sim-stub-calls".into(), 1);
+        let request = KeyValueRequest { bucket: String::new(), operation };
+        _ = contents.step(|replica| replica.execute(writer, now_millis, request));
     }
 
     pub(crate) fn summary(&self) -> Summary {
