@@ -111,7 +111,8 @@ async fn wait_for<T>(mut check: impl FnMut() -> Result<Option<T>>) -> Result<Opt
 }
 
 impl EachSideCargo {
-    /// Whether the store's `on` and `per` select a node at the other end, which may then read and write its data.
+    /// Whether the store's `on` and `per` select a node on this side, and one at the other end, which may then read and
+    /// write its data.
     fn crosses(&self, route: &Route, replica: &LocalReplica) -> bool {
         let (view, plan) = (self.state.view().unwrap_or_default(), replica.plan());
         let known = view.nodes.values().filter(|node| node.cell == *route.peer());
@@ -121,7 +122,7 @@ impl EachSideCargo {
         }
         let cell = Labels::from([(CellName::LABEL.into(), route.peer().to_string())]);
         labels.extend(labels.is_empty().then_some(&cell));
-        labels.into_iter().any(|labels| carries(labels, &plan.on))
+        !plan.eligible.is_empty() && labels.into_iter().any(|labels| carries(labels, &plan.on))
     }
 
     /// The replica of the store `name`, whose declaration may have arrived a moment ago.

@@ -245,6 +245,10 @@ impl Task {
         if blobs.take_audit() {
             self.next_audit.get_or_insert(now);
         }
+        // A bundle has brought some of them.
+        if lock(&replica.missing).len() < self.missing {
+            self.next_audit = Some(now);
+        }
         if self.next_audit.is_some_and(|due| due <= now) {
             self.next_audit = Some(now + REPAIR_PAUSE);
             // The bytes of a difference that is incomplete have no names yet.
@@ -289,6 +293,7 @@ impl Task {
         }
         let problem = problem.or_else(|| match (&self.failing, self.waits_since) {
             _ if is_stranded => Some("`on` no longer selects this node, which has writes that no other replica has: select it again".into()),
+            _ if self.missing > 0 && plan.has_holder_across_gap => Some(format!("this replica lacks the bytes of {} objects, and asks for them with the next bundle", self.missing)),
             _ if self.missing > 0 => Some(format!("no reachable replica has the bytes of {} objects: write or delete them", self.missing)),
             (Some((since, why)), _) if since.elapsed() > PATIENCE => Some(why.clone()),
             (_, Some(since)) if since.elapsed() > DATA_PATIENCE && peers.is_empty() && head.stage != Stage::Adopting => {

@@ -30,7 +30,7 @@ pub(super) async fn pack(
         lacks(vector.as_ref(), &difference.vector)
             && vector.clone().unwrap_or_default().includes(&difference.base)
     });
-    send_blobs(blobs, missing, &out).await?;
+    send_blobs(blobs, missing, 1, &out).await?;
     if let Some((spool, cursor)) = begun.zip(cursor) {
         vector.get_or_insert_default().join(&spool.difference.vector);
         send(spool, cursor, blobs, &out).await?;
@@ -77,7 +77,7 @@ async fn send(
         has_begun |= part.from == cursor;
         if has_begun {
             if blobs.is_some() {
-                send_blobs(blobs, new_blobs(&part, &difference)?, out).await?;
+                send_blobs(blobs, new_blobs(&part, &difference)?, 0, out).await?;
             }
             for rows in part.rows.chunks(FRAME_BYTES) {
                 out.send(0, &Piece::Rows, rows).await?;
@@ -91,10 +91,11 @@ async fn send(
     }
 }
 
-/// Skips those that are deleted or lost, which must not keep all others from merging.
+/// Each counts as this many `items`. Skips those that are deleted or lost, which must not keep all others from merging.
 async fn send_blobs(
     blobs: Option<&MergingBlobs>,
     wanted: Vec<Stored>,
+    items: u32,
     out: &FrameSender,
 ) -> Result<()> {
     let Some(blobs) = blobs else { return Ok(()) };
@@ -103,7 +104,7 @@ async fn send_blobs(
             Err(BackendError::NotFound(_) | BackendError::Damaged(_)) => continue,
             found => found?.1,
         };
-        out.send(0, &Piece::Blob(stored), &[]).await?;
+        out.send(items, &Piece::Blob(stored), &[]).await?;
         while let Some(part) = data.try_next().await.map_err(anyhow::Error::msg)? {
             for bytes in part.chunks(FRAME_BYTES) {
                 out.send(0, &Piece::Bytes, bytes).await?;

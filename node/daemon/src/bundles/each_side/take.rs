@@ -14,7 +14,7 @@ use wattle_node_providers::error::BackendError;
 use super::{Piece, wait_for};
 use crate::bundles::cargo::{Frames, Taken};
 use crate::bundles::store_frames::receive;
-use crate::each_side::{LocalReplica, MAX_PART_BYTES, enter};
+use crate::each_side::{LocalReplica, MAX_PART_BYTES, enter, lock};
 
 /// Maximum number of blobs that are being written at once, so that their syncs overlap.
 const MAX_WRITES: usize = 8;
@@ -26,6 +26,7 @@ pub(super) async fn take(replica: Arc<LocalReplica>, mut frames: Frames) -> Resu
     let (mut taken, mut writes, mut rows) = (Taken::default(), Writes::new(), Vec::new());
     // The difference whose parts are wanted. Blobs before the first difference replace lost ones.
     let (mut current, mut wants_blobs) = (None::<Difference>, true);
+    let (mut lost, mut found) = (lock(&replica.missing).clone(), Vec::new());
     while let Some((piece, data)) = receive(&mut frames).await? {
         match piece {
             Piece::Difference(difference) => {
@@ -43,6 +44,7 @@ pub(super) async fn take(replica: Arc<LocalReplica>, mut frames: Frames) -> Resu
                         while writes.join_next().await.is_some() {}
                         break;
                     }
+                    found.extend(lost.extract_if(.., |one| *one == stored));
                 }
             }
             // They belong to a blob that this replica has.
@@ -74,6 +76,8 @@ pub(super) async fn take(replica: Arc<LocalReplica>, mut frames: Frames) -> Resu
         }
     }
     finish(&mut writes, 0).await?;
+    lock(&replica.missing).retain(|one| !found.contains(one));
+    taken.items += found.len() as u64;
     replica.blobs.iter().for_each(|blobs| blobs.request_audit());
     let store = &replica.instance.store;
     taken.warnings.extend(current.map(|_| {
