@@ -10,6 +10,8 @@ use anyhow::{Context as _, Result, ensure};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId};
+use wattle_contracts::record::ReplicationMode;
+use wattle_mesh_core::desired_state::Target;
 use wattle_node_api::Findings;
 use wattle_node_providers::backends::repair_files;
 use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen, note_damage};
@@ -159,9 +161,15 @@ impl StoreAdmin {
         if app.is_none() && findings.unchecked.is_empty() {
             let known = &key_value_stores(&self.data_dir)? | &findings.checked;
             let files = &self.provider_files;
-            let has_files =
-                |store: &String| store.parse().is_ok_and(|store| files.of(&store).exists());
-            let known = known.into_iter().filter(|store| !has_files(store)).collect();
+            // An each-side blob store has the names of its files in the database.
+            let desired = self.refresher.fresh_desired_state();
+            let is_only_files = |store: ComponentId| {
+                let merges = matches!(desired.target(&store), Ok(Target::Provider(spec))
+                    if spec.replication_mode() == Some(ReplicationMode::EachSide));
+                files.of(&store).exists() && !merges
+            };
+            let known =
+                known.into_iter().filter(|store| !store.parse().is_ok_and(is_only_files)).collect();
             if let Err(error) = self.database.narrow_losses(&known) {
                 tracing::warn!(
                     error = format!("{error:#}"),
