@@ -169,6 +169,7 @@ pub(super) fn errors_of(report: &TakeReport) -> Vec<String> {
             "the bundle that {from} packed at {packed} was not taken: it is older than the last one, packed at {last}"
         )];
     }
-    let failed = |why| format!("not taken, so {from} will send it again: {why}");
+    let failed =
+        |why| format!("some of the bundle is missing here, and {from} will send it again: {why}");
     report.failures.iter().map(failed).collect()
 }

@@ -63,6 +63,8 @@ pub(crate) struct Source {
 pub(crate) struct Taken {
     /// The number of items that were new.
     pub(crate) items: u64,
+    /// The items that were not stored, with the reasons. They come again.
+    pub(crate) failures: Vec<String>,
     /// What the operator should know, such as a gap in a log.
     pub(crate) warnings: Vec<String>,
 }

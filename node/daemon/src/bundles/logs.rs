@@ -205,7 +205,11 @@ impl Cargo for LogCargo {
                     "missing from {source} in {site}: {lines} of {app}; see: wattle logs {app} --cell {site}"
                 )
             };
-            Ok(Taken { items: copy.added, warnings: copy.missing.into_iter().map(gap).collect() })
+            Ok(Taken {
+                items: copy.added,
+                warnings: copy.missing.into_iter().map(gap).collect(),
+                ..Taken::default()
+            })
         })
     }
 }

@@ -10,7 +10,7 @@ use wattle_contracts::bundle::{CargoKind, Section};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::bundles::Route;
-use wattle_mesh_core::outbox::GroupStatus;
+use wattle_mesh_core::outbox::{GroupStatus, IntakeProblem};
 use wattle_mesh_net::{CarryError, Messenger, NodeStatus};
 
 use super::cargo::{Cargo, Frame, Frames, Source, Taken, Turn, Work};
@@ -139,9 +139,14 @@ impl Cargo for MessageCargo {
             while let Some(frame) = frames.try_next().await? {
                 let new = messenger.take(&turn.route.site, &frame.bytes).await.map_err(failed)?;
                 taken.items += new.count as u64;
-                for warning in new.problems.iter().map(ToString::to_string) {
-                    if taken.warnings.len() < MAX_WARNINGS && !taken.warnings.contains(&warning) {
-                        taken.warnings.push(warning);
+                for problem in new.problems {
+                    let is_past = matches!(problem, IntakeProblem::Lost { .. });
+                    let (list, text) = (
+                        if is_past { &mut taken.warnings } else { &mut taken.failures },
+                        problem.to_string(),
+                    );
+                    if list.len() < MAX_WARNINGS && !list.contains(&text) {
+                        list.push(text);
                     }
                 }
             }

@@ -191,14 +191,14 @@ impl Cargo for StoreCopyCargo {
                 // The site had an earlier version of the app.
                 Err(why) => {
                     let warning = format!("the copy of {} was not kept: {why}", section.name);
-                    return Ok(Taken { items: 0, warnings: vec![warning] });
+                    return Ok(Taken { warnings: vec![warning], ..Taken::default() });
                 }
             };
             let (copies, cell) = (self.data.copies.clone(), turn.route.site.clone());
             let is_new =
                 spawn_blocking(move || take::take(&copies, (instance, cell, contract), frames))
                     .await??;
-            Ok(Taken { items: is_new.into(), warnings: Vec::new() })
+            Ok(Taken { items: is_new.into(), ..Taken::default() })
         })
     }
 }

@@ -191,6 +191,7 @@ impl Bundles {
                 ))? {
                     Ok(taken) => {
                         tally.count(section.kind, taken.items);
+                        tally.failures.extend(taken.failures);
                         tally.warnings.extend(taken.warnings);
                     }
                     Err(why) => tally
