@@ -36,6 +36,12 @@ impl Position {
         is_covered(self.epochs.iter().map(|(taken, _)| *taken), sequence)
     }
 
+    /// Whether it still has a message up to `last` to deliver.
+    pub(super) fn holds_any_up_to(&self, last: u64) -> bool {
+        let open = self.epochs.iter().filter(|(taken, floor)| floor <= taken);
+        open.map(|(_, floor)| floor).chain(self.parked.first()).any(|first| *first <= last)
+    }
+
     fn has_settled(&self, sequence: u64) -> bool {
         let is_below =
             |(taken, floor): &(u64, u64)| is_covered([*taken], sequence) && sequence < *floor;
@@ -58,7 +64,7 @@ impl Outbox {
         streams.filter_map(encoded).collect()
     }
 
-    fn position(&self, stream: &Stream, custody: &Custody) -> Position {
+    pub(super) fn position(&self, stream: &Stream, custody: &Custody) -> Position {
         let queue = self.queues.get(&stream.queue());
         // A retried message has joined this node's own queue, and counts as parked until it is settled there.
         let own = self.queues.get(&QueueKey::own(stream.group.clone()));

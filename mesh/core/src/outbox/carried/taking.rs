@@ -1,7 +1,7 @@
 //! Takes a frame of messages into the outbox.
 
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::message::{Group, MessageId};
+use wattle_contracts::message::{Group, MessageId, Stamp};
 use wattle_contracts::wire;
 
 use super::{
@@ -110,9 +110,15 @@ impl Outbox {
                 problems.extend((!custody.has(last)).then_some(lost));
                 custody.dropped = dropped;
             }
-            for message in messages {
+            // A publisher that gives up a row raises the floors of later ones. An inbox would then discard that row's copy.
+            let holds = |last| self.position(&stream, &custody).holds_any_up_to(last);
+            let holds_dropped = custody.dropped.is_some_and(holds);
+            for mut message in messages {
                 if custody.has(message.sequence) {
                     continue;
+                }
+                if holds_dropped && let (Some(stamp), body) = Stamp::split(message.body.to_vec()) {
+                    message.body = Stamp { floor: 0, ..stamp }.wrap(&body).into();
                 }
                 let Some(queued) = self.queue_carried(time, &stream, message, router) else {
                     problems.push(IntakeProblem::Full(group));

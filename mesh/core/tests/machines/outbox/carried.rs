@@ -7,9 +7,9 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{CellName, Labels};
+use wattle_contracts::id::{CellName, Digest, Labels};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::message::Delivery;
+use wattle_contracts::message::{Delivery, MessageId, Stamp};
 use wattle_contracts::record::{OfflineSite, QueueLimits, Retention};
 
 use super::sites::chain;
@@ -96,6 +96,8 @@ struct Holder {
     next: u64,
     messages: BTreeMap<u64, (StoredMessage, u8)>,
     rows: BTreeMap<String, Vec<u8>>,
+    /// The whole body of the last message that it has taken.
+    last_body: Vec<u8>,
 }
 
 impl Holder {
@@ -109,6 +111,7 @@ impl Holder {
             next: 1,
             messages: BTreeMap::new(),
             rows: BTreeMap::new(),
+            last_body: Vec::new(),
         }
     }
 
@@ -207,6 +210,7 @@ impl Holder {
             let intake =
                 self.outbox.take(OutboxTime(self.now), &ship(), frame.clone(), router).unwrap();
             for (sequence, origin, message) in intake.messages {
+                self.last_body = message.body.to_vec();
                 self.store(sequence, Some(origin), message.subject, message.body[0]);
             }
             self.act(vec![Action::Save(intake.row)]);
@@ -388,6 +392,38 @@ fn one_way_bundles_repeat_a_window_and_the_receiver_reports_what_it_has_missed()
     assert!(matches!(site.take(&bundles[4])[..], [IntakeProblem::Lost { last: 3, .. }]));
     site.deliver(&mut subscriber, 2);
     assert!(subscriber.handled.iter().map(|(_, number)| *number).eq([0, 1, 3, 4]));
+}
+
+#[test]
+fn a_row_that_its_publisher_has_given_up_is_not_overtaken_by_a_later_floor() {
+    let (mut publisher, mut site, mut subscriber) = pair(config());
+    let mut floor_on_arrival = |site: &mut Holder, number: u8| {
+        publisher.publish("a", number, None);
+        publisher.now += DAY;
+        let mut batch = publisher.pack(&[], Some(Duration::ZERO)).remove(0);
+        let id = MessageId { publisher: PUBLISHER, sequence: number.into() };
+        batch.messages[0].body = Stamp { id, floor: id.sequence }.wrap(b"row").into();
+        site.take(&[batch]);
+        Stamp::split(site.last_body.clone()).0.unwrap().floor
+    };
+    assert_eq!([1, 2].map(|number| floor_on_arrival(&mut site, number)), [1, 0]);
+    site.deliver(&mut subscriber, 1);
+    assert_eq!(floor_on_arrival(&mut site, 3), 3);
+}
+
+/// Sites run different releases for months.
+#[test]
+fn the_bytes_of_a_frame_and_of_a_position_stay_the_same() {
+    let (mut publisher, mut site, _) = pair(config());
+    publisher.publish("a", 7, None);
+    let frames = publisher.pack(&[], None);
+    site.take(&frames);
+    assert_eq!(
+        Digest::of(&frames[0].sign(&publisher.key).unwrap()).hex(),
+        "b4b1f287878b403057d816cb584b084bfdb0f3a80c0e4ba01baf31091c8f36af"
+    );
+    let Holding { name, position, .. } = site.holdings().remove(0);
+    assert_eq!((name, position), (format!("chain/office {}", publisher.id()), vec![1, 1, 1, 0, 0]));
 }
 
 #[test]
