@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use serde::Serialize;
-use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::consensus::Placement;
