@@ -31,7 +31,7 @@ pub struct OfflineSiteInfo {
     pub last: Option<LastBundle>,
     /// The number of records that the other side lacks, by its last inventory.
     pub waiting_records: Option<u64>,
-    /// The certificates of either side that end before the next trip, with the remedies.
+    /// The certificates of either side that end before the next trip, with the remedies, and an overdue first bundle.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use wattle_contracts::id::CellName;
+use wattle_contracts::quantity::format_millis;
 use wattle_contracts::record::OfflineSite;
 use wattle_mesh_core::bundles::{Lacking, Route};
+use wattle_mesh_net::WallClock;
 use wattle_node_api::{BundlesReply, OfflineSiteInfo};
 
 use super::protocol::{Request, no_frames};
@@ -45,9 +47,14 @@ impl Bundles {
                 }
             }
         }
+        let (records, now) = (self.mesh()?.records(), WallClock::default().now());
         for route in &routes {
             if let Some((_, info)) = sites.get_mut(&route.site) {
                 info.warnings = self.certificate_warnings(route);
+                let declared = records.get(&OfflineSite::key(&route.site));
+                let age = declared
+                    .map_or(0, |record| now.0.saturating_sub(record.version.at.written().0));
+                info.warnings.extend(never_answered(info, age));
             }
         }
         let sites = sites.into_values().map(|(_, info)| info).collect();
@@ -91,6 +98,13 @@ impl Bundles {
         }
         Ok(routes)
     }
+}
+
+/// The warning about a site that was declared `age` milliseconds ago, if its first bundle is overdue.
+fn never_answered(info: &OfflineSiteInfo, age: u64) -> Option<String> {
+    let expected = info.expect_seconds?.saturating_mul(1000);
+    (info.is_known && info.last.is_none() && age > expected)
+        .then(|| format!("no bundle has come within the expected {}", format_millis(expected)))
 }
 
 fn unknown(route: &Route) -> OfflineSiteInfo {

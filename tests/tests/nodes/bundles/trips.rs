@@ -78,6 +78,13 @@ async fn an_app_and_its_patch_arrive_although_sticks_are_lost_late_and_repeated(
     assert_eq!(count(&answer["packed"][0], "files"), 0);
     assert!(answer["packed"][0]["bytes"].as_u64().unwrap() < 4000, "{answer}");
     assert_eq!(served(second.http().await, "any", "/").await.number(), 2);
+
+    office.verb(["bundle", "offline", "tanker", "--expect", "1s"]).await.ok();
+    eventually("a site that has never answered is overdue", PATIENCE, async || {
+        let status = office.verb(["bundle", "status"]).await.ok();
+        holds(status.contains("warning: no bundle has come within the expected 1s"), status)
+    })
+    .await;
 }
 
 /// Waits until each of `nodes` is connected to the others.
