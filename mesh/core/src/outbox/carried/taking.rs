@@ -117,7 +117,9 @@ impl Outbox {
                 if custody.has(message.sequence) {
                     continue;
                 }
-                if holds_dropped && let (Some(stamp), body) = Stamp::split(message.body.to_vec()) {
+                if holds_dropped
+                    && let (Some(stamp), body) = Stamp::split(message.body.clone().into())
+                {
                     message.body = Stamp { floor: 0, ..stamp }.wrap(&body).into();
                 }
                 let Some(queued) = self.queue_carried(time, &stream, message, router) else {
