@@ -1,7 +1,9 @@
 //! The frames of an unencrypted bundle as JSON, for those who must read everything that crosses the gap.
 
-use serde::Serialize;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
 use wattle_contracts::bundle::{CargoKind, Inventory, RecordBatch};
 use wattle_contracts::message::Stamp;
@@ -24,13 +26,11 @@ pub fn frame_as_json(kind: CargoKind, frame: &[u8]) -> Option<Value> {
     }
 }
 
-/// A body is text if it is UTF-8, and otherwise a list of bytes.
 fn messages(frame: &[u8]) -> Option<Value> {
     let Batch { signer, stream, messages, .. } = Batch::read(frame).ok()?;
     let one = |CarriedMessage { sequence, subject, through, body }| {
         let (stamp, body) = Stamp::split(body.into());
-        let body =
-            String::from_utf8(body).map_or_else(|error| json!(error.as_bytes()), Value::String);
+        let body = readable(body);
         let (row, provider) =
             (stamp.map(|one| one.id.to_string()), through.map(|one| one.provider));
         json!({ "sequence": sequence, "row": row, "provider": provider, "subject": subject, "body": body })
@@ -42,5 +42,29 @@ fn messages(frame: &[u8]) -> Option<Value> {
 }
 
 fn decoded<T: DeserializeOwned + Serialize>(frame: &[u8]) -> Option<Value> {
-    serde_json::to_value(wire::decode_large::<T>(frame).ok()?).ok()
+    let mut value = serde_json::to_value(wire::decode_large::<T>(frame).ok()?).ok()?;
+    replace_byte_lists(&mut value);
+    Some(value)
+}
+
+/// Makes the fields readable that serde writes as lists of numbers, among them the declaration of an app.
+fn replace_byte_lists(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(replace_byte_lists),
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                let is_bytes = matches!(name.as_str(), "bytes" | "position" | "sealed");
+                match is_bytes.then(|| Vec::<u8>::deserialize(&*field)) {
+                    Some(Ok(bytes)) => *field = readable(bytes),
+                    _ => replace_byte_lists(field),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Text if `bytes` are UTF-8, and otherwise Base64.
+fn readable(bytes: Vec<u8>) -> Value {
+    String::from_utf8(bytes).map_or_else(|error| json!({ "base64": STANDARD.encode(error.as_bytes()) }), Value::String)
 }

@@ -38,7 +38,11 @@ async fn an_app_and_its_patch_arrive_although_sticks_are_lost_late_and_repeated(
     let late = gap.copy_of_stick("late");
     bundle(ship, "sync", stick, &[]).await.ok();
     assert!(ship.apps().await.component("chain/till").is_none());
-    bundle(office, "pack", stick, &[]).await.ok();
+    let guarded = mesh.folder().join("guarded");
+    std::fs::create_dir(&guarded).unwrap();
+    bundle(office, "pack", &guarded, &["--clear"]).await.ok();
+    let contents = bundle(office, "show", &guarded, &["--contents"]).await.ok();
+    assert!(contents.contains(r#"\"per\":\"cell\""#), "guards can read the declaration");
     let packed: Value =
         bundle(office, "pack", stick, &["--part-size", "8KiB", "--json"]).await.json();
     assert_eq!(count(&packed["packed"][0], "files"), 1);
