@@ -163,6 +163,13 @@ impl StoreArgs {
             None => serving_node(store, spec, &candidates),
         };
         let Some(node) = node else {
+            let is_far = !candidates.is_empty()
+                && candidates.iter().all(|node| node.status == MemberStatus::Offline);
+            if is_far && !spec.office_copy {
+                bail!(
+                    "`{store}`{place} is across an air gap; with `office_copy = true`, bundles bring a copy of it to the office"
+                );
+            }
             if let Some(why) = problem {
                 bail!("{}", shown(&why));
             }

@@ -34,14 +34,15 @@ pub(super) fn of(health: &AppHealth<'_>) -> String {
         0..=MAX_SITES => list(sites),
         count => format!("{count} sites"),
     };
+    let counted = if offline.is_empty() { "sites" } else { "connected sites" };
     // The only site needs no name.
     let at = |sites: &[&str]| match sites.len() {
         0 => String::new(),
         _ if total == 1 => String::new(),
         1 => format!(" at {}", list(sites)),
-        2 if total == 2 => " at both sites".into(),
-        count if count == total => format!(" at all {total} sites"),
-        count => format!(" at {count} of {total} sites"),
+        2 if total == 2 => format!(" at both {counted}"),
+        count if count == total => format!(" at all {total} {counted}"),
+        count => format!(" at {count} of {total} {counted}"),
     };
     let no_contact = format!("no contact with {}", named(&silent));
     let serves = format!("serves{}", at(&serving));

@@ -227,11 +227,11 @@ fn an_offline_site_needs_attention_only_for_what_it_has_reported() {
     chain.lose("ship");
     chain.offline.push("ship");
     assert_eq!(site(&chain, "ship"), (ServiceState::Offline, String::new()));
-    assert_eq!(summary(&chain), "serves at both sites; ship is offline");
+    assert_eq!(summary(&chain), "serves at both connected sites; ship is offline");
     assert!(!assess(&chain, "hq-1", |health| health.needs_attention()));
     chain.node("ship-2").fail("till", "no room");
     assert_eq!(site(&chain, "ship").1, "chain/till fails on ship-2: no room");
-    assert_eq!(summary(&chain), "serves at both sites, but ship needs attention");
+    assert_eq!(summary(&chain), "serves at both connected sites, but ship needs attention");
     chain.link("till", "books");
     assert!(site(&chain, "ship").1.contains("can't call chain/books across the air gap"));
 }

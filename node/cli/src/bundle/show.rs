@@ -10,7 +10,7 @@ use clap::Args;
 use serde::Serialize;
 use wattle_contracts::bundle::CargoKind;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
-use wattle_contracts::record::{AppVersion, Record, RecordKey, Upgrade};
+use wattle_contracts::record::{AppVersion, OfflineSite, Record, RecordKey, Upgrade};
 use wattle_node_api::{BundleArrival, BundlesReply, CargoCount, CheckReply, Client};
 use wattle_node_bundle::{FoundIndex, Stick};
 use wattle_node_daemon::frame_as_json;
@@ -148,6 +148,10 @@ fn declared(record: &Record) -> Result<Declared> {
             Some(upgrade) => ("declares", format!("the upgrade to Wattle {}", upgrade.version)),
             None => ("removes", "the upgrade of Wattle".into()),
         },
+        key if let Some(cell) = OfflineSite::cell_of(key) => (
+            if record.is_tombstone() { "removes" } else { "declares" },
+            format!("the offline site {cell}"),
+        ),
         RecordKey::Revocation(revoked) => ("revokes", revoked.to_string()),
         key => (if record.is_tombstone() { "removes" } else { "declares" }, key.to_string()),
     };

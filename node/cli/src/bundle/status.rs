@@ -97,8 +97,8 @@ impl SiteStatus<'_> {
             Some(format!("{app}version {}", one.health.version()?))
         });
         let versions: Vec<String> = versions.collect();
-        let who = if self.is_at_site { "which " } else { "" };
-        parts.extend((!versions.is_empty()).then(|| format!("{who}runs {}", list(&versions))));
+        let who = if self.is_at_site { "which then ran" } else { "runs" };
+        parts.extend((!versions.is_empty()).then(|| format!("{who} {}", list(&versions))));
         let (delivered, overdue) = (self.info.delivered(), self.info.overdue(now));
         parts.extend(delivered.clone());
 

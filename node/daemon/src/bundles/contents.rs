@@ -66,5 +66,6 @@ fn replace_byte_lists(value: &mut Value) {
 
 /// Text if `bytes` are UTF-8, and otherwise Base64.
 fn readable(bytes: Vec<u8>) -> Value {
-    String::from_utf8(bytes).map_or_else(|error| json!({ "base64": STANDARD.encode(error.as_bytes()) }), Value::String)
+    String::from_utf8(bytes)
+        .map_or_else(|error| json!({ "base64": STANDARD.encode(error.as_bytes()) }), Value::String)
 }
