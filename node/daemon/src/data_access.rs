@@ -17,7 +17,9 @@ use wattle_node_api::DataLine;
 use wattle_node_storage::audit::Audit;
 
 pub(crate) use self::store_backup::Uploads;
-pub(crate) use self::store_backup::format::Section;
+pub(crate) use self::store_backup::format::{
+    Head as BackupHead, Section, VERSION as BACKUP_VERSION,
+};
 use crate::office_copies::OfficeCopies;
 use crate::peers::{Question, json_line};
 use crate::providers::ProviderHost;

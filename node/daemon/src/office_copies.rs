@@ -6,11 +6,14 @@
 
 mod splitter;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
+use std::iter;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use wattle_contracts::id::{CellName, ComponentId, Digest};
@@ -18,16 +21,21 @@ use wattle_contracts::record::StoreInstance;
 use wattle_node_api::OfficeCopy;
 use wattle_node_local::data_dir::{DataDir, make_private_folder};
 use wattle_node_local::store_report::StoreSize;
+use wattle_node_local::timestamp;
 use wattle_node_storage::state::Reserve;
 
 pub(crate) use self::splitter::{MAX_PIECE, Splitter};
-use crate::data_access::Section;
+use crate::data_access::{BACKUP_VERSION, BackupHead, Section};
 
 /// The start of a copy's name within its app.
 const PREFIX: &str = "office-copy-";
 
 /// The number of generations that are kept besides the base of the newest.
 const KEPT_GENERATIONS: usize = 3;
+
+/// The start of the names of backups of replaced generations, and the number of those that are kept.
+const REPLACED: &str = "replaced-";
+const KEPT_REPLACED: usize = 4;
 
 /// Maximum size of an [`About`], in bytes.
 const MAX_ABOUT: u64 = 64 << 10;
@@ -186,6 +194,36 @@ impl Generation {
             );
         }
         Ok(())
+    }
+
+    /// The first line of its backup.
+    pub(crate) fn head(&self) -> BackupHead {
+        let About { instance, contract, taken_ms, .. } = self.about.clone();
+        let taken_at = timestamp::rfc3339(taken_ms);
+        BackupHead { version: BACKUP_VERSION, contract, store: instance.store, taken_at }
+    }
+
+    /// Writes it to a file for `wattle store restore`, which outlasts the generation.
+    pub(crate) fn save_as_backup(&self) -> Result<PathBuf> {
+        self.verify()?;
+        Reserve::of(&self.folder).check(self.records.size())?;
+        let mut file = NamedTempFile::with_prefix_in(TEMPORARY, &self.folder)?;
+        let head = Bytes::from(serde_json::to_string(&self.head())? + "\n");
+        let mut rest = self.records.clone();
+        let parts = iter::once(Ok(head)).chain(iter::from_fn(|| rest.next_part().transpose()));
+        let write =
+            |part: io::Result<Bytes>| part.and_then(|part| file.write_all(&part).map(|()| part));
+        let digest = Digest::of_parts(parts.map(write))?;
+        file.write_all(format!("\n{digest}\n").as_bytes())?;
+        file.as_file().sync_all()?;
+        let path = self.folder.join(format!("{REPLACED}{:08}.backup", self.number));
+        file.persist(&path)?;
+        let saved: BTreeSet<String> =
+            names_in(&self.folder).filter(|name| name.starts_with(REPLACED)).collect();
+        for old in saved.iter().rev().skip(KEPT_REPLACED) {
+            _ = fs::remove_file(self.folder.join(old));
+        }
+        Ok(path)
     }
 
     /// A file with the `bytes` of the database `name`, which is kept until the next generation arrives.

@@ -195,10 +195,8 @@ impl Cargo for StoreCopyCargo {
                 }
             };
             let (copies, cell) = (self.data.copies.clone(), turn.route.site.clone());
-            let is_new =
-                spawn_blocking(move || take::take(&copies, (instance, cell, contract), frames))
-                    .await??;
-            Ok(Taken { items: is_new.into(), ..Taken::default() })
+            let (origin, is_one_way) = ((instance, cell, contract), turn.known.one_way.is_some());
+            spawn_blocking(move || take::take(&copies, origin, is_one_way, frames)).await?
         })
     }
 }

@@ -10,11 +10,10 @@ use tokio::task::spawn_blocking;
 use wattle_contracts::call::CallError;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{Base64Bytes, COPY_IS_READ_ONLY, DataLine, KeyValueAction, KeyValueQuery};
-use wattle_node_local::timestamp;
 use wattle_node_providers::sql::{self, Databases};
 
 use super::keyvalue::MAX_SUGGESTIONS;
-use super::store_backup::format::{Head, Record, VERSION, Writer};
+use super::store_backup::format::{Record, Writer};
 use super::store_backup::{ALL_PARTS, lines_of};
 use super::{DataAccess, channel_response, invalid};
 use crate::office_copies::Generation;
@@ -69,10 +68,9 @@ impl DataAccess {
     ) -> Result<BodyStream, CallError> {
         self.admit_to_copy(question, &copy, ALL_PARTS, "backup")?;
         Ok(channel_response(lines_of(move |out| async move {
-            let (Generation { about, records, .. }, mut out) =
-                (verified(copy).await?, Writer::new(out));
-            let (store, taken_at) = (about.instance.store, timestamp::rfc3339(about.taken_ms));
-            out.head(&Head { version: VERSION, contract: about.contract, store, taken_at }).await?;
+            let (copy, mut out) = (verified(copy).await?, Writer::new(out));
+            out.head(&copy.head()).await?;
+            let Generation { about, records, .. } = copy;
             let mut data = records.data();
             while let Some(part) = data.try_next().await.map_err(anyhow::Error::msg)? {
                 out.write(&part).await?;

@@ -204,6 +204,16 @@ async fn the_office_reads_and_backs_up_copies_that_cost_only_their_changes() {
             .contains("2002")
     );
 
+    // A restored node remembers no pieces. The copy that its store replaces is saved.
+    std::fs::remove_dir_all(ship.data().join("bundles/.tmp-store-pieces")).unwrap();
+    ship.verb(["kv", "rm", PRICES, "apple"]).await.ok();
+    let taken = gap.trip().await.1;
+    let mut warnings =
+        taken["taken"][0]["warnings"].as_array().unwrap().iter().filter_map(Value::as_str);
+    let warning = warnings.find(|warning| warning.contains(PRICES)).unwrap();
+    ship.verb(["store", "restore", warning.rsplit_once(" as ").unwrap().1, PRICES]).await.ok();
+    assert_eq!(keys(ship).await, "apple ");
+
     // Only an operator deletes a copy.
     office.verb(["rm", "album"]).await.ok();
     at_office(&["store", "rm", "album/shop", "--yes"]).await.ok();

@@ -6,19 +6,20 @@ use wattle_contracts::id::CellName;
 use wattle_contracts::record::StoreInstance;
 
 use super::Step;
-use crate::bundles::cargo::Frames;
+use crate::bundles::cargo::{Frames, Taken};
 use crate::bundles::store_frames::receive;
 use crate::office_copies::{About, OfficeCopies};
 
 const NO_BASE: &str = "it has only the changes since a copy that this node no longer has: carry this side's answer back, \
      and the next bundle has the whole store";
 
-/// Returns whether the copy was new.
+/// Unless the bundle `is_one_way`, a copy that builds on none of this node's may have lost data, which is saved.
 pub(super) fn take(
     copies: &OfficeCopies,
     (instance, cell, contract): (StoreInstance, CellName, String),
+    is_one_way: bool,
     mut frames: Frames,
-) -> Result<bool> {
+) -> Result<Taken> {
     let mut next = || {
         Handle::current().block_on(receive::<Step>(&mut frames))?.context("the copy is incomplete")
     };
@@ -26,7 +27,7 @@ pub(super) fn take(
     let name = OfficeCopies::name_of(&instance, &cell)?;
     let kept = copies.kept(&name);
     if kept.iter().any(|copy| copy.about.taken_ms == taken_ms) {
-        return Ok(false);
+        return Ok(Taken::default());
     }
     let base =
         base.map(|id| kept.iter().find(|copy| copy.about.id == id).context(NO_BASE)).transpose()?;
@@ -41,12 +42,24 @@ pub(super) fn take(
             }
             (Step::Add, bytes) => draft.write(&bytes)?,
             (Step::End { id, entries }, _) => {
+                let mut warnings = Vec::new();
+                let is_unrelated = base.is_none() && !is_one_way;
+                if let Some(previous) =
+                    kept.first().filter(|copy| is_unrelated && copy.about.id != id)
+                {
+                    let file = previous.save_as_backup().context("can't save the previous copy")?;
+                    warnings.push(format!(
+                        "the copy of {instance} does not build on the previous one, as after a restore, or a change of \
+                         the node that serves it; the previous one is saved for `wattle store restore` as {}",
+                        file.display()
+                    ));
+                }
                 let about = About { instance, cell, contract, taken_ms, entries, id };
                 let is_intact = draft.commit(&about, base)?;
                 // A damaged base is set aside, so that the next inventory no longer names it.
                 base.filter(|_| !is_intact).map(|base| base.verify()).transpose()?;
                 ensure!(is_intact, "the copy differs from its checksum, and was not kept");
-                return Ok(true);
+                return Ok(Taken { items: 1, warnings });
             }
             (Step::Begin { .. }, _) => bail!("the copy has two beginnings"),
         }
