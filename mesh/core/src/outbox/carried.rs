@@ -182,6 +182,12 @@ impl Carried {
         self.custody.get(&key.stream(key.origin?))
     }
 
+    /// The highest sequence of a queue's stream that was lost here, or on its way here.
+    fn dropped(&self, key: &QueueKey) -> Option<u64> {
+        let here = self.crossings.get(key).and_then(|crossing| crossing.dropped);
+        here.max(self.custody_of(key).and_then(|custody| custody.dropped))
+    }
+
     /// Changes the progress of a queue, and saves it if it is new.
     fn update(&mut self, key: &QueueKey, actions: &mut Vec<Action>, edit: impl Fn(&mut Crossing)) {
         let mut crossing = self.crossings.get(key).cloned().unwrap_or_default();
@@ -260,7 +266,8 @@ impl Outbox {
         for (key, queue) in &self.queues {
             let is_used = queue.accounts().next().is_some();
             // A site sends nothing back that came from the office, or it would circle.
-            let gap = is_used.then(|| reach.gap(&key.group)).flatten();
+            let has_news = is_used || carried.dropped(key).is_some();
+            let gap = has_news.then(|| reach.gap(&key.group)).flatten();
             if let Some(gap) = gap.filter(|gap| key.origin.is_none() || gap.peer == gap.site) {
                 carried.gaps.insert(key.clone(), gap);
                 carried.update(key, actions, |_| {});

@@ -30,7 +30,7 @@ pub struct Batch {
     pub dropped: Option<u64>,
     /// The node that has handled earlier messages.
     pub node: Option<NodeId>,
-    /// The messages, in order.
+    /// The messages, in order. Without any, the frame states that no message up to `dropped` will come.
     pub messages: Vec<CarriedMessage>,
 }
 

@@ -45,9 +45,8 @@ struct Rest {
     key: QueueKey,
     /// The next frame, without messages.
     head: Batch,
-    /// Bounds in this node's sequences.
-    from: u64,
-    last: u64,
+    /// The first and the last of this node's sequences; `None` if it only reports a loss.
+    bounds: Option<(u64, u64)>,
 }
 
 /// A frame without the bodies, which are on disk.
@@ -116,23 +115,28 @@ impl Outbox {
         };
         let waiting = || queue.waiting_from(0).map(|(sequence, ..)| sequence);
         let after = waiting().take_while(is_taken).last().map(|own| carried.in_stream(own));
-        let (from, last) = (waiting().find(|own| !is_taken(own))?, waiting().last()?);
-        let custody = carried.custody_of(&key);
+        let (custody, dropped) = (carried.custody_of(&key), carried.dropped(&key));
+        let lacking = waiting().find(|own| !is_taken(own)).zip(waiting().last());
+        // A loss is reported even if no message follows it, once nothing below it can still come.
+        let unreported = dropped.filter(|last| {
+            custody.is_none_or(|custody| custody.has(*last))
+                && !positions.iter().any(|(_, at)| at.has_taken(*last))
+        });
+        let last = lacking.map(|(_, last)| last).or(unreported)?;
         let pass = match key.origin {
             Some(_) => custody?.pass.clone(),
             None => Pass::issue(request.key, &key.group, last),
         };
-        let dropped = carried.crossings.get(&key).and_then(|crossing| crossing.dropped);
         let head = Batch {
             signer: NodeId::from_bytes(request.key.public()),
             stream,
             pass,
             after,
-            dropped: dropped.max(custody.and_then(|custody| custody.dropped)),
+            dropped,
             node: queue.node().or(custody.and_then(|custody| custody.node)),
             messages: Vec::new(),
         };
-        Some(Rest { key, head, from, last })
+        Some(Rest { key, head, bounds: lacking })
     }
 
     /// The next frame. The driver calls it once the previous one is in the bundle, and passes the result to
@@ -146,8 +150,12 @@ impl Outbox {
             self.carried.update(&key, actions, |one| one.packed = one.packed.max(last));
         }
         loop {
-            let Rest { key, head, from, last } = packing.rests.front_mut()?;
+            let Rest { key, head, bounds } = packing.rests.front_mut()?;
             let mut draft = Draft { key: key.clone(), batch: head.clone(), sequences: Vec::new() };
+            let Some((from, last)) = bounds else {
+                packing.rests.pop_front();
+                return Some(draft);
+            };
             let waiting = self.queues.get(key).into_iter().flat_map(|one| one.waiting_from(*from));
             let mut bytes = 0;
             for (own, subject, size) in waiting {
@@ -180,6 +188,7 @@ impl Outbox {
         bodies: Vec<Option<Vec<u8>>>,
         actions: &mut Vec<Action>,
     ) -> Batch {
+        let has_any = !sequences.is_empty();
         let mut bodies = sequences.into_iter().zip(bodies);
         batch.messages.retain_mut(|message| match bodies.next() {
             Some((_, Some(body))) => {
@@ -194,6 +203,9 @@ impl Outbox {
                 false
             }
         });
+        if has_any && batch.messages.is_empty() {
+            batch.dropped = None;
+        }
         if let Some((rest, last)) = packing.rests.front_mut().zip(batch.messages.last()) {
             rest.head.after = Some(last.sequence);
         }

@@ -61,7 +61,7 @@ pub enum IntakeProblem {
 }
 
 impl Custody {
-    fn has(&self, sequence: u64) -> bool {
+    pub(super) fn has(&self, sequence: u64) -> bool {
         is_covered(self.taken.iter().copied(), sequence)
     }
 
@@ -109,6 +109,9 @@ impl Outbox {
                 let lost = IntakeProblem::Lost { group: group.clone(), publisher, last };
                 problems.extend((!custody.has(last)).then_some(lost));
                 custody.dropped = dropped;
+            }
+            if let Some(last) = dropped.filter(|last| messages.is_empty() && !custody.has(*last)) {
+                custody.add(last);
             }
             // A publisher that gives up a row raises the floors of later ones. An inbox would then discard that row's copy.
             let holds = |last| self.position(&stream, &custody).holds_any_up_to(last);

@@ -392,6 +392,17 @@ fn one_way_bundles_repeat_a_window_and_the_receiver_reports_what_it_has_missed()
     assert!(matches!(site.take(&bundles[4])[..], [IntakeProblem::Lost { last: 3, .. }]));
     site.deliver(&mut subscriber, 2);
     assert!(subscriber.handled.iter().map(|(_, number)| *number).eq([0, 1, 3, 4]));
+
+    // A loss is reported, once, also if no message follows it.
+    publisher.publish("a", 5, None);
+    for _ in 0..3 {
+        publisher.now += DAY;
+        bundles.push(publisher.pack(&[], Some(Duration::ZERO)));
+    }
+    assert!(publisher.outbox.is_empty());
+    assert!(matches!(site.take(&bundles[7])[..], [IntakeProblem::Lost { last: 6, .. }]));
+    assert_eq!(site.take(&bundles[7]), []);
+    assert_eq!(publisher.pack(&site.holdings(), None), []);
 }
 
 #[test]
