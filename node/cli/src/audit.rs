@@ -180,7 +180,7 @@ impl Verify {
                 "good": is_good, "logs": verdicts, "between": between
             }))?;
         } else {
-            let text: String = verdicts.iter().map(verdict_text).collect();
+            let text: String = verdicts.iter().map(|verdict| verdict_text(verdict, self.data.cell.is_some())).collect();
             let between: String = between.iter().map(|one| format!("  {one}\n")).collect();
             print(&(text + &between))?;
         }
@@ -188,12 +188,14 @@ impl Verify {
     }
 }
 
-fn verdict_text(verdict: &Verdict) -> String {
+fn verdict_text(verdict: &Verdict, is_copy: bool) -> String {
     let Verdict { node, first, last, hash, signatures, problems, more_problems } = verdict;
     let mut text = format!(
         "{node}: entries {first} to {last}, {signatures} signatures; the last one is {hash}\n"
     );
-    if problems.is_empty() {
+    if problems.is_empty() && is_copy && *first > 1 {
+        text.push_str("  intact, but not whole: the earlier entries are on another node of the office, were pruned, or have not arrived\n")
+    } else if problems.is_empty() {
         text.push_str("  whole\n")
     } else {
         problems.iter().for_each(|problem| text.push_str(&format!("  {problem}\n")))
