@@ -180,7 +180,10 @@ impl Verify {
                 "good": is_good, "logs": verdicts, "between": between
             }))?;
         } else {
-            let text: String = verdicts.iter().map(|verdict| verdict_text(verdict, self.data.cell.is_some())).collect();
+            let text: String = verdicts
+                .iter()
+                .map(|verdict| verdict_text(verdict, self.data.cell.is_some()))
+                .collect();
             let between: String = between.iter().map(|one| format!("  {one}\n")).collect();
             print(&(text + &between))?;
         }

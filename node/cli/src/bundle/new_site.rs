@@ -172,7 +172,7 @@ impl Prepared {
             None => "the invitation is not encrypted, so whoever finds the stick can join. If it gets lost".into(),
         };
         format!(
-            "{}{}to set up {uses} machine(s) of {cell}, run this on each before {}:\n\n  sh STICK/wattle/setup\n\n\
+            "{}{}to set up {uses} machine(s) of {cell}, run this on each before {}:\n\n  sh STICK/wattle/setup --site {cell}\n\n\
              {protection}: wattle revoke {invitation}\n",
             programs.collect::<String>(),
             super::labelled("warning", &self.warnings),

@@ -44,8 +44,8 @@ pub(crate) struct Pack {
 /// The flags of every command that packs.
 #[derive(Args, Clone)]
 pub(crate) struct PackOptions {
-    /// Write at most this much, the most important things first. The rest follows with later bundles.
-    #[arg(long, value_name = "SIZE", value_parser = units::size(1, 4096..=u64::MAX))]
+    /// Write at most this much (4 KiB or more), the most important things first. The rest follows with later bundles.
+    #[arg(long, value_name = "SIZE", value_parser = units::size(1, 4096..=1 << 50))]
     pub(super) max_size: Option<u64>,
     /// The largest file. FAT32 allows less than 4 GiB.
     #[arg(long, value_name = "SIZE", default_value = "1GiB", value_parser = units::size(1, 4096..=Index::MAX_PART))]
@@ -72,6 +72,17 @@ impl Pack {
         });
         let mut packed = Packed::default();
         packed.pack_all(&client, &mut writer, requests.collect()).await;
+        if let Some(report) = packed.reports.last_mut().filter(|_| self.options.clear) {
+            let found = stick.indexes()?.into_iter();
+            let encrypted =
+                found.filter(|one| one.read.as_ref().is_ok_and(|(_, index)| !index.is_clear));
+            report.warnings.extend(encrypted.map(|one| {
+                format!(
+                    "guards can't read the earlier bundle {}: delete it, and pack again",
+                    one.path.display()
+                )
+            }));
+        }
         let prepared =
             prepared.filter(|_| packed.reports.iter().any(|report| Some(&report.to) == new_cell));
         if self.node.json {

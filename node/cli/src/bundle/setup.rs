@@ -115,6 +115,8 @@ impl Setup {
         if taken.is_empty() {
             return fail_with(packed.errors);
         }
+        // That older releases can no longer join means nothing to a new site.
+        Client::notices().clear();
         // The office learns of the site even if its apps fail.
         let apps = readiness::until_serving(&client, self.timeout).await;
         let apps = apps.map_err(|error| packed.errors.push(format!("{error:#}"))).ok();

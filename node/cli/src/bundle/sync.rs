@@ -53,7 +53,8 @@ impl SyncVerb {
             let report = match take(&client, bundle).await {
                 Ok(report) => report,
                 Err(error) => {
-                    errors.push(format!("can't take the bundle from {from}: {error:#}"));
+                    let files = stick.folder().join(format!("{from}.{}.*.index", own.cell));
+                    errors.push(format!("can't take the bundle from {from}: {error:#}. The next one from there replaces it; to discard it, delete {}", files.display()));
                     continue;
                 }
             };
@@ -62,11 +63,13 @@ impl SyncVerb {
                 print(&text(&report))?;
             }
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
+            let is_peer = own.sites.iter().any(|one| one.site == *from || one.via == *from);
+            let is_awaited = is_peer || report.arrival == BundleArrival::New;
             taken.push(report);
             // Guards that have read a bundle will read its answer too. A lost old one must not have that effect.
             let clear = self.options.clear || (bundle.index.is_clear && is_current);
             answers.extend(
-                is_answered(bundle)
+                (is_answered(bundle) && is_awaited)
                     .then(|| PackRequest { clear, ..self.options.request(from.clone()) }),
             );
         }
@@ -126,12 +129,18 @@ pub(super) fn addressed(
         }
     }
     if bundles.is_empty() && errors.is_empty() {
+        others.sort();
+        others.dedup();
         let others =
             if others.is_empty() { String::new() } else { format!(", only {}", others.join(", ")) };
         let (path, cell) = (path.display(), &own.cell);
-        bail!(
-            "{path} has no bundle for the cell {cell}{others}. To send one from here: wattle bundle pack {path}"
-        );
+        let is_end = own.sites.iter().any(|one| one.site == *cell || one.via == *cell);
+        let advice = if is_end {
+            format!(". To send one from here: wattle bundle pack {path}")
+        } else {
+            String::new()
+        };
+        bail!("{path} has no bundle for the cell {cell}{others}{advice}");
     }
     // A copy of an older bundle then changes nothing.
     bundles.sort_by_key(|bundle| {

@@ -126,8 +126,9 @@ impl Bundles {
         if index.sections.iter().all(|section| section.first_nonce.is_none()) {
             index.keys.clear();
         }
-        let omitted = report.failures.iter().chain(&report.left_out).take(MAX_OMISSIONS);
-        let shortened = |text: &String| {
+        let too_large = report.left_out.iter().map(|what| format!("{what} (--max-size)"));
+        let omitted = report.failures.iter().cloned().chain(too_large).take(MAX_OMISSIONS);
+        let shortened = |text: String| {
             text.get(..text.floor_char_boundary(MAX_OMISSION_BYTES)).map(String::from)
         };
         index.omitted = omitted.filter_map(shortened).collect();

@@ -51,7 +51,19 @@ impl Bundles {
         upload: &mut impl Read,
     ) -> Result<CheckReply, BundleError> {
         let _busy = self.begin_work()?;
-        let (_, accepted) = self.receive_head(upload)?;
+        let (staged, accepted) = self.stage_head(upload)?;
+        // The last bundle of a site that has since come online may stay on a stick for years.
+        let last = self.exchanges.load(&staged.index.from).last().map(|last| last.index);
+        if matches!(accepted, Err(BundleError::Refused(BundleRefusal::Undeclared { .. })))
+            && last == Some(staged.digest)
+        {
+            return Ok(CheckReply {
+                arrival: BundleArrival::Repeated,
+                changes: Vec::new(),
+                dropped: Vec::new(),
+            });
+        }
+        let accepted = accepted.inspect_err(|why| self.note_refusal(&staged, why))?;
         let own = self.mesh()?.records();
         let changes = accepted.records.current.iter().filter(|record| {
             !record.is_node_report()
@@ -71,7 +83,8 @@ impl Bundles {
         upload: &mut impl Read,
     ) -> Result<TakeReport, BundleError> {
         let _busy = self.begin_work()?;
-        let (mut staged, accepted) = self.receive_head(upload)?;
+        let (mut staged, accepted) = self.stage_head(upload)?;
+        let accepted = accepted.inspect_err(|why| self.note_refusal(&staged, why))?;
         if accepted.arrival != Arrival::New {
             return Ok(Tally::default().into_report(&staged, accepted.arrival));
         }
@@ -106,10 +119,10 @@ impl Bundles {
     }
 
     /// Stages and checks the start of an upload.
-    fn receive_head(
+    fn stage_head(
         self: &Arc<Self>,
         upload: &mut impl Read,
-    ) -> Result<(Staged, Accepted), BundleError> {
+    ) -> Result<(Staged, Result<Accepted, BundleError>), BundleError> {
         self.finish_committed()?;
         let staged = Staged::begin(&self.folder, upload)?;
         let accepted = self
@@ -117,11 +130,14 @@ impl Bundles {
             .and_then(|()| staged.check_room())
             .and_then(|()| staged.receive(upload, Section::is_head))
             .and_then(|()| self.accept(&staged));
-        if let Err(why @ BundleError::Refused(_)) = &accepted {
+        Ok((staged, accepted))
+    }
+
+    fn note_refusal(&self, staged: &Staged, why: &BundleError) {
+        if let BundleError::Refused(_) = why {
             self.audit
                 .note(AuditEvent::BundleRefused { index: staged.digest, why: why.to_string() });
         }
-        Ok((staged, accepted?))
     }
 
     fn as_receiver<T>(
@@ -175,6 +191,11 @@ impl Bundles {
         if index.is_one_way {
             tally.warnings.extend(self.certificate_warnings(route));
         }
+
+        let away = inventory.away.iter().map(|node| self.name_of(*node));
+        tally.warnings.extend(
+            away.map(|node| format!("it has nothing from the node {node}, which was away")),
+        );
 
         exchange.take_inventory(index, inventory, review.declined.clone());
         self.wait(self.gather(route, &mut exchange))?;

@@ -83,6 +83,10 @@ async fn an_app_and_its_patch_arrive_although_sticks_are_lost_late_and_repeated(
     assert!(answer["packed"][0]["bytes"].as_u64().unwrap() < 4000, "{answer}");
     assert_eq!(served(second.http().await, "any", "/").await.number(), 2);
 
+    // The last bundle of a site that has come online does not spoil the stick.
+    office.verb(["bundle", "online", "ship"]).await.ok();
+    assert!(bundle(office, "sync", stick, &[]).await.ok().contains("was taken before"));
+
     office.verb(["bundle", "offline", "tanker", "--expect", "1s"]).await.ok();
     eventually("a site that has never answered is overdue", PATIENCE, async || {
         let status = office.verb(["bundle", "status"]).await.ok();
