@@ -28,6 +28,8 @@ use crate::simulated_mesh::clock::BEGINNING;
 use crate::stores::seeds;
 
 const STEPS: usize = 100;
+/// Seeds that have found a rare bug, and always run.
+const FOUND: [u64; 2] = [212, 8407];
 const DAY: i64 = 86_400_000;
 /// The errors of wrong clocks, in milliseconds. The last one means 1970.
 const OFFSETS: [i64; 8] = [0, 0, 40_000, -40_000, DAY, -DAY, 3650 * DAY, -(BEGINNING.0 as i64)];
@@ -317,7 +319,8 @@ impl Run {
 #[test]
 fn both_ends_are_equal_after_two_clean_round_trips() {
     let violation = |seed| Some((seed, Run::new(seed, None).run().err()?.0));
-    let found: Vec<_> = Remembered::default().during(|| seeds(40).filter_map(violation).collect());
+    let found: Vec<_> =
+        Remembered::default().during(|| seeds(40).chain(FOUND).filter_map(violation).collect());
     let Some(&(seed, _)) = found.first() else { return };
     let mut again = Run { log: Some(Vec::new()), ..Run::new(seed, None) };
     _ = again.run();

@@ -33,6 +33,8 @@ impl Records {
                 }
             }
         }
+        // A clock correction among them frees records of earlier bundles, which superseded writes may follow.
+        self.release((now, wall), rng, out);
         for record in lost {
             match self.take_lost(wall, Arc::new(record), out) {
                 Ok(taken) => news.extend(taken),
