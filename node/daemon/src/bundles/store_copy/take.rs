@@ -59,7 +59,7 @@ pub(super) fn take(
                 // A damaged base is set aside, so that the next inventory no longer names it.
                 base.filter(|_| !is_intact).map(|base| base.verify()).transpose()?;
                 ensure!(is_intact, "the copy differs from its checksum, and was not kept");
-                return Ok(Taken { items: 1, warnings });
+                return Ok(Taken { items: 1, warnings, ..Taken::default() });
             }
             (Step::Begin { .. }, _) => bail!("the copy has two beginnings"),
         }
