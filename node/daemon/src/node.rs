@@ -1,61 +1,49 @@
-//! The composition root: builds the services of a node, gives each the handles that it uses, and starts their tasks.
+//! The composition root: builds the services of a node, and gives each the handles that it uses.
 //!
 //! A service is given only those that are built before it, so there is no cycle. The mesh, the messenger and components call
 //! back into services through weak references.
 
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
+mod tasks;
+
+use std::path::{PathBuf};
+use std::sync::{Arc};
+use std::time::{Duration};
 
 use anyhow::{Context as _, Result};
-use tokio::runtime::Handle;
-use tokio::sync::Notify;
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio::runtime::{Handle};
+use tokio::sync::{Notify};
 use wattle_contracts::id::{Digest, Labels, PublisherKey};
-use wattle_contracts::key::SigningKey;
-use wattle_mesh_net::{Mesh, Messenger};
+use wattle_contracts::key::{SigningKey};
 use wattle_node_local::data_dir::{self, DataDir};
-use wattle_node_providers::backends::Backends;
+use wattle_node_providers::backends::{Backends};
 use wattle_node_providers::backends::processes::{Processes, as_own_users};
-use wattle_node_providers::http::http_client::HttpClient;
-use wattle_node_storage::audit::Audit;
-use wattle_node_storage::state::{
-    ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles,
-    RecordTable, ReplicaLogs,
-};
+use wattle_node_providers::http::http_client::{HttpClient};
+use wattle_node_storage::audit::{Audit};
+use wattle_node_storage::state::{ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles, RecordTable, ReplicaLogs};
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
 use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
-use crate::bundles::{
-    AuditCargo, Bundles, Cargo, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo,
-    SecretCargo, StoreCopyCargo,
-};
-use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats, messenger};
+use crate::bundles::{AuditCargo, Bundles, Cargo, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo, SecretCargo, StoreCopyCargo};
+use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats};
 use crate::data_access::{DataAccess, Uploads};
-use crate::deploy::Deployer;
-use crate::each_side;
-use crate::exporters::MetricSources;
-use crate::gateway::RequestHandler;
-use crate::inbound::InboundDispatcher;
-use crate::office_copies::OfficeCopies;
-use crate::outbox::OutboxAdmin;
-use crate::peers::PeerClient;
-use crate::prefetch::{self, Prefetcher};
-use crate::providers::{ProviderHost, brokers, check_backends, follow_migrations, follow_outboxes};
-use crate::questions::QuestionService;
-use crate::refresh::{StateRefresher, follow_records};
-use crate::replicas::{self, ReplicaHost};
-use crate::scheduler::{self, MAX_INSTANCES, Scheduler, Starter};
-use crate::secrets::{CarriedKeys, SecretService, Secrets, fetch_site_secrets};
-use crate::snapshot::SnapshotSources;
-use crate::state::NodeState;
-use crate::stores::{StoreAdmin, check_stores, elect_homes, recover_moves, sweep_stores};
+use crate::deploy::{Deployer};
+use crate::exporters::{MetricSources};
+use crate::gateway::{RequestHandler};
+use crate::inbound::{InboundDispatcher};
+use crate::office_copies::{OfficeCopies};
+use crate::outbox::{OutboxAdmin};
+use crate::peers::{PeerClient};
+use crate::providers::{ProviderHost};
+use crate::questions::{QuestionService};
+use crate::refresh::{StateRefresher};
+use crate::replicas::{ReplicaHost};
+use crate::scheduler::{MAX_INSTANCES};
+use crate::secrets::{CarriedKeys, SecretService, Secrets};
+use crate::snapshot::{SnapshotSources};
+use crate::state::{NodeState};
+use crate::stores::{StoreAdmin};
 use crate::telemetry::{Logs, Telemetry, Tracer};
-use crate::timers::{self, TimerHost};
-use crate::updates::{self, UpdateDriver};
 
 /// The services of a running node, and the state that they share. No service holds this.
 pub(crate) struct Node {
@@ -379,108 +367,6 @@ impl Node {
         };
         let messages = MessageTables::new(database.clone());
         Ok((Arc::new(node), RecordTable::new(database, key), messages))
-    }
-
-    /// Starts the background tasks, which run until `stop`. Returns that of the timers, which ends once the node is stopping
-    /// and no timer is being handled.
-    pub(crate) fn spawn_tasks(
-        &self,
-        tasks: &TaskTracker,
-        mesh: &Mesh,
-        messenger: &Messenger,
-        stop: &CancellationToken,
-    ) -> JoinHandle<()> {
-        let starter = Starter::new(
-            self.state.clone(),
-            self.refresher.clone(),
-            self.loader.clone(),
-            self.secrets.clone(),
-            self.running.clone(),
-            self.updates.clone(),
-            self.audit.clone(),
-            self.router.host_services(),
-        );
-        let values = self.secrets.values();
-        let scheduler = Scheduler::new(
-            self.state.clone(),
-            self.refresher.clone(),
-            self.policy.clone(),
-            self.loader.clone(),
-            self.peers.clone(),
-            self.providers.clone(),
-            Arc::new(starter),
-            self.running.clone(),
-            self.replicas.clone(),
-            self.updates.clone(),
-            values.clone(),
-            self.executor.clone(),
-            self.known_damage.clone(),
-            self.audit.clone(),
-            mesh.clone(),
-        );
-        tasks.spawn(follow_records(self.refresher.clone(), mesh.clone(), stop.clone()));
-        tasks.spawn(scheduler::run(scheduler, stop.clone()));
-        tasks.spawn(scheduler::follow_values(
-            self.state.clone(),
-            self.running.clone(),
-            values.clone(),
-            self.providers.clone(),
-            stop.clone(),
-        ));
-        tasks.spawn(check_backends(self.providers.clone(), mesh.clone(), stop.clone()));
-        tasks.spawn(follow_migrations(self.providers.clone(), mesh.clone(), stop.clone()));
-        let driver = UpdateDriver {
-            state: self.state.clone(),
-            refresher: self.refresher.clone(),
-            updates: self.updates.clone(),
-            running: self.running.clone(),
-            replicas: self.replicas.clone(),
-            loader: self.loader.clone(),
-        };
-        tasks.spawn(updates::run(driver, mesh.clone(), stop.clone()));
-        let prefetcher = Prefetcher {
-            state: self.state.clone(),
-            refresher: self.refresher.clone(),
-            policy: self.policy.clone(),
-            artifacts: self.loader.artifacts().clone(),
-            processes: self.processes.clone(),
-            replicas: self.replicas.clone(),
-        };
-        tasks.spawn(prefetch::run(prefetcher, mesh.clone(), stop.clone()));
-        let (secrets, refresher) = (self.secrets.clone(), self.refresher.clone());
-        tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
-        tasks.spawn(self.log_cargo.clone().spool(stop.clone()));
-        tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
-        tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
-        tasks.spawn(replicas::run(self.providers.replicas().clone(), mesh.clone(), stop.clone()));
-        tasks.spawn(each_side::run(
-            self.providers.each_side().clone(),
-            self.stores.clone(),
-            self.known_damage.clone(),
-            mesh.clone(),
-            stop.clone(),
-        ));
-        tasks.spawn(sweep_stores(self.stores.clone(), stop.clone()));
-        tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
-        tasks.spawn(messenger::run(messenger.clone(), mesh.clone(), stop.clone()));
-        let (providers, relayed) = (self.providers.clone(), messenger.clone());
-        tasks.spawn(follow_outboxes(providers, mesh.clone(), relayed, stop.clone()));
-        tasks.spawn(brokers::run(
-            self.providers.clone(),
-            mesh.clone(),
-            messenger.clone(),
-            stop.clone(),
-        ));
-        let bundles = self.bundles.clone();
-        tasks.spawn_blocking(move || bundles.resume());
-        let host = TimerHost {
-            state: self.state.clone(),
-            refresher: self.refresher.clone(),
-            running: self.running.clone(),
-            executor: self.executor.clone(),
-            tracer: self.tracer.clone(),
-        };
-        tasks.spawn(timers::run(Arc::new(host), mesh.clone(), stop.clone()))
     }
 
     /// The handler of the gateway's requests.

@@ -1,0 +1,125 @@
+//! Starts the background tasks of a node.
+
+use std::sync::{Arc};
+
+use tokio::task::{JoinHandle};
+use tokio_util::sync::{CancellationToken};
+use tokio_util::task::{TaskTracker};
+use wattle_mesh_net::{Mesh, Messenger};
+
+use super::Node;
+use crate::calls::{messenger};
+use crate::{each_side};
+use crate::prefetch::{self, Prefetcher};
+use crate::providers::{brokers, check_backends, follow_migrations, follow_outboxes};
+use crate::refresh::{follow_records};
+use crate::replicas;
+use crate::scheduler::{self, Scheduler, Starter};
+use crate::secrets::{fetch_site_secrets};
+use crate::stores::{check_stores, elect_homes, recover_moves, sweep_stores};
+use crate::timers::{self, TimerHost};
+use crate::updates::{self, UpdateDriver};
+
+impl Node {
+    /// Starts the background tasks, which run until `stop`. Returns that of the timers, which ends once the node is stopping
+    /// and no timer is being handled.
+    pub(crate) fn spawn_tasks(
+        &self,
+        tasks: &TaskTracker,
+        mesh: &Mesh,
+        messenger: &Messenger,
+        stop: &CancellationToken,
+    ) -> JoinHandle<()> {
+        let starter = Starter::new(
+            self.state.clone(),
+            self.refresher.clone(),
+            self.loader.clone(),
+            self.secrets.clone(),
+            self.running.clone(),
+            self.updates.clone(),
+            self.audit.clone(),
+            self.router.host_services(),
+        );
+        let values = self.secrets.values();
+        let scheduler = Scheduler::new(
+            self.state.clone(),
+            self.refresher.clone(),
+            self.policy.clone(),
+            self.loader.clone(),
+            self.peers.clone(),
+            self.providers.clone(),
+            Arc::new(starter),
+            self.running.clone(),
+            self.replicas.clone(),
+            self.updates.clone(),
+            values.clone(),
+            self.executor.clone(),
+            self.known_damage.clone(),
+            self.audit.clone(),
+            mesh.clone(),
+        );
+        tasks.spawn(follow_records(self.refresher.clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(scheduler::run(scheduler, stop.clone()));
+        tasks.spawn(scheduler::follow_values(
+            self.state.clone(),
+            self.running.clone(),
+            values.clone(),
+            self.providers.clone(),
+            stop.clone(),
+        ));
+        tasks.spawn(check_backends(self.providers.clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(follow_migrations(self.providers.clone(), mesh.clone(), stop.clone()));
+        let driver = UpdateDriver {
+            state: self.state.clone(),
+            refresher: self.refresher.clone(),
+            updates: self.updates.clone(),
+            running: self.running.clone(),
+            replicas: self.replicas.clone(),
+            loader: self.loader.clone(),
+        };
+        tasks.spawn(updates::run(driver, mesh.clone(), stop.clone()));
+        let prefetcher = Prefetcher {
+            state: self.state.clone(),
+            refresher: self.refresher.clone(),
+            policy: self.policy.clone(),
+            artifacts: self.loader.artifacts().clone(),
+            processes: self.processes.clone(),
+            replicas: self.replicas.clone(),
+        };
+        tasks.spawn(prefetch::run(prefetcher, mesh.clone(), stop.clone()));
+        let (secrets, refresher) = (self.secrets.clone(), self.refresher.clone());
+        tasks.spawn(fetch_site_secrets(secrets, refresher, mesh.clone(), stop.clone()));
+        tasks.spawn(self.log_cargo.clone().spool(stop.clone()));
+        tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
+        tasks.spawn(replicas::run(self.providers.replicas().clone(), mesh.clone(), stop.clone()));
+        tasks.spawn(each_side::run(
+            self.providers.each_side().clone(),
+            self.stores.clone(),
+            self.known_damage.clone(),
+            mesh.clone(),
+            stop.clone(),
+        ));
+        tasks.spawn(sweep_stores(self.stores.clone(), stop.clone()));
+        tasks.spawn(check_stores(self.stores.clone(), stop.clone()));
+        tasks.spawn(messenger::run(messenger.clone(), mesh.clone(), stop.clone()));
+        let (providers, relayed) = (self.providers.clone(), messenger.clone());
+        tasks.spawn(follow_outboxes(providers, mesh.clone(), relayed, stop.clone()));
+        tasks.spawn(brokers::run(
+            self.providers.clone(),
+            mesh.clone(),
+            messenger.clone(),
+            stop.clone(),
+        ));
+        let bundles = self.bundles.clone();
+        tasks.spawn_blocking(move || bundles.resume());
+        let host = TimerHost {
+            state: self.state.clone(),
+            refresher: self.refresher.clone(),
+            running: self.running.clone(),
+            executor: self.executor.clone(),
+            tracer: self.tracer.clone(),
+        };
+        tasks.spawn(timers::run(Arc::new(host), mesh.clone(), stop.clone()))
+    }
+}
