@@ -5,44 +5,50 @@
 
 mod tasks;
 
-use std::path::{PathBuf};
-use std::sync::{Arc};
-use std::time::{Duration};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use tokio::runtime::{Handle};
-use tokio::sync::{Notify};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use wattle_contracts::id::{Digest, Labels, PublisherKey};
-use wattle_contracts::key::{SigningKey};
+use wattle_contracts::key::SigningKey;
 use wattle_node_local::data_dir::{self, DataDir};
-use wattle_node_providers::backends::{Backends};
+use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::{Processes, as_own_users};
-use wattle_node_providers::http::http_client::{HttpClient};
-use wattle_node_storage::audit::{Audit};
-use wattle_node_storage::state::{ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles, RecordTable, ReplicaLogs};
+use wattle_node_providers::http::http_client::HttpClient;
+use wattle_node_storage::audit::Audit;
+use wattle_node_storage::state::{
+    ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles,
+    RecordTable, ReplicaLogs,
+};
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
 use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
-use crate::bundles::{AuditCargo, Bundles, Cargo, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo, SecretCargo, StoreCopyCargo};
+use crate::bundles::{
+    AuditCargo, Bundles, Cargo, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo,
+    SecretCargo, StoreCopyCargo,
+};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats};
 use crate::data_access::{DataAccess, Uploads};
-use crate::deploy::{Deployer};
-use crate::exporters::{MetricSources};
-use crate::gateway::{RequestHandler};
-use crate::inbound::{InboundDispatcher};
-use crate::office_copies::{OfficeCopies};
-use crate::outbox::{OutboxAdmin};
-use crate::peers::{PeerClient};
-use crate::providers::{ProviderHost};
-use crate::questions::{QuestionService};
-use crate::refresh::{StateRefresher};
-use crate::replicas::{ReplicaHost};
-use crate::scheduler::{MAX_INSTANCES};
+use crate::deploy::Deployer;
+use crate::exporters::MetricSources;
+use crate::gateway::RequestHandler;
+use crate::inbound::InboundDispatcher;
+use crate::office_copies::OfficeCopies;
+use crate::outbox::OutboxAdmin;
+use crate::peers::PeerClient;
+use crate::providers::ProviderHost;
+use crate::questions::QuestionService;
+use crate::refresh::StateRefresher;
+use crate::replicas::ReplicaHost;
+use crate::scheduler::MAX_INSTANCES;
 use crate::secrets::{CarriedKeys, SecretService, Secrets};
-use crate::snapshot::{SnapshotSources};
-use crate::state::{NodeState};
-use crate::stores::{StoreAdmin};
+use crate::snapshot::SnapshotSources;
+use crate::state::NodeState;
+use crate::stores::StoreAdmin;
 use crate::telemetry::{Logs, Telemetry, Tracer};
 
 /// The services of a running node, and the state that they share. No service holds this.

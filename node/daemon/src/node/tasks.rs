@@ -1,21 +1,21 @@
 //! Starts the background tasks of a node.
 
-use std::sync::{Arc};
+use std::sync::Arc;
 
-use tokio::task::{JoinHandle};
-use tokio_util::sync::{CancellationToken};
-use tokio_util::task::{TaskTracker};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use wattle_mesh_net::{Mesh, Messenger};
 
 use super::Node;
-use crate::calls::{messenger};
-use crate::{each_side};
+use crate::calls::messenger;
+use crate::each_side;
 use crate::prefetch::{self, Prefetcher};
 use crate::providers::{brokers, check_backends, follow_migrations, follow_outboxes};
-use crate::refresh::{follow_records};
+use crate::refresh::follow_records;
 use crate::replicas;
 use crate::scheduler::{self, Scheduler, Starter};
-use crate::secrets::{fetch_site_secrets};
+use crate::secrets::fetch_site_secrets;
 use crate::stores::{check_stores, elect_homes, recover_moves, sweep_stores};
 use crate::timers::{self, TimerHost};
 use crate::updates::{self, UpdateDriver};
