@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Advice, Mode, OFlags, fadvise};
 use wattle_contracts::bundle::{CargoKind, Index, Inventory, Part, RecordBatch, Section};
 use wattle_contracts::id::Digest;
 use wattle_contracts::wire::{self, WireError};
@@ -17,6 +18,8 @@ use crate::{BundleKey, Deframer, FrameError, MAX_FRAME};
 
 /// Size of one read, in bytes.
 const CHUNK: u64 = 512 << 10;
+/// Size of the ranges in which a part is dropped from the page cache, in bytes.
+const DROP_BYTES: u64 = 8 << 20;
 /// Maximum decoded size of a bundle's records, in bytes: what a node can hold, with its history.
 const MAX_RECORD_BYTES: usize = 384 << 20;
 pub(crate) const PART_SUFFIX: &str = ".part";
@@ -97,6 +100,27 @@ impl<R: Read> Iterator for PartReader<R> {
     }
 }
 
+/// A file that leaves the page cache as it is read, so that the data that it becomes can reuse the memory.
+struct ReadOnce {
+    file: File,
+    read: u64,
+    dropped: u64,
+}
+
+impl Read for ReadOnce {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read(buffer)?;
+        self.read += count as u64;
+        if self.read - self.dropped >= DROP_BYTES {
+            // It is only advice.
+            let _ =
+                fadvise(&self.file, self.dropped, NonZeroU64::new(DROP_BYTES), Advice::DontNeed);
+            self.dropped += DROP_BYTES;
+        }
+        Ok(count)
+    }
+}
+
 /// A folder of parts.
 #[derive(Debug, Clone)]
 pub struct Parts(pub PathBuf);
@@ -108,9 +132,11 @@ impl Parts {
     }
 
     /// Opens a part, and checks its size.
-    pub fn open(&self, part: Part) -> Result<PartReader<File>, ReadError> {
+    pub fn open(&self, part: Part) -> Result<PartReader<impl Read + use<>>, ReadError> {
         match open_regular(&self.path(part.digest)) {
-            Ok((file, found)) if found == part.size => Ok(PartReader::new(file, part)),
+            Ok((file, found)) if found == part.size => {
+                Ok(PartReader::new(ReadOnce { file, read: 0, dropped: 0 }, part))
+            }
             Ok((_, found)) => Err(ReadError::WrongSize { part, found }),
             Err(why) if why.kind() == ErrorKind::NotFound => Err(ReadError::Missing(part.digest)),
             Err(why) => Err(ReadError::Io { digest: part.digest, why }),

@@ -55,7 +55,7 @@ impl Bundle {
         bar: ProgressBar,
     ) -> Result<T> {
         let head = [Bytes::copy_from_slice(&length_prefix(self.file.len())), self.file.clone()];
-        let (chunks, (sender, mut receiver)) = (self.parts.chunks(parts), mpsc::channel(4));
+        let (chunks, (sender, mut receiver)) = (self.parts.chunks(parts), mpsc::channel(2));
         let reading = spawn_blocking({
             let bar = bar.clone();
             move || {

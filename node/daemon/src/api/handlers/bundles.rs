@@ -50,7 +50,7 @@ async fn pack(
         Ok(Json(request)) => request,
         Err(error) => return failure(error.status(), error.body_text()),
     };
-    let (out, mut events) = mpsc::channel(4);
+    let (out, mut events) = mpsc::channel(2);
     spawn_blocking(move || {
         let outcome = match bundles.pack(&request, &out) {
             Ok(report) => PackOutcome::Packed(report),
