@@ -71,6 +71,8 @@ pub(super) enum Command {
     Backlog(Backlogs),
     /// Accept and make no more connections, and return the links of all open ones.
     Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<PeerLink>>>),
+    /// Report when the view reflects the current records.
+    CatchUp(oneshot::Sender<()>),
     /// Close everything, and report completion.
     Stop(oneshot::Sender<()>),
 }
@@ -149,6 +151,7 @@ impl Driver {
     async fn run(mut self, mut inputs: Inputs) {
         let mut tick = tokio::time::interval(self.config.timing.tick);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut catching_up = Vec::new();
         let stopped = loop {
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_swarm_event(event),
@@ -176,6 +179,10 @@ impl Driver {
                         let links = self.connections.iter().filter_map(|(id, one)| Some((*id, one.link.clone()?)));
                         let _ = answer.send(links.collect());
                     }
+                    Some(Command::CatchUp(answer)) => {
+                        self.on_tick();
+                        catching_up.push(answer);
+                    }
                     Some(Command::Stop(done)) => {
                         self.save_contacts(Some(self.config.clock.now()));
                         self.write_farewell().await;
@@ -186,6 +193,9 @@ impl Driver {
                 },
             }
             self.perform_outputs();
+            if !self.is_view_stale {
+                catching_up.drain(..).for_each(|answer| _ = answer.send(()));
+            }
         };
         self.stop().await;
         if let Some(done) = stopped {

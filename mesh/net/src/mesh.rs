@@ -310,7 +310,7 @@ impl Mesh {
         done.await.map_err(|_| PutError::Stopped)?
     }
 
-    /// Accepts the records of a bundle in one write, and returns the reasons for the refused ones.
+    /// Accepts the records of a bundle in one write, and returns the reasons for the refused ones once the view shows the others.
     pub async fn import_records(
         &self,
         records: RecordBatch,
@@ -321,7 +321,10 @@ impl Mesh {
             .send(Put::Import { records, answer })
             .await
             .map_err(|_| PutError::Stopped)?;
-        done.await.map_err(|_| PutError::Stopped)?
+        let refusals = done.await.map_err(|_| PutError::Stopped)??;
+        let (answer, done) = oneshot::channel();
+        self.inner.commands.send(Command::CatchUp(answer)).await.map_err(|_| PutError::Stopped)?;
+        done.await.map(|()| refusals).map_err(|_| PutError::Stopped)
     }
 
     /// The causal context for the next record of `key`, for an operator who signs it.
