@@ -53,5 +53,6 @@ pub mod sites;
 pub mod statement;
 pub mod time;
 pub mod timers;
+pub mod transfers;
 pub mod upgrade;
 pub mod versions;

@@ -26,6 +26,7 @@ mod mesh;
 mod messages;
 mod metrics;
 mod peers;
+mod progress;
 mod quic;
 mod rate_limiter;
 mod records;
@@ -53,6 +54,7 @@ pub use messages::{
     MessageStore, Messenger, NotTaken, StoredMessages, TakenMessages,
 };
 pub use metrics::{MetricsSnapshot, OutcomesSnapshot};
+pub use progress::TransferHandle;
 pub use rate_limiter::rate_limit_prefix;
 pub use records::RecordSnapshot;
 pub use refusals::AdmissionRefusal;
@@ -60,3 +62,4 @@ pub use service::{ArtifactSource, LoadedRecords, PeerService, RecordStore, Reply
 pub use statement::{About, AboutStatement, ComponentLoad, Declaration, Load, Runs, StartFailure};
 pub use versions::oldest_known_version;
 pub use view::{FoundBy, NodeStatus, NodeView, NodeViews, ReachReport, Seen, View};
+pub use wattle_mesh_core::transfers::{TransferKey, TransferProgress};

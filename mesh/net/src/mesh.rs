@@ -24,6 +24,7 @@ use wattle_mesh_core::replicator::Host as _;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::routing::relay::from_relay;
 use wattle_mesh_core::time::Time;
+use wattle_mesh_core::transfers::{TransferKey, TransferProgress};
 
 use super::artifact::{self, Artifact, ArtifactClaim, Fetches};
 use super::body::BodyStream;
@@ -34,6 +35,7 @@ use super::gossip::StatementPublisher;
 use super::member_registry::MemberRegistry;
 use super::metrics::{Metrics, MetricsSnapshot};
 use super::peers::{PeerRoute, Peers};
+use super::progress::{TransferHandle, TransferRegistry};
 use super::records::{Put, RecordSnapshot};
 use super::refusals::{AdmissionRefusal, Refusals};
 use super::relay::Relays;
@@ -76,6 +78,7 @@ pub(super) struct Inner {
     pub(super) wrong_clock: watch::Receiver<Option<WrongClock>>,
     pub(super) records: watch::Receiver<Arc<RecordSnapshot>>,
     pub(super) leaving: AtomicBool,
+    pub(super) transfers: Arc<TransferRegistry>,
     pub(super) registry: Arc<MemberRegistry>,
     pub(super) refusals: Arc<Refusals>,
     pub(super) fetches: Arc<Fetches>,
@@ -237,6 +240,16 @@ impl Mesh {
             FetchError::Unreachable(from)
         })?;
         artifact::fetch(from, stream, digest, limit, self.inner.metrics.clone()).await
+    }
+
+    /// Registers an attempt at a transfer of `total` bytes (0 if unknown) from or to `peer`.
+    pub fn begin_transfer(&self, what: TransferKey, peer: NodeId, total: u64) -> TransferHandle {
+        self.inner.transfers.begin(what, peer, total)
+    }
+
+    /// The transfers in progress.
+    pub fn transfers(&self) -> Vec<TransferProgress> {
+        self.inner.transfers.all()
     }
 
     /// The current view of all nodes.

@@ -234,6 +234,7 @@ pub(crate) async fn start(
         wrong_clock: driver.wrong_clock.subscribe(),
         records,
         leaving: AtomicBool::new(false),
+        transfers: crate::progress::TransferRegistry::new(),
         registry,
         refusals,
         fetches,
