@@ -36,15 +36,21 @@ pub enum Control {
     HolePunch(HolePunch),
     /// The time by the sender's wall clock. Nodes of version 0.1 can't read it.
     Clock(UnixMillis),
+    /// The sender pays for each byte of this connection, so both ends keep it quiet.
+    Metered,
 }
 
 impl Control {
     /// The number of message kinds. Higher numbers belong to future versions.
-    pub const KINDS: u32 = 7;
+    pub const KINDS: u32 = 8;
 
     /// Whether a peer that speaks this version of the wire can read messages of this kind.
     pub fn is_known_to(&self, version: u16) -> bool {
-        version > wire::VERSION || !matches!(self, Self::Clock(_))
+        match self {
+            Self::Clock(_) => version > wire::VERSION,
+            Self::Metered => version >= wire::RELEASE_0_3,
+            _ => true,
+        }
     }
 
     /// Removes the records that a peer of this wire version can't read.

@@ -6,6 +6,7 @@
 
 mod inbox;
 mod link;
+mod meter;
 mod outbox;
 mod read;
 mod serve;

@@ -32,6 +32,8 @@ pub struct MeshConfig {
     pub join: Vec<JoinTarget>,
     /// Whether to discover nodes on the local network by multicast DNS.
     pub mdns: bool,
+    /// Whether traffic to other cells costs money, and is traded for slower failure detection.
+    pub metered: bool,
     /// Whether its invitation is to an offline site. The records say so only after its first bundle.
     pub has_joined_offline: bool,
     /// The directory through which nodes on one machine discover each other.
@@ -63,6 +65,7 @@ impl MeshConfig {
             advertise: Vec::new(),
             join: Vec::new(),
             mdns: true,
+            metered: false,
             has_joined_offline: false,
             host_directory: HostDirectory::Default,
             data: None,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::io::{ReadHalf, WriteHalf};
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::Stream;
+use libp2p::swarm::ConnectionId;
 use tokio::sync::mpsc;
 use wattle_contracts::control::{Control, HolePunch, MAX_CONTROL, PeerHint, Probe, RecordMessage};
 use wattle_contracts::id::NodeId;
@@ -13,6 +14,7 @@ use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::{self, WireError};
 
+use super::line::{Line, TrafficKind};
 use super::metrics::{Counter, Metrics};
 
 /// Capacity of one peer's send queue. Excess messages are dropped: gossip is repeated, and record
@@ -52,6 +54,7 @@ pub(super) enum PeerMessage {
     Probe(Probe),
     HolePunch(HolePunch),
     Clock(UnixMillis),
+    Metered(ConnectionId),
 }
 
 /// The channels to which incoming messages are dispatched.
@@ -64,9 +67,11 @@ pub(super) struct Inbound {
 }
 
 /// The peer at the other end of a control stream.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 pub(super) struct ControlPeer {
     pub(super) node: NodeId,
+    pub(super) connection: ConnectionId,
+    pub(super) line: Arc<Line>,
     /// Whether it is in this node's cell.
     pub(super) near: bool,
     /// The negotiated protocol version.
@@ -83,13 +88,13 @@ pub(super) async fn run(
     let (reader, writer) = stream.split();
     let metrics = (!peer.near).then_some(&*inbound.metrics);
     tokio::select! {
-        ended = read(peer, reader, &inbound, metrics.map(|m| &m.cell_bytes_received)) => ended,
-        ended = write(peer.version, writer, queue, metrics.map(|m| &m.cell_bytes_sent)) => ended,
+        ended = read(&peer, reader, &inbound, metrics.map(|m| &m.cell_bytes_received)) => ended,
+        ended = write(&peer, writer, queue, metrics.map(|m| &m.cell_bytes_sent)) => ended,
     }
 }
 
 async fn read(
-    ControlPeer { node: peer, version, .. }: ControlPeer,
+    &ControlPeer { node: peer, connection, version, ref line, .. }: &ControlPeer,
     mut stream: ReadHalf<Stream>,
     inbound: &Inbound,
     counter: Option<&Counter>,
@@ -104,6 +109,7 @@ async fn read(
         }
         // Ignore messages of a future version.
         let Some(message) = message else { continue };
+        line.count(TrafficKind::of_control(&message), 0, bytes);
         let full = match message {
             // A full gossip queue must not block records.
             Control::Gossip(bytes) => inbound.gossip.try_send((peer, bytes)).is_err(),
@@ -123,6 +129,9 @@ async fn read(
             }
             Control::Clock(time) => {
                 inbound.driver.try_send((peer, PeerMessage::Clock(time))).is_err()
+            }
+            Control::Metered => {
+                inbound.driver.send((peer, PeerMessage::Metered(connection))).await.is_err()
             }
             // A known kind that is reserved for a future version. An unknown number would be malformed.
             _ => false,
@@ -165,7 +174,7 @@ async fn next(
 }
 
 async fn write(
-    version: u16,
+    &ControlPeer { version, ref line, .. }: &ControlPeer,
     mut stream: WriteHalf<Stream>,
     mut queue: mpsc::Receiver<Control>,
     counter: Option<&Counter>,
@@ -179,9 +188,11 @@ async fn write(
         }
         let mut bytes = Vec::new();
         for message in due.drain(..).filter(|message| message.is_known_to(version)) {
+            let (kind, before) = (TrafficKind::of_control(&message), bytes.len());
             if let Err(error) = append(&message.readable_by(version), &mut bytes) {
                 tracing::error!(%error, "failed to encode a control message");
             }
+            line.count(kind, bytes.len() - before, 0);
         }
         if let Some(counter) = counter {
             counter.add(bytes.len() as u64);

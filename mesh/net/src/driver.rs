@@ -43,6 +43,7 @@ use super::config::MeshConfig;
 use super::control::{Inbound, PeerMessage};
 use super::discovery::{Hint, canonical};
 use super::gossip::{GossipCommand, GossipUpdate, PublishedStatement, StatementPublisher};
+use super::line::Lines;
 use super::member_registry::MemberRegistry;
 use super::metrics::Metrics;
 use super::peers::Peers;
@@ -87,6 +88,7 @@ pub(super) struct Driver {
     started: Instant,
     rng: SmallRng,
     peers: Arc<Peers>,
+    lines: Arc<Lines>,
     metrics: Arc<Metrics>,
     link_config: LinkConfig,
     artifact_forwarder: ArtifactForwarder,
@@ -255,6 +257,7 @@ impl Driver {
             PeerMessage::HolePunch(message) => {
                 self.machine.handle_hole_punch(now, from, message, rng);
             }
+            PeerMessage::Metered(connection) => self.on_metered(connection),
             PeerMessage::Clock(theirs) => self.on_time(now, from, theirs),
             PeerMessage::Peers(hints) => {
                 let hints = hints.into_iter().map(|PeerHint { node, addresses }| {

@@ -21,6 +21,7 @@ mod discovery;
 mod driver;
 mod error;
 pub mod gossip;
+mod line;
 mod member_registry;
 mod mesh;
 mod messages;
@@ -48,6 +49,7 @@ pub use config::{HostDirectory, Limits, MeshConfig, Timing, WallClock};
 pub use discovery::{AddressError, JoinTarget};
 pub use error::{FetchError, MeshError, PutError, SayError, StoreError};
 pub use libp2p::Multiaddr;
+pub use line::{ByteCount, Traffic, TrafficKind};
 pub use mesh::Mesh;
 pub use messages::{
     CarryError, DeliveredMessage, KeptMessage, MeshPublishError, MessageCounts, MessageHandler,

@@ -1,5 +1,7 @@
 //! The handle through which the layers above use the mesh.
 
+mod lines;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -32,6 +34,7 @@ use super::config::{MeshConfig, Timing, WallClock};
 use super::driver::{self, Command};
 use super::error::{FetchError, MeshError, PutError, SayError};
 use super::gossip::StatementPublisher;
+use super::line::Lines;
 use super::member_registry::MemberRegistry;
 use super::metrics::{Metrics, MetricsSnapshot};
 use super::peers::{PeerRoute, Peers};
@@ -66,6 +69,7 @@ pub(super) struct Inner {
     pub(super) mesh: MeshId,
     pub(super) timing: Timing,
     pub(super) peers: Arc<Peers>,
+    pub(super) lines: Arc<Lines>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) service: Arc<dyn PeerService>,
     pub(super) relays: Arc<Relays>,

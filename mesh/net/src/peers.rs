@@ -12,12 +12,14 @@ use wattle_contracts::id::NodeId;
 
 use super::calls::PeerLink;
 use super::gossip::synthetic;
+use super::line::Line;
 use super::metrics::Metrics;
 
 /// The connection to a peer that new traffic uses.
 #[derive(Debug, Clone)]
 pub(super) struct Peer {
     pub(super) link: Arc<PeerLink>,
+    pub(super) line: Arc<Line>,
     pub(super) control: mpsc::Sender<Control>,
     /// Whether it is in this node's cell.
     pub(super) near: bool,
@@ -81,6 +83,19 @@ impl Peers {
 
     pub(super) fn link(&self, node: NodeId) -> Option<Arc<PeerLink>> {
         self.read().peers.get(&node).map(|peer| peer.link.clone())
+    }
+
+    /// The line of the connection to `node` that new traffic uses.
+    pub(super) fn line(&self, node: NodeId) -> Option<Arc<Line>> {
+        self.read().peers.get(&node).map(|peer| peer.line.clone())
+    }
+
+    /// Whether traffic to `node` leaves over a metered connection.
+    pub(super) fn is_metered(&self, node: NodeId) -> bool {
+        match self.route(node) {
+            Some(PeerRoute::Direct(link) | PeerRoute::Through(link)) => link.line.is_metered(),
+            None => false,
+        }
     }
 
     /// The current route to `node`.

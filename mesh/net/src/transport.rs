@@ -12,6 +12,7 @@ use wattle_contracts::key::SigningKey;
 use super::admission::AdmissionHandler;
 use super::config::Timing;
 use super::error::MeshError;
+use super::line::Lines;
 use super::quic::QuicTransport;
 
 /// The node's key in libp2p's type.
@@ -25,6 +26,7 @@ pub(super) fn build(
     keypair: &Keypair,
     timing: &Timing,
     admission: Arc<AdmissionHandler>,
+    lines: Arc<Lines>,
 ) -> Result<Boxed<(PeerId, StreamMuxerBox)>, MeshError> {
     let quic = QuicTransport::new(keypair, timing)
         .map_err(|error| MeshError::Transport(error.to_string()))?;
@@ -32,6 +34,9 @@ pub(super) fn build(
         .and_then(move |(peer, connection), point: ConnectedPoint| {
             admission.admit(peer, connection, point)
         })
-        .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)))
+        .map(move |(peer, connection), point| {
+            lines.arrive(peer, &point, connection.line());
+            (peer, StreamMuxerBox::new(connection))
+        })
         .boxed())
 }

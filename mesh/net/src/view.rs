@@ -11,6 +11,7 @@ use wattle_contracts::audit::Head;
 use wattle_contracts::id::{AppName, CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::Declaration;
 use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
 use wattle_mesh_core::statement::Backlog;
@@ -152,6 +153,10 @@ pub struct NodeView {
     pub status: NodeStatus,
     /// Whether this node has a connection to it now.
     pub connected: bool,
+    /// The transport of that connection.
+    pub transport: Option<Transport>,
+    /// Whether that connection is metered.
+    pub is_metered: bool,
     /// The common neighbour that relays calls to it, if it is not directly reachable.
     pub via: Option<NodeId>,
     /// Whether its packets arrive here while it does not receive the replies.

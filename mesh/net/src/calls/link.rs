@@ -16,11 +16,13 @@ use wattle_contracts::wire::Side;
 use wattle_mesh_core::mux::{Closed, Limits, Mux};
 
 use super::inbox::Inbox;
+use super::meter::Meter;
 use super::outbox::{Duplex, FrameQueue};
 use super::read::{self, Ended};
 use super::signal::Signal;
 use super::source::{End, send_body};
 use crate::body::BodyStream;
+use crate::line::{Counted, Line, TrafficKind};
 use crate::member_registry::MemberRegistry;
 use crate::metrics::Metrics;
 use crate::relay::Relays;
@@ -100,6 +102,7 @@ pub(crate) struct PeerLink {
     pub(super) peer: NodeId,
     mux: Mutex<Mux<OutCall, InCall>>,
     pub(super) stream: Duplex,
+    pub(crate) line: Arc<Line>,
     outbox: FrameQueue,
     /// Notified when the write queue has capacity again.
     pub(super) room: Notify,
@@ -113,11 +116,17 @@ pub(crate) struct PeerLink {
 
 impl PeerLink {
     /// Creates a link on a new stream. It is driven by [`PeerLink::run`].
-    pub(crate) fn new(peer: NodeId, stream: Stream, config: LinkConfig) -> Arc<Self> {
+    pub(crate) fn new(
+        peer: NodeId,
+        stream: Stream,
+        line: Arc<Line>,
+        config: LinkConfig,
+    ) -> Arc<Self> {
         Arc::new(Self {
             peer,
             mux: Mutex::new(Mux::new(config.limits)),
-            stream: Duplex::new(stream),
+            stream: Duplex::new(Counted::new(stream, line.clone(), TrafficKind::Calls)),
+            line,
             outbox: FrameQueue::default(),
             room: Notify::new(),
             waiting: AtomicUsize::new(0),
@@ -159,6 +168,8 @@ impl PeerLink {
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         let deadline = Instant::now() + header.time_left;
+        let meter = Meter::new(&self.line, &header.route);
+        let body = meter.sent(&payload, body);
         let (answer, answered) = oneshot::channel();
         let sender = body.as_ref().map(|_| Arc::new(Signal::default()));
         let handle = OutCall { answer: Some(answer), inbox: None, sender: sender.clone() };
@@ -171,7 +182,10 @@ impl PeerLink {
         match tokio::time::timeout_at(deadline, answered).await {
             Ok(Ok(outcome)) => {
                 under_way.armed = false;
-                outcome
+                outcome.map(|Reply { payload, body }| Reply {
+                    body: meter.received(&payload, body),
+                    payload,
+                })
             }
             Ok(Err(_)) => {
                 Err(CallError::new(ErrorKind::Internal, "the call was dropped without a response"))

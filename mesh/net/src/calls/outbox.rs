@@ -10,8 +10,9 @@ use std::task::{Context, Poll};
 
 use futures::task::AtomicWaker;
 use futures::{AsyncRead, AsyncWrite};
-use libp2p::Stream;
 use wattle_contracts::wire::{Frame, FrameEncoder};
+
+use crate::line::Counted;
 
 /// Maximum payload of one write, in bytes.
 const WRITE_BYTES: usize = 128 * 1024;
@@ -21,10 +22,10 @@ const MAX_KEPT_BUFFER_BYTES: usize = 4 * WRITE_BYTES;
 
 /// A stream whose halves are used by different tasks. The lock is held for one poll.
 #[derive(Debug)]
-pub(super) struct Duplex(Mutex<Stream>);
+pub(super) struct Duplex(Mutex<Counted>);
 
 impl Duplex {
-    pub(super) fn new(stream: Stream) -> Self {
+    pub(super) fn new(stream: Counted) -> Self {
         Self(Mutex::new(stream))
     }
 
@@ -44,7 +45,7 @@ impl Duplex {
         Pin::new(&mut *self.lock()).poll_close(cx)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Stream> {
+    fn lock(&self) -> MutexGuard<'_, Counted> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

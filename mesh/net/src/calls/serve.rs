@@ -12,6 +12,7 @@ use wattle_mesh_core::mux::ReplyError;
 
 use super::inbox::Inbox;
 use super::link::{Arriving, PeerLink};
+use super::meter::Meter;
 use super::signal::{CallOver, Signal};
 use super::source::{End, send_body};
 use crate::body::BodyStream;
@@ -37,6 +38,8 @@ pub(super) async fn serve(job: Job) {
     let link = answer.link.clone();
     let body = inbox
         .map(|inbox| Arriving { link: link.clone(), call, side: Side::Callee, inbox }.into_body());
+    let meter = Meter::new(&link.line, &header.route);
+    let body = meter.received(&payload, body);
     if header.hops > CallHeader::MAX_HOPS {
         let text = format!("the call passed through more than {} nodes", CallHeader::MAX_HOPS);
         return answer.fail(CallError::new(ErrorKind::NotAllowed, text));
@@ -66,7 +69,10 @@ pub(super) async fn serve(job: Job) {
             answer.fail(CallError::new(ErrorKind::Deadline, text));
         }
         Ok(Ok(Err(error))) => answer.fail(error),
-        Ok(Ok(Ok(Reply { payload, body }))) => answer.send(payload, body, &server).await,
+        Ok(Ok(Ok(Reply { payload, body }))) => {
+            let body = meter.sent(&payload, body);
+            answer.send(payload, body, &server).await;
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use wattle_mesh_core::node::Host;
 
 use crate::calls::{Ended as CallsEnded, PeerLink};
 use crate::control::Ended as ControlEnded;
+use crate::line::Line;
 use crate::member_registry::MemberRegistry;
 use crate::peers::Peer;
 
@@ -31,6 +32,7 @@ pub(super) struct OpenConnection {
     pub(super) peer: PeerId,
     /// Whether the peer is in this node's cell.
     pub(super) near: bool,
+    pub(super) line: Arc<Line>,
     pub(super) control: Option<mpsc::Sender<Control>>,
     pub(super) link: Option<Arc<PeerLink>>,
     pub(super) artifacts: Arc<Semaphore>,
@@ -40,7 +42,12 @@ pub(super) struct OpenConnection {
 impl OpenConnection {
     /// The handles for talking to the peer, once all streams are open.
     pub(super) fn usable(&self) -> Option<Peer> {
-        Some(Peer { link: self.link.clone()?, control: self.control.clone()?, near: self.near })
+        Some(Peer {
+            link: self.link.clone()?,
+            control: self.control.clone()?,
+            near: self.near,
+            line: self.line.clone(),
+        })
     }
 }
 

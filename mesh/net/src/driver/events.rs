@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use libp2p::core::ConnectedPoint;
-use libp2p::swarm::{ConnectionId, SwarmEvent};
+use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, Stream, identify, mdns, ping};
 use tokio::sync::{Semaphore, mpsc};
 use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::node::Dialled;
 use wattle_mesh_core::redial::{DialTarget, HintSource};
@@ -114,12 +115,17 @@ impl Driver {
 
     fn on_connected(&mut self, peer: PeerId, id: ConnectionId, endpoint: &ConnectedPoint) {
         let Some(node) = admitted(&peer) else { return };
+        let Some(line) = self.lines.open((node, peer), endpoint) else {
+            self.swarm.close_connection(id);
+            return self.on_dial_failed(id, &DialError::Aborted);
+        };
         let now = self.now();
         let is_first = self.machine.connections_to(node).is_empty();
         let connection = OpenConnection {
             node,
             peer,
             near: self.cell_directory.is_near(node),
+            line,
             control: None,
             link: None,
             artifacts: Arc::new(Semaphore::new(self.config.limits.artifacts_out)),
@@ -146,6 +152,7 @@ impl Driver {
         let Some(connection) = self.connections.remove(&id) else { return };
         let (now, wall, node) = (self.now(), self.config.clock.now(), connection.node);
         self.metrics.connections_closed.one();
+        self.lines.close(node, &connection.line);
         if let Some(link) = &connection.link {
             link.close(cause);
         }
@@ -171,19 +178,25 @@ impl Driver {
     fn on_stream_opened(&mut self, id: ConnectionId, (kind, version): (Kind, u16), stream: Stream) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let node = connection.node;
+        let mut is_metered = false;
         match kind {
             Kind::Control if connection.control.is_none() => {
                 let (queue, messages) = mpsc::channel(control::QUEUE);
+                let (near, line) = (connection.near, connection.line.clone());
+                is_metered = self.config.metered && !near;
+                if is_metered {
+                    let _ = queue.try_send(Control::Metered);
+                }
                 connection.control = Some(queue);
-                let near = connection.near;
                 let inbound = self.inbound.clone();
-                let peer = control::ControlPeer { node, near, version };
+                let peer = control::ControlPeer { node, connection: id, near, version, line };
                 self.streams.spawn(async move {
                     StreamEnd::Control(id, control::run(peer, stream, messages, inbound).await)
                 });
             }
             Kind::Calls if connection.link.is_none() => {
-                let link = PeerLink::new(node, stream, self.link_config.clone());
+                let link =
+                    PeerLink::new(node, stream, connection.line.clone(), self.link_config.clone());
                 connection.link = Some(link.clone());
                 self.streams.spawn(async move { StreamEnd::Calls(id, link.run().await) });
             }
@@ -200,6 +213,16 @@ impl Driver {
             let host = HostState { connections: &self.connections, registry: &self.registry, wall };
             self.machine.handle_usable(now, id, &host);
         }
+        if is_metered {
+            self.on_metered(id);
+        }
+    }
+
+    /// One of the two ends pays for each byte of this connection.
+    pub(super) fn on_metered(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.get(&id).filter(|one| !one.near) else { return };
+        connection.line.set_metered();
+        self.is_view_stale = true;
     }
 
     fn serve_artifact(&mut self, id: ConnectionId, node: NodeId, stream: Stream) {

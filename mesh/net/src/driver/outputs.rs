@@ -66,6 +66,7 @@ impl Driver {
                 }
                 self.peers.set(peer, used);
                 self.send_time(peer);
+                self.is_view_stale = true;
             }
             Output::Greet(peer) => {
                 let _ = self.says.try_send(GossipCommand::Greet(peer));

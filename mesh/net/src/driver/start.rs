@@ -38,6 +38,7 @@ use crate::control::Inbound;
 use crate::discovery::{self, HostFiles, PeersFile, canonical};
 use crate::error::MeshError;
 use crate::gossip::{Channels, Gossip, StatementPublisher};
+use crate::line::Lines;
 use crate::member_registry::MemberRegistry;
 use crate::mesh::Inner;
 use crate::metrics::Metrics;
@@ -79,6 +80,7 @@ pub(crate) async fn start(
         return Err(MeshError::Listen { address, why: why.into() });
     }
     let metrics = Arc::new(Metrics::default());
+    let lines = Arc::new(Lines::default());
     let peers = Arc::new(Peers::new(metrics.clone()));
     let cell_directory = Arc::new(CellDirectory::new(config.cell()?));
     let signer = (config.key.clone(), config.clock);
@@ -122,7 +124,8 @@ pub(crate) async fn start(
     let mut driver = Driver {
         node,
         machine: MeshNode::new(machine, Time::ZERO, &known),
-        swarm: swarm(&config, &cell_directory, &registry, &refusals, &metrics)?,
+        swarm: swarm(&config, &cell_directory, &registry, &refusals, &metrics, &lines)?,
+        lines: lines.clone(),
         started: Instant::now(),
         rng: SmallRng::from_os_rng(),
         peers: peers.clone(),
@@ -222,6 +225,7 @@ pub(crate) async fn start(
         mesh,
         timing,
         peers,
+        lines,
         metrics,
         service,
         relays,
@@ -280,6 +284,7 @@ fn swarm(
     registry: &Arc<MemberRegistry>,
     refusals: &Arc<Refusals>,
     metrics: &Arc<Metrics>,
+    lines: &Arc<Lines>,
 ) -> Result<Swarm<Behaviour>, MeshError> {
     let keypair = transport::keypair(&config.key)?;
     let admission = AdmissionHandler {
@@ -293,7 +298,7 @@ fn swarm(
         refusals: refusals.clone(),
         logged: Mutex::default(),
     };
-    let transport = transport::build(&keypair, &config.timing, Arc::new(admission))?;
+    let transport = transport::build(&keypair, &config.timing, Arc::new(admission), lines.clone())?;
     let behaviour = Behaviour::new(&keypair, config, metrics);
     let settings = SwarmConfig::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT);
     let peer = keypair.public().to_peer_id();

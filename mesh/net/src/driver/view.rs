@@ -9,6 +9,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::VERSION;
 use wattle_mesh_core::cells::listing;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::node::{MeshNode, RemoteMember};
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::time::Time;
@@ -35,7 +36,7 @@ pub(super) type RemoteViews = BTreeMap<NodeId, (RemoteInputs, Time)>;
 pub(super) struct RemoteInputs {
     revision: u64,
     status: Option<NodeStatus>,
-    connected: bool,
+    line: Option<(Transport, bool)>,
     via: Option<NodeId>,
     rtt: Option<Duration>,
     one_way: bool,
@@ -132,7 +133,7 @@ impl Driver {
         RemoteInputs {
             revision: remote.revision(),
             status: machine.status(id),
-            connected: machine.is_connected(id),
+            line: self.line_to(id),
             via: machine.via(id),
             rtt: machine.round_trip(id).map(|rtt| self.shown.without_noise(id, rtt)),
             one_way: machine.membership().is_one_way(now, id),
@@ -141,9 +142,15 @@ impl Driver {
         }
     }
 
+    /// The transport of the connection to a node, and whether that is metered.
+    fn line_to(&self, id: NodeId) -> Option<(Transport, bool)> {
+        let line = &self.connections.get(&self.machine.connection(id)?)?.line;
+        Some((line.transport(), line.is_metered()))
+    }
+
     fn node_view(&self, now: Time, id: NodeId) -> NodeView {
         let (machine, is_self) = (&self.machine, id == self.node);
-        let remote = machine.remote_member(id);
+        let (remote, line) = (machine.remote_member(id), self.line_to(id));
         let known = machine.membership().node(id);
         let said = machine.statements(id);
         let status = machine.status(id).unwrap_or(NodeStatus::Unreachable);
@@ -176,6 +183,8 @@ impl Driver {
             },
             status,
             connected: !is_self && machine.is_connected(id),
+            transport: line.map(|(transport, _)| transport),
+            is_metered: line.is_some_and(|(_, is_metered)| is_metered),
             via: machine.via(id),
             one_way: machine.membership().is_one_way(now, id),
             duplicate_key: self.duplicates.contains(id),

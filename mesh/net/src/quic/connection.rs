@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -12,8 +13,10 @@ use libp2p::PeerId;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use quinn::{Connecting, ConnectionError, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
+use wattle_mesh_core::line::Transport;
 
 use super::certificate;
+use crate::line::{Gauge, Line, Reading};
 
 /// A pending handshake, which yields the peer and the connection.
 pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Connection)>>;
@@ -44,6 +47,7 @@ pub(crate) struct Connection {
     inbound: Streams,
     /// Outbound streams are opened on demand.
     outbound: Streams,
+    line: Arc<Line>,
 }
 
 impl Connection {
@@ -51,7 +55,33 @@ impl Connection {
         let each = || stream::repeat(connection.clone());
         let inbound = each().then(|on| async move { on.accept_bi().await }).boxed();
         let outbound = each().then(|on| async move { on.open_bi().await }).boxed();
-        Self { connection, inbound, outbound }
+        let line = Line::new(Transport::Quic, connection.clone());
+        Self { connection, inbound, outbound, line }
+    }
+
+    pub(crate) fn line(&self) -> &Arc<Line> {
+        &self.line
+    }
+}
+
+impl Drop for Connection {
+    /// quinn closes a connection with its last handle, and the line has one too.
+    fn drop(&mut self) {
+        self.connection.close(VarInt::from_u32(0), &[]);
+    }
+}
+
+impl Gauge for quinn::Connection {
+    fn read(&self) -> Reading {
+        let stats = self.stats();
+        // The IP and UDP headers.
+        let header: u16 = if self.remote_address().is_ipv4() { 28 } else { 48 };
+        Reading {
+            round_trip: stats.path.rtt,
+            sent_bytes: stats.udp_tx.bytes + stats.udp_tx.datagrams * u64::from(header),
+            received_bytes: stats.udp_rx.bytes + stats.udp_rx.datagrams * u64::from(header),
+            mtu: stats.path.current_mtu.saturating_add(header),
+        }
     }
 }
 

@@ -79,6 +79,8 @@ fn node(cell: &str, number: u8, sees: &Arc<ReachReport>) -> NodeView {
         bridge: true,
         status: if is_lost { NodeStatus::Unreachable } else { NodeStatus::Alive },
         connected: !is_lost,
+        transport: None,
+        is_metered: false,
         via: None,
         one_way: false,
         duplicate_key: false,

@@ -277,6 +277,8 @@ mod tests {
             bridge: false,
             status: NodeStatus::Alive,
             connected: true,
+            transport: None,
+            is_metered: false,
             via: None,
             one_way: false,
             duplicate_key: false,

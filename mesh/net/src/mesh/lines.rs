@@ -1,0 +1,34 @@
+//! The mesh handle's measurements of the lines to peers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use wattle_contracts::id::NodeId;
+use wattle_mesh_core::line;
+
+use super::Mesh;
+use crate::line::Traffic;
+
+impl Mesh {
+    /// Whether traffic to `node` leaves over a metered connection.
+    pub fn is_metered(&self, node: NodeId) -> bool {
+        self.inner.peers.is_metered(node)
+    }
+
+    /// The timeout of one exchange with `node`, which is `base` on a local network.
+    pub fn timeout(&self, node: NodeId, base: Duration) -> Duration {
+        let known = self.view().node(node).and_then(|node| node.rtt);
+        let direct = self.inner.peers.line(node).map(|line| line.read().round_trip);
+        line::timeout(base, known.max(direct).unwrap_or_default())
+    }
+
+    /// The size of the largest IP packet that is known to reach `node`, if it is connected.
+    pub fn mtu(&self, node: NodeId) -> Option<u16> {
+        self.inner.peers.line(node).map(|line| line.read().mtu)
+    }
+
+    /// The traffic with each peer since this node started.
+    pub fn traffic(&self) -> BTreeMap<NodeId, Traffic> {
+        self.inner.lines.traffic()
+    }
+}
