@@ -1,16 +1,21 @@
 //! A network for one test: network namespaces connected to one bridge.
 //! [`networks`](crate::requirement::networks) checks the prerequisites.
 
-use std::ffi::c_int;
-use std::fs::File;
+mod forwarder;
+mod line;
+mod namespace;
+
 use std::net::Ipv4Addr;
-use std::os::fd::{AsRawFd as _, RawFd};
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use tokio::net::TcpSocket;
+
+pub use self::forwarder::Shape;
+pub use self::line::{Line, Traffic};
+use self::namespace::{Namespace, sweep};
 
 /// The default port of a node.
 const NODE_PORT: u16 = 4747;
@@ -24,6 +29,8 @@ pub struct Network {
     /// The prefix of the names of all its namespaces.
     prefix: String,
     bridge: Arc<Namespace>,
+    /// The link between the bridges.
+    link: Arc<Line>,
     places: u8,
 }
 
@@ -35,6 +42,7 @@ pub struct Place {
     cable: String,
     bridge: Arc<Namespace>,
     address: Ipv4Addr,
+    line: Arc<Line>,
 }
 
 /// The NAT type of a place's router. Both types admit only replies (address and port-dependent filtering in
@@ -47,10 +55,6 @@ pub enum Nat {
     Symmetric,
 }
 
-/// A network namespace, removed when this is dropped.
-#[derive(Debug)]
-struct Namespace(String);
-
 impl Network {
     /// A bridge without places.
     pub fn new() -> Self {
@@ -61,7 +65,8 @@ impl Network {
         // Without snooping, so that multicast reaches everybody from the first packet on.
         bridge.ip("link add br0 type bridge mcast_snooping 0");
         bridge.ip("link set br0 up");
-        Self { prefix, bridge, places: 0 }
+        let link = Line::new(&bridge, "thin0", Some("br0"));
+        Self { prefix, bridge, link, places: 0 }
     }
 
     /// Adds a place on the bridge.
@@ -78,7 +83,8 @@ impl Network {
         let (namespace, cable, address) = self.wire(switch);
         // A default route to nowhere, so that a node's attempts to contact external hosts send packets.
         namespace.ip("route add default via 10.77.0.254");
-        Place { namespace, cable, bridge: Arc::clone(&self.bridge), address }
+        let line = Line::new(&self.bridge, &cable, switch);
+        Place { namespace, cable, bridge: Arc::clone(&self.bridge), address, line }
     }
 
     /// Makes a second bridge, joined to the first by one link.
@@ -88,6 +94,11 @@ impl Network {
         self.bridge.ip("link add thin0 type veth peer name thin1");
         self.bridge.ip("link set thin0 master br0 up");
         self.bridge.ip("link set thin1 master br1 up");
+    }
+
+    /// The link between the bridges, as the line of all places behind it.
+    pub fn link(&self) -> &Line {
+        &self.link
     }
 
     /// Adds a place on the second bridge.
@@ -107,11 +118,9 @@ impl Network {
 
     /// The bytes that have crossed the link between the bridges in both directions, including Ethernet headers.
     pub fn link_bytes(&self) -> u64 {
-        let mut cat = Command::new("ip");
-        cat.args(["netns", "exec", &self.bridge.0, "cat"]);
-        let counters = ["rx_bytes", "tx_bytes"];
-        cat.args(counters.map(|name| format!("/sys/class/net/thin0/statistics/{name}")));
-        run(cat).lines().filter_map(|line| line.parse::<u64>().ok()).sum()
+        let read =
+            |name| self.bridge.exec("cat", &[&format!("/sys/class/net/thin0/statistics/{name}")]);
+        ["rx_bytes", "tx_bytes"].map(|name| read(name).trim().parse::<u64>().unwrap()).iter().sum()
     }
 
     /// Drops all traffic from and to `place` on the link between the bridges.
@@ -127,7 +136,8 @@ impl Network {
 
     /// Adds a place behind its own router. All such places have the same internal address, as in many homes.
     pub fn place_behind(&mut self, nat: Nat) -> Place {
-        let (router, _, _) = self.wire(Some("br0"));
+        let (router, uplink, _) = self.wire(Some("br0"));
+        let line = Line::new(&self.bridge, &uplink, Some("br0"));
         let address = Ipv4Addr::new(192, 168, 1, 2);
         let namespace = Arc::new(Namespace::new(format!("{}-in", router.0)));
         let cable = "lan0".to_owned();
@@ -154,7 +164,7 @@ impl Network {
             let strange = "iifname eth0 ct state != { established, related } drop";
             nft(&format!("add rule inet wall {hook} {strange}"));
         }
-        Place { namespace, cable, bridge: router, address }
+        Place { namespace, cable, bridge: router, address, line }
     }
 
     /// A namespace with a cable into a bridge (if any), the cable's end there, and an address.
@@ -174,7 +184,8 @@ impl Network {
             namespace.ip("link set eth0 addrgenmode none");
         }
         namespace.ip("link set lo up");
-        namespace.ip("link set eth0 up");
+        // Without segmentation offload, the bridge sees the packets that a wire would carry.
+        namespace.ip("link set eth0 gso_max_segs 1 up");
         namespace.ip(&format!("address add {address}/24 dev eth0"));
         (namespace, cable, address)
     }
@@ -248,19 +259,18 @@ impl Place {
     }
 
     /// A TCP socket in this namespace, with which the test reaches its loopback addresses.
-    #[allow(unsafe_code, reason = "a process for each request would double the processor time")]
     pub fn tcp_socket(&self) -> TcpSocket {
-        unsafe extern "C" {
-            safe fn setns(namespace: RawFd, kind: c_int) -> c_int;
-        }
-        let namespace = File::open(Path::new("/var/run/netns").join(&self.namespace.0));
-        let namespace = namespace.expect("ip-netns(8) keeps a file for each namespace");
-        // Only this short-lived thread enters the namespace. The socket stays in it.
-        let create = move || {
-            assert_eq!(setns(namespace.as_raw_fd(), 0), 0);
-            TcpSocket::new_v4().unwrap()
-        };
-        std::thread::spawn(create).join().unwrap()
+        self.enter(|| TcpSocket::new_v4().unwrap())
+    }
+
+    /// Runs `work` on a thread in this namespace, to create sockets there.
+    pub fn enter<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        self.namespace.enter(work)
+    }
+
+    /// Its line to the network. Behind a router, that is the router's line.
+    pub fn line(&self) -> &Line {
+        &self.line
     }
 
     /// Pulls the cable.
@@ -304,9 +314,12 @@ impl Place {
         // The kernel's own traffic: neighbour discovery and multicast groups.
         rule("meta l4proto { icmp, icmpv6, igmp } accept");
         rule("ip daddr 224.0.0.251 udp dport 5353 accept");
-        rule(&format!("ip daddr 10.77.0.0/24 udp dport {NODE_PORT} accept"));
         // Nodes also have link-local IPv6 addresses.
-        rule(&format!("ip6 daddr fe80::/10 udp dport {NODE_PORT} accept"));
+        for network in ["ip daddr 10.77.0.0/24", "ip6 daddr fe80::/10"] {
+            for port in ["udp dport", "tcp dport", "tcp sport"] {
+                rule(&format!("{network} {port} {NODE_PORT} accept"));
+            }
+        }
         rule("ip6 daddr ff02::fb udp dport 5353 accept");
         rule("counter name strange");
     }
@@ -328,61 +341,6 @@ impl Place {
     fn nft(&self, command: &str) -> String {
         self.namespace.exec("nft", &[command])
     }
-}
-
-impl Namespace {
-    fn new(name: String) -> Self {
-        let mut ip = Command::new("ip");
-        ip.args(["netns", "add", &name]);
-        run(ip);
-        Self(name)
-    }
-
-    fn ip(&self, arguments: &str) {
-        let mut ip = Command::new("ip");
-        ip.args(["-n", &self.0]).args(arguments.split(' '));
-        run(ip);
-    }
-
-    fn exec(&self, program: &str, arguments: &[&str]) -> String {
-        let mut ip = Command::new("ip");
-        ip.args(["netns", "exec", &self.0, program]).args(arguments);
-        run(ip)
-    }
-}
-
-impl Drop for Namespace {
-    fn drop(&mut self) {
-        remove(&self.0);
-    }
-}
-
-fn remove(name: &str) {
-    let done = Command::new("ip").args(["netns", "delete", name]).status();
-    if !done.is_ok_and(|status| status.success()) {
-        eprintln!("the network namespace {name} is still there");
-    }
-}
-
-/// Removes the namespaces left behind by killed test processes.
-fn sweep() {
-    let mut list = Command::new("ip");
-    list.args(["netns", "list"]);
-    for line in run(list).lines() {
-        let name = line.split_whitespace().next().unwrap_or_default();
-        let owner = name.strip_prefix("wattle-").and_then(|rest| rest.split('-').next());
-        let Some(owner) = owner.and_then(|id| id.parse::<u32>().ok()) else { continue };
-        if !Path::new(&format!("/proc/{owner}")).exists() {
-            remove(name);
-        }
-    }
-}
-
-fn run(mut command: Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    let complaint = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {complaint}");
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 #[cfg(test)]

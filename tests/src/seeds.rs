@@ -49,3 +49,11 @@ pub fn are_given() -> bool {
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
+
+/// The pseudo-random number at `position` in the sequence of SplitMix64 (Steele, Lea, Flood, 2014).
+pub(crate) fn mix(position: u64) -> u64 {
+    let mut x = position.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    x ^ (x >> 31)
+}

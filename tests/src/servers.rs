@@ -1,6 +1,7 @@
 //! Third-party servers on this machine, each stopped on drop.
 
 use std::fs::{self, Permissions};
+use std::net::{SocketAddrV4, TcpStream};
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -8,8 +9,10 @@ use std::process::Command;
 
 use rustix::process::getuid;
 
+use crate::network::Place;
 use crate::ports;
 use crate::process::Process;
+use crate::wait::{PATIENCE, eventually};
 
 /// `nobody` and its group: PostgreSQL refuses to run as root.
 const NOBODY: u32 = 65_534;
@@ -20,6 +23,40 @@ pub fn redis(folder: &Path, port: u16, more: &[&str]) -> Process {
     command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]).args(more);
     command.arg("--dir").arg(folder);
     Process::start(command, &folder.join("redis.log"))
+}
+
+/// Tinyproxy, an HTTP proxy that requires a login.
+#[derive(Debug)]
+pub struct Tinyproxy {
+    address: SocketAddrV4,
+    _process: Process,
+}
+
+impl Tinyproxy {
+    /// Starts the proxy in `place` with its files in `folder`, and waits until it listens.
+    pub async fn start(folder: &Path, place: &Place) -> Self {
+        let (address, file) = (SocketAddrV4::new(place.address(), 3128), folder.join("proxy.conf"));
+        let settings = "BasicAuth shop secret\nLogLevel Critical\n";
+        fs::write(&file, format!("Port {}\n{settings}", address.port())).unwrap();
+        let mut command = place.command(Path::new("tinyproxy"));
+        command.args(["-d", "-c"]).arg(file);
+        let process = Process::start(command, &folder.join("proxy.log"));
+        eventually("the proxy listens", PATIENCE, async || {
+            place.enter(|| TcpStream::connect(address)).map_err(|error| error.to_string())
+        })
+        .await;
+        Self { address, _process: process }
+    }
+
+    /// The address on which it listens.
+    pub fn address(&self) -> SocketAddrV4 {
+        self.address
+    }
+
+    /// The value for `HTTPS_PROXY`, with the login.
+    pub fn url(&self) -> String {
+        format!("http://shop:secret@{}", self.address)
+    }
 }
 
 /// PostgreSQL with the user `wattle`, who has a password.

@@ -28,6 +28,7 @@ pub struct Up {
     discovery: Vec<OsString>,
     trust: Vec<OsString>,
     more: Vec<OsString>,
+    environment: Vec<(String, String)>,
     place: Option<Place>,
     clock: Option<Clock>,
     program: PathBuf,
@@ -47,6 +48,7 @@ impl Up {
             discovery: vec!["--no-mdns".into()],
             trust: Vec::new(),
             more: Vec::new(),
+            environment: Vec::new(),
             place: None,
             clock: None,
             program: paths::wattle(),
@@ -68,6 +70,13 @@ impl Up {
         I: IntoIterator<Item: Into<OsString>>,
     {
         self.more.extend(args.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets an environment variable.
+    #[must_use]
+    pub fn env(mut self, name: &str, value: &str) -> Self {
+        self.environment.push((name.into(), value.into()));
         self
     }
 
@@ -246,6 +255,10 @@ impl Up {
         command.env("XDG_RUNTIME_DIR", self.site.folder().join(machine));
         // The user's environment must not affect the tests.
         command.env_remove("WATTLE_LOG").env_remove("WATTLE_DATA");
+        for name in ["HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"] {
+            command.env_remove(name).env_remove(name.to_lowercase());
+        }
+        command.envs(self.environment.iter().cloned());
         command
     }
 }

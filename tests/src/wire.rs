@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use tokio::net::UdpSocket;
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::ports;
+use crate::{ports, seeds};
 
 /// The largest UDP payload.
 const DATAGRAM: usize = 65_535;
@@ -83,12 +83,7 @@ impl Wires {
 
     fn loses_one(&self) -> bool {
         let lost = self.lost.load(Ordering::Relaxed);
-        // SplitMix64 (Steele, Lea, Flood, 2014).
-        let mut x = self.drawn.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
-        x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        x ^= x >> 31;
-        x % 1000 < u64::from(lost)
+        seeds::mix(self.drawn.fetch_add(1, Ordering::Relaxed)) % 1000 < u64::from(lost)
     }
 }
 

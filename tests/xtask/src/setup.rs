@@ -47,6 +47,7 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("pgbouncer", "pgbouncer"),
     ("rabbitmq-server", "rabbitmq-server"),
     ("redis-server", "redis-server"),
+    ("tinyproxy", "tinyproxy-bin"),
 ];
 
 /// The toolchains of new projects in JavaScript, AssemblyScript and Python. The projects fetch the rest themselves.
