@@ -1,5 +1,7 @@
 //! `wattle nodes`.
 
+mod traffic;
+
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
@@ -8,7 +10,8 @@ use wattle_contracts::id::CellName;
 use wattle_mesh_core::membership::duplicates::REMEDY;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{
-    Difference, MemberStatus, Names, NodeInfo, NodesReply, Reachability, RefusalInfo,
+    Difference, MemberStatus, Names, NodeInfo, NodesReply, Reachability, RefusalInfo, TrafficReply,
+    Transport,
 };
 
 use super::NodeArgs;
@@ -20,6 +23,9 @@ pub(super) struct Nodes {
     /// Only the nodes of this cell.
     #[arg(long, value_name = "NAME")]
     pub(super) cell: Option<CellName>,
+    /// Show the bytes exchanged with each peer, by kind of traffic.
+    #[arg(long)]
+    pub(super) traffic: bool,
     #[command(flatten)]
     pub(super) node: NodeArgs,
 }
@@ -32,6 +38,14 @@ impl Nodes {
         let names = reply.names();
         if let Some(cell) = &self.cell {
             keep_cell(&mut reply, cell)?;
+        }
+        if self.traffic {
+            let mut traffic: TrafficReply = client.get("/v1/traffic").await?;
+            if self.cell.is_some() {
+                traffic.peers.retain(|peer, _| reply.nodes.iter().any(|node| node.id == *peer));
+            }
+            let text = traffic::describe(&traffic, &reply);
+            return if self.node.json { print_json(&traffic) } else { print(&text) };
         }
         if self.node.json {
             return print_json(&reply);
@@ -80,7 +94,14 @@ fn sorted(reply: &NodesReply) -> Vec<&NodeInfo> {
 
 /// The table for pipes and files. Scripts depend on its columns.
 fn details(reply: &NodesReply, names: &Names) -> String {
-    let rows: Vec<_> = sorted(reply).into_iter().map(|node| row(node, names)).collect();
+    let row = |node: &NodeInfo| {
+        let mut row = row(node, names);
+        if let ([_, _, _, status, ..], Some(Transport::Tcp)) = (&mut row, node.transport) {
+            status.push_str(" (over TCP)");
+        }
+        row
+    };
+    let rows: Vec<_> = sorted(reply).into_iter().map(row).collect();
     table(["NODE", "NAME", "CELL", "STANDING", "RTT", "LABELS", "RUNS", "HTTP", "ADDRESS"], &rows)
 }
 
@@ -91,11 +112,22 @@ fn overview(reply: &NodesReply, names: &Names) -> String {
         let cell = format!("{}{}", node.cell, if node.bridge { " (bridge)" } else { "" });
         let address = address.parse::<JoinTarget>().map_or(address, |to| to.host_and_port());
         let runs = node.runs.len().to_string();
-        [name, node.id.short(), cell, status, rtt, runs, address, http, labels]
+        [name, node.id.short(), cell, status, line(node), rtt, runs, address, http, labels]
     };
     let rows: Vec<_> = sorted(reply).into_iter().map(row).collect();
-    table(["NAME", "ID", "CELL", "STATUS", "RTT", "RUNS", "ADDRESS", "HTTP", "LABELS"], &rows)
-        + "(full ids and components: wattle nodes | cat, or --json)\n"
+    table(
+        ["NAME", "ID", "CELL", "STATUS", "LINE", "RTT", "RUNS", "ADDRESS", "HTTP", "LABELS"],
+        &rows,
+    ) + "(full ids and components: wattle nodes | cat, or --json)\n"
+}
+
+/// The transport of the connection to a node.
+fn line(node: &NodeInfo) -> String {
+    match node.transport {
+        Some(transport) if node.metered => format!("{transport}, metered"),
+        Some(transport) => transport.to_string(),
+        None => "-".into(),
+    }
 }
 
 /// Lists the members that refuse the responding node, with their reasons.
@@ -281,7 +313,7 @@ mod tests {
         let node = |id: NodeId, name: &str| {
             json!({
                 "id": id, "name": name, "self": false, "cell": "default", "told": false, "ambassador": false,
-                "standing": "alive", "connected": true, "one_way": false, "sees": {}, "rtt_micros": 1200,
+                "standing": "alive", "connected": true, "transport": "tcp", "one_way": false, "sees": {}, "rtt_micros": 1200,
                 "addresses": ["/ip4/192.0.2.1/udp/4747/quic-v1"], "found_by": "peer", "labels": { "role": "store" },
                 "version": "0.3.0", "http": "0.0.0.0:8080", "runs": ["shop/basket"], "busy": 0, "memory_bytes": 0,
             })
@@ -298,11 +330,14 @@ mod tests {
         let short = office.short();
         assert_eq!(
             first_row(&text),
-            format!("office {short} default alive 1.2 ms 1 192.0.2.1:4747 0.0.0.0:8080 role=store")
+            format!(
+                "office {short} default alive tcp 1.2 ms 1 192.0.2.1:4747 0.0.0.0:8080 role=store"
+            )
         );
         let [id, name, cell, ..] = row(&reply.nodes[1], &reply.names());
         assert_eq!([id, name, cell], [office.to_string(), "office".into(), "default".into()]);
-        assert!(details(&reply, &reply.names()).starts_with("NODE "));
+        let text = details(&reply, &reply.names());
+        assert!(text.starts_with("NODE ") && text.contains(" alive (over TCP) "), "{text}");
 
         // A node that was killed has its last contact, and no row in the reachability.
         let mut reply = reply;

@@ -77,9 +77,13 @@ impl Status {
         let wanted = self.site.named();
         let name = match (&self.app, &wanted) {
             (Some(name), _) => name,
-            (None, None) => return Nodes { cell: None, node: self.node }.run().await,
+            (None, None) => {
+                return Nodes { cell: None, traffic: false, node: self.node }.run().await;
+            }
             (None, Some(site)) if site.label == CellName::LABEL => {
-                return Nodes { cell: Some(site.value.parse()?), node: self.node }.run().await;
+                return Nodes { cell: Some(site.value.parse()?), traffic: false, node: self.node }
+                    .run()
+                    .await;
             }
             (None, Some(site)) => bail!("--site needs an app: wattle status APP --site {site}"),
         };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::OfflineSite;
 
-use crate::{MemberStatus, Names, Reachability};
+use crate::{MemberStatus, Names, Reachability, Transport};
 
 /// The responding node and all nodes that it knows.
 #[derive(Debug, Serialize, Deserialize)]
@@ -120,6 +120,12 @@ pub struct NodeInfo {
     pub last_contact: Option<u64>,
     /// Whether the responding node has a connection to it.
     pub connected: bool,
+    /// The transport of that connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transport: Option<Transport>,
+    /// Whether that connection is metered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub metered: bool,
     /// The node that relays calls to it, if it is not reached directly.
     pub via: Option<NodeId>,
     /// Whether its packets arrive, but it does not receive the replies.

@@ -60,7 +60,15 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("sign", &["wattle sign counter.wasm --key publisher.key"]),
     ("inspect", &["wattle inspect counter.wasm"]),
     ("import", &["wattle import spin.toml > app.toml"]),
-    ("nodes", &["wattle nodes", "wattle nodes --cell north", "wattle nodes --json"]),
+    (
+        "nodes",
+        &[
+            "wattle nodes",
+            "wattle nodes --cell north",
+            "wattle nodes --traffic",
+            "wattle nodes --json",
+        ],
+    ),
     ("survive", &["wattle survive", "wattle survive shop", "wattle survive --cut cell=north"]),
     ("ui", &["wattle ui", "wattle ui --print --port 4750"]),
     ("leave", &["wattle leave"]),

@@ -243,6 +243,8 @@ mod tests {
             status: MemberStatus::Alive,
             last_contact: None,
             connected: true,
+            transport: None,
+            metered: false,
             via: None,
             one_way: false,
             duplicate_key: false,

@@ -49,6 +49,7 @@ mod commands;
 mod config;
 mod describe;
 mod history;
+mod lines;
 mod links;
 mod messages;
 mod notice;
@@ -116,6 +117,7 @@ impl FromRef<Shared> for CancellationToken {
 pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shared>) -> Router {
     Router::new()
         .route("/v1/nodes", get(nodes))
+        .route("/v1/traffic", get(lines::traffic))
         .route("/v1/apps", get(apps).post(apply))
         .route("/v1/apps/{name}", delete(remove))
         .route("/v1/apps/{name}/record", get(trust::record_of_app))

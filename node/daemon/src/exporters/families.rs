@@ -2,6 +2,7 @@
 
 mod replicas;
 mod sites;
+mod traffic;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use std::time::SystemTime;
 
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::outbox::GroupStatus;
-use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot};
+use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot, Traffic};
 use wattle_node_storage::state::KnownDamage;
 use wattle_runtime::{LatencyHistogram, Measures};
 
@@ -86,6 +87,7 @@ pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
         memory: resident_memory(),
         damaged: sources.known_damage.stores().len() as u64,
         mesh: sources.state.mesh().map(|mesh| mesh.metrics()),
+        traffic: sources.state.mesh().map(|mesh| mesh.traffic()).unwrap_or_default(),
         repeats: sources.repeats.counts(),
         denied: sources.authorizer.counts(),
         messages: messenger.map(|messenger| messenger.counts()),
@@ -132,6 +134,7 @@ struct Counted {
     damaged: u64,
     /// None while the node is still starting, as are the messages.
     mesh: Option<MetricsSnapshot>,
+    traffic: BTreeMap<NodeId, Traffic>,
     repeats: [(&'static str, &'static str, u64); 2],
     /// By end and rule.
     denied: Vec<(&'static str, &'static str, u64)>,
@@ -180,6 +183,7 @@ impl Counted {
                 calls.map(|(name, help, outcomes)| by_outcome(counter(name, help), outcomes)),
             );
         }
+        all.extend(traffic::families(&self.traffic));
         all.extend(self.repeats.map(|(name, help, count)| counter(name, help).with(vec![], count)));
         all.extend(denied(&self.denied));
         let messages = self.messages.iter().flat_map(MessageCounts::named);
@@ -367,6 +371,7 @@ pub(super) mod tests {
             memory: 1 << 20,
             damaged: 0,
             mesh: Some(MetricsSnapshot::default()),
+            traffic: [(NodeId::from_bytes([8; 32]), Traffic::default())].into(),
             repeats: [("calls_retried", "Again", 0), ("calls_hedged", "Twice", 0)],
             denied: vec![("out", "host", 3), ("out", "function", 0), ("in", "host", 0)],
             messages: Some(MessageCounts::default()),

@@ -137,6 +137,8 @@ fn describe(
         status: node.status.into(),
         last_contact: node.last_contact.map(|at| at.0),
         connected: node.connected,
+        transport: node.transport,
+        metered: node.is_metered,
         via: node.via,
         one_way: node.one_way,
         duplicate_key: node.duplicate_key,

@@ -1,0 +1,30 @@
+//! The traffic of this node: `/v1/traffic`.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use wattle_mesh_net::{ByteCount, Traffic, TrafficKind};
+use wattle_node_api::{TrafficInfo, TrafficReply};
+
+use super::failure;
+use crate::state::NodeState;
+
+pub(super) async fn traffic(State(state): State<Arc<NodeState>>) -> Response {
+    let Some(mesh) = state.mesh() else { return starting() };
+    let by_kind = |traffic: Traffic| {
+        TrafficKind::ALL.map(|kind| {
+            let ByteCount { sent, received } = traffic.of(kind);
+            (kind.name().to_owned(), TrafficInfo { sent, received })
+        })
+    };
+    let peers = mesh.traffic().into_iter().map(|(peer, traffic)| (peer, by_kind(traffic).into()));
+    let reply = TrafficReply { uptime_seconds: state.uptime().as_secs(), peers: peers.collect() };
+    Json(reply).into_response()
+}
+
+fn starting() -> Response {
+    failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting")
+}
