@@ -169,7 +169,7 @@ impl Up {
     /// Listens behind `wire`, and advertises the wire's address.
     #[must_use]
     pub fn behind(self, wire: &Wire) -> Self {
-        let outside = wire.outside().to_string();
+        let outside = wire.advertised();
         self.listen(wire.inside()).args(["--advertise", &outside])
     }
 

@@ -40,8 +40,11 @@ impl Wires {
     /// A forwarder to a node that is to be started behind it.
     pub async fn string(&self) -> Wire {
         let inside = ports::udp();
-        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("UDP works here");
-        let outside = socket.local_addr().expect("a bound socket has an address");
+        // Reserved for TCP too, which a node tries if it is given the wire as `--join IP:PORT`.
+        let outside = ports::udp();
+        let socket = ports::bound(|| std::net::UdpSocket::bind(outside));
+        socket.set_nonblocking(true).expect("a socket can be non-blocking");
+        let socket = UdpSocket::from_std(socket).expect("UDP works here");
         let task = tokio::spawn(forward(Arc::new(socket), inside, self.clone())).abort_handle();
         Wire { inside, outside, task }
     }
@@ -96,6 +99,11 @@ impl Wire {
     /// The address at which other nodes reach it.
     pub fn outside(&self) -> SocketAddr {
         self.outside
+    }
+
+    /// The value for `--advertise`. It names only QUIC, since a wire forwards only UDP.
+    pub fn advertised(&self) -> String {
+        format!("/ip4/{}/udp/{}/quic-v1", self.outside.ip(), self.outside.port())
     }
 }
 

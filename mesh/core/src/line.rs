@@ -29,6 +29,11 @@ impl Transport {
         if address.split('/').nth(3) == Some("tcp") { Self::Tcp } else { Self::Quic }
     }
 
+    /// Whether an address can be dialled over this transport. `HOST:PORT` stands for both.
+    pub fn is_offered_at(self, address: &str) -> bool {
+        Self::of_address(address) == self || (address.contains(':') && !address.contains('/'))
+    }
+
     /// The name used in output.
     pub fn name(self) -> &'static str {
         match self {

@@ -12,6 +12,7 @@ mod cells;
 mod connections;
 mod contact;
 mod dialling;
+mod fallback;
 mod hole_punching;
 mod liveness;
 mod offline;
@@ -33,6 +34,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::Summary;
 use wattle_contracts::trust::UnixMillis;
 
+use super::line::Transport;
 use super::membership::contacts::Contacts;
 use super::membership::reach::ReachReport;
 use super::membership::{Membership, MembershipChange};
@@ -43,6 +45,7 @@ use connections::Connections;
 pub use connections::Host;
 pub use dialling::Dialled;
 use dialling::Dialling;
+use fallback::Fallback;
 use hole_punching::HolePunching;
 use liveness::Liveness;
 use own_summary::OwnSummary;
@@ -78,8 +81,11 @@ pub enum Output<C> {
         /// The message.
         message: Control,
     },
-    /// Try to connect, and report how that ends.
+    /// Try to connect over QUIC, and report how that ends.
     Dial(Dial),
+    /// Try to connect over this transport, even if there is a connection. Report a failure with
+    /// [`MeshNode::handle_dial_over_failed`].
+    DialOver(Transport, Dial),
     /// Dial a node that dials this one at the same moment. Report only a successful connection.
     DialTogether {
         /// The node.
@@ -135,6 +141,7 @@ pub struct MeshNode<C> {
     out: VecDeque<Output<C>>,
     connections: Connections<C>,
     dialling: Dialling,
+    fallback: Fallback,
     membership: Membership,
     liveness: Liveness,
     cells: RemoteCells,
@@ -162,6 +169,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             out: VecDeque::new(),
             connections: Connections::default(),
             dialling: Dialling::new(&config, now, remembered),
+            fallback: Fallback::default(),
             membership,
             liveness: Liveness::new(config.ping_interval),
             cells: RemoteCells::new(config.id, config.cell.clone()),
@@ -208,6 +216,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.dial_due(now, rng);
         self.exchange_peers(now);
         self.check_liveness(now, rng);
+        self.dial_fallbacks(now, rng);
         self.find_rendezvous(now, rng);
     }
 
@@ -219,7 +228,7 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// The next time at which [`MeshNode::handle_timeout`] has work, unless an input arrives first.
     pub fn next_deadline(&self) -> Time {
         let others = self.cells.wake_at().min(self.hole_punching.wake_at());
-        let own = self.dialling.wake_at().min(self.liveness.wake_at());
+        let own = self.dialling.wake_at().min(self.fallback.wake_at()).min(self.liveness.wake_at());
         self.connections.wake_at().min(own).min(others)
     }
 

@@ -41,7 +41,7 @@ use target::Entry;
 /// Maximum number of targets that were never admitted.
 pub const MAX_HINTED: usize = 4096;
 
-/// Maximum number of addresses for one target.
+/// Maximum number of addresses for one target and transport.
 pub const MAX_ADDRESSES: usize = 16;
 
 /// The longest address, in bytes.
@@ -143,6 +143,11 @@ impl Redial {
         } else {
             (self.at_once + 1).min(self.config.at_once)
         };
+    }
+
+    /// Whether this node has recently been late.
+    pub fn is_late(&self) -> bool {
+        self.at_once < self.config.at_once
     }
 
     /// Sets the nodes that are remembered but not dialled.
@@ -354,7 +359,39 @@ impl Redial {
 
     /// The addresses known for `node`, the most promising first.
     pub fn addresses(&self, node: NodeId) -> Vec<String> {
-        self.targets.get(&DialTarget::Node(node)).map(Entry::addresses).unwrap_or_default()
+        self.addresses_of(&DialTarget::Node(node))
+    }
+
+    /// The addresses known for `target`, the most promising first.
+    pub fn addresses_of(&self, target: &DialTarget) -> Vec<String> {
+        self.targets.get(target).map(Entry::addresses).unwrap_or_default()
+    }
+
+    /// The most trustworthy source of `target`.
+    pub fn source(&self, target: &DialTarget) -> Option<HintSource> {
+        self.targets.get(target).map(Entry::source)
+    }
+
+    /// Whether `target` was admitted before, or named by an operator or this machine.
+    pub fn is_trusted(&self, target: &DialTarget) -> bool {
+        self.targets.get(target).is_some_and(Entry::is_trusted)
+    }
+
+    /// Whether `target` is known, and neither rests nor is barred.
+    pub fn may_dial(&self, target: &DialTarget) -> bool {
+        self.targets.get(target).is_some_and(|entry| self.is_allowed(target, entry))
+    }
+
+    /// Whether `target` may be dialled, and there is no connection to it. An invitation names several addresses of one
+    /// node, so an address also counts as connected if a connected node announces it.
+    pub fn is_missing(&self, target: &DialTarget) -> bool {
+        let is_announced = |address: &str| {
+            let entry = |node: &NodeId| self.targets.get(&DialTarget::Node(*node));
+            self.linked.iter().filter_map(entry).any(|entry| entry.knows(address))
+        };
+        self.may_dial(target)
+            && !self.targets.get(target).is_some_and(|entry| self.is_linked(target, entry))
+            && !matches!(target, DialTarget::Address(address) if is_announced(address))
     }
 
     /// Whether all of these addresses are known for `node`.
@@ -374,10 +411,7 @@ impl Redial {
     }
 
     fn dial_slots(&self) -> DialSlots {
-        let is_trusted = |target: &&DialTarget| {
-            self.targets.get(*target).is_some_and(|entry| entry.is_trusted())
-        };
-        let sure = self.dialling.iter().filter(is_trusted).count();
+        let sure = self.dialling.iter().filter(|target| self.is_trusted(target)).count();
         DialSlots { all: self.at_once, sure, hints: self.dialling.len() - sure }
     }
 
@@ -390,13 +424,16 @@ impl Redial {
         }
     }
 
-    fn is_wanted(&self, target: &DialTarget, entry: &Entry) -> bool {
+    fn is_allowed(&self, target: &DialTarget, entry: &Entry) -> bool {
         let leads_to = match target {
             DialTarget::Node(node) => Some(*node),
             DialTarget::Address(_) => entry.led_to(),
         };
-        !leads_to.is_some_and(|node| self.resting.contains(&node))
-            && !self.barred.contains(target)
+        !leads_to.is_some_and(|node| self.resting.contains(&node)) && !self.barred.contains(target)
+    }
+
+    fn is_wanted(&self, target: &DialTarget, entry: &Entry) -> bool {
+        self.is_allowed(target, entry)
             && !self.is_linked(target, entry)
             && entry.has_addresses()
             && !self.dialling.contains(target)

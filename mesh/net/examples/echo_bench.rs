@@ -56,7 +56,7 @@ async fn node(authority: &SigningKey, join: &[Mesh]) -> Result<Mesh, Box<dyn Err
     let certificate = NodeCertificate::issue(authority, node, WallClock::default().now(), None)?;
     let mut config = MeshConfig::new(Arc::new(key), certificate);
     config.listen = vec!["/ip4/127.0.0.1/udp/0/quic-v1".parse()?];
-    config.mdns = false;
+    (config.mdns, config.tcp) = (false, false);
     config.host_directory = HostDirectory::Off;
     for address in join.iter().flat_map(Mesh::listen_addresses) {
         config.join.push(address.to_string().parse()?);

@@ -22,7 +22,7 @@ const MAX_PER_PEER: u32 = 6;
 
 /// Maximum number of pending dials. Exceeds the number that `core::redial` starts at once, each to
 /// a few addresses.
-const MAX_DIALS: u32 = 64;
+const MAX_DIALS: u32 = 192;
 
 /// Interval between mDNS queries. Gossip discovers the remaining nodes.
 const MDNS_INTERVAL: Duration = Duration::from_secs(60);

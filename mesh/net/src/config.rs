@@ -23,8 +23,10 @@ pub struct MeshConfig {
     pub key: Arc<SigningKey>,
     /// The certificate that proves this node's membership.
     pub certificate: NodeCertificate,
-    /// Listen addresses, as QUIC multiaddresses. Port 0 picks a free port.
+    /// Listen addresses, as QUIC or TCP multiaddresses. Port 0 picks a free port.
     pub listen: Vec<Multiaddr>,
+    /// Whether to fall back to TCP, and to listen on it on the number of each UDP port if that is free.
+    pub tcp: bool,
     /// Addresses to advertise instead of the listen addresses, e.g. behind port forwarding. If not
     /// empty, no other address is announced and mDNS is disabled.
     pub advertise: Vec<Multiaddr>,
@@ -62,6 +64,7 @@ impl MeshConfig {
             key,
             certificate,
             listen: default_listen(),
+            tcp: true,
             advertise: Vec::new(),
             join: Vec::new(),
             mdns: true,

@@ -6,8 +6,10 @@ mod lookup;
 mod remembered;
 mod watch;
 
-pub use address::{AddressError, JoinTarget};
-pub(super) use address::{canonical, for_others, node_of, peer_id, without_peer};
+pub use address::{AddressError, JoinTarget, over_tcp};
+pub(super) use address::{
+    canonical, first_of_each, for_others, node_of, peer_id, transport_of, without_peer,
+};
 pub(super) use host_directory::HostFiles;
 pub(super) use remembered::PeersFile;
 pub(super) use watch::{Hint, remember, watch_host};

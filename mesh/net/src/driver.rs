@@ -8,6 +8,7 @@ mod dialling;
 mod duplicates;
 mod events;
 mod eviction;
+mod listening;
 mod outputs;
 mod renewal;
 mod start;
@@ -41,13 +42,14 @@ use super::calls::{LinkConfig, PeerLink};
 use super::cell_directory::CellDirectory;
 use super::config::MeshConfig;
 use super::control::{Inbound, PeerMessage};
-use super::discovery::{Hint, canonical};
+use super::discovery::Hint;
 use super::gossip::{GossipCommand, GossipUpdate, PublishedStatement, StatementPublisher};
 use super::line::Lines;
 use super::member_registry::MemberRegistry;
 use super::metrics::Metrics;
 use super::peers::Peers;
 use super::records::{Put, RecordSnapshot};
+use super::refusals::Refusals;
 use super::statement::{AboutStatement, Topic};
 use super::streams::{Opened, StreamError};
 use super::view::View;
@@ -95,6 +97,7 @@ pub(super) struct Driver {
     inbound: Inbound,
     connections: Connections,
     dialling: Dialling,
+    refusals: Arc<Refusals>,
     streams: JoinSet<StreamEnd>,
     says: mpsc::Sender<GossipCommand>,
     publisher: Arc<StatementPublisher>,
@@ -279,15 +282,6 @@ impl Driver {
         self.machine.handle_gossip(now, (live, dead), statements, &mut self.rng);
     }
 
-    /// The addresses advertised to other nodes.
-    fn reachable_at(&self) -> Vec<Multiaddr> {
-        if self.config.advertise.is_empty() {
-            self.listening.borrow().iter().filter_map(canonical).collect()
-        } else {
-            self.config.advertise.clone()
-        }
-    }
-
     fn publish_about(&mut self) {
         let mut statement = self.about.borrow().clone();
         Versions::announce(&mut statement.about.labels);
@@ -300,8 +294,13 @@ impl Driver {
     }
 
     fn open_artifact(&mut self, node: NodeId, answer: oneshot::Sender<Opened>) {
-        let newest = self.machine.connections_to(node).into_iter().max();
-        match newest.and_then(|id| Some((id, self.connections.get(&id)?.peer))) {
+        let newest = || self.machine.connections_to(node).into_iter().max();
+        match self
+            .machine
+            .connection(node)
+            .or_else(newest)
+            .and_then(|id| Some((id, self.connections.get(&id)?.peer)))
+        {
             Some((connection, peer)) => {
                 self.swarm.behaviour_mut().streams.open_artifact(peer, connection, answer);
             }

@@ -46,7 +46,7 @@ pub use audit::{AuditSink, NoAudit};
 pub use backlog::announce_backlog;
 pub use body::{BodySender, BodyStream};
 pub use config::{HostDirectory, Limits, MeshConfig, Timing, WallClock};
-pub use discovery::{AddressError, JoinTarget};
+pub use discovery::{AddressError, JoinTarget, over_tcp};
 pub use error::{FetchError, MeshError, PutError, SayError, StoreError};
 pub use libp2p::Multiaddr;
 pub use line::{ByteCount, Traffic, TrafficKind};

@@ -16,6 +16,7 @@ use wattle_contracts::record::{Record, StoreSite};
 use wattle_contracts::trust::{
     Authority, AuthoritySigner as _, Invitation, InvitationBody, Invited, Token,
 };
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{AppsReply, Client, MemberStatus, NodeInfo, NodesReply};
 use wattle_node_daemon::process::DEFAULT_PORT;
@@ -225,7 +226,8 @@ async fn note_existing_site(client: &Client, mesh: MeshId, labels: &Labels) {
     }
 }
 
-/// The addresses at which another machine reaches a node; loopback only if there is no other.
+/// The addresses at which another machine reaches a node; loopback only if there is no other. A port that is open for
+/// both transports is written as `HOST:PORT`. Wattle 0.2 reads that as QUIC, and skips TCP addresses.
 pub(super) fn addresses(node: &NodeInfo) -> Vec<String> {
     const MOST: usize = 4;
     let is_local = |address: &&String| {
@@ -233,7 +235,18 @@ pub(super) fn addresses(node: &NodeInfo) -> Vec<String> {
     };
     let (local, far): (Vec<&String>, Vec<&String>) = node.addresses.iter().partition(is_local);
     let all = if far.is_empty() { local } else { far };
-    all.into_iter().take(MOST).cloned().collect()
+    let all: Vec<JoinTarget> = all.into_iter().filter_map(|text| text.parse().ok()).collect();
+    let (tcp, quic): (Vec<_>, Vec<_>) =
+        all.iter().partition(|target| target.transport() == Some(Transport::Tcp));
+    let has = |targets: &[&JoinTarget], socket: &str| {
+        targets.iter().any(|target| target.host_and_port() == socket)
+    };
+    let first = quic.iter().take(MOST).map(|target| match target.host_and_port() {
+        socket if has(&tcp, &socket) => socket,
+        _ => target.to_string(),
+    });
+    let only_tcp = tcp.iter().filter(|target| !has(&quic, &target.host_and_port()));
+    first.chain(only_tcp.take(MOST).map(ToString::to_string)).collect()
 }
 
 /// The QR code of a text, in half blocks.

@@ -1,5 +1,6 @@
 //! `wattle up`.
 
+mod addresses;
 mod background;
 mod before;
 mod detach;
@@ -76,7 +77,7 @@ impl Up {
         }
         files.iter().for_each(|file| settings.add(file));
         if self.flags.contains_key("dev") {
-            settings.drop_from_files(&["listen", "advertise", "join"]);
+            settings.drop_from_files(&["listen", "tcp-port", "advertise", "join"]);
         }
         for (whole, parts) in PARTS {
             if settings.is_off(whole) {

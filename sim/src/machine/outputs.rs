@@ -29,6 +29,9 @@ impl Machine {
             Output::Send { message: Control::Peers(_), .. } if self.known_peers.is_some() => {}
             Output::Send { to, message } => self.tell(to, message, cx),
             Output::Dial(dial) => self.dial(dial, cx),
+            Output::DialOver(transport, dial) => {
+                self.node.handle_dial_over_failed(transport, &dial.target);
+            }
             Output::DialTogether { node, .. } => cx.out.push(Effect::DialTogether { node }),
             Output::Close(connection) => self.close(connection, cx),
             Output::Use { .. } | Output::SummaryRefused { .. } => {}

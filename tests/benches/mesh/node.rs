@@ -60,7 +60,7 @@ impl Site {
         wire: &Wire,
         flags: &[&str],
     ) -> Result<Node> {
-        let outside = wire.outside().to_string();
+        let outside = wire.advertised();
         self.start_at(
             name,
             &wire.inside().to_string(),

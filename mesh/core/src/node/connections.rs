@@ -10,8 +10,9 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::{Dialled, MeshNode, Output};
 use crate::cells::CellPlan;
+use crate::line::Transport;
 use crate::membership::Evidence;
-use crate::redial::{DuplicateConnection, by_preference, superfluous};
+use crate::redial::{DialTarget, DuplicateConnection, by_preference, superfluous};
 use crate::time::Time;
 
 /// Time to wait for the last responses of a peer that has said goodbye.
@@ -23,6 +24,9 @@ const DRAIN_DELAY: Duration = Duration::from_secs(1);
 
 /// Time after which a draining connection is closed even if calls are still in flight.
 const MAX_DRAIN_TIME: Duration = Duration::from_secs(30);
+
+/// The same for a TCP connection that gives way to QUIC. It works, so long calls may finish on it.
+const MAX_TCP_DRAIN_TIME: Duration = Duration::from_secs(3600);
 
 /// Extra wait of the node with the higher id before it drains a connection. If the two nodes
 /// consider different connections superfluous, it has learned the other's choice by then, and
@@ -65,11 +69,14 @@ struct Connection {
     /// Whether it is to a node of this one's cell.
     is_near: bool,
     dialler: NodeId,
+    transport: Transport,
     /// The peer's observed address.
     remote: String,
     since: Time,
     /// When something was last heard on it.
     heard: Time,
+    /// Whether a response is overdue.
+    is_stalled: bool,
     /// Whether it is fully set up and can carry traffic.
     is_usable: bool,
     /// The time at which the peer announced that it will close it.
@@ -124,6 +131,26 @@ impl<C: Copy + Ord> Connections<C> {
         }
     }
 
+    /// Whether this node has dialled one of its connections to a peer.
+    pub(super) fn has_dialled(&self, peer: NodeId) -> bool {
+        self.of(peer).any(|(_, one)| one.dialler != peer)
+    }
+
+    /// Whether all connections to a peer are over QUIC, and have stalled.
+    pub(super) fn are_all_stalled_quic(&self, peer: NodeId) -> bool {
+        let is_stalled = |one: &Connection| one.is_stalled && one.closing.is_none();
+        self.of(peer).all(|(_, one)| one.transport == Transport::Quic && is_stalled(one))
+    }
+
+    /// Whether the line to a peer is metered.
+    pub(super) fn is_metered(&self, _peer: NodeId) -> bool {
+        false
+    }
+
+    fn best_transport(&self, peer: NodeId) -> Option<Transport> {
+        self.of(peer).map(|(_, one)| one.transport).min()
+    }
+
     fn of(&self, peer: NodeId) -> impl Iterator<Item = (C, &Connection)> + '_ {
         let ids = self.by_peer.get(&peer).into_iter().flatten();
         ids.filter_map(|id| Some((*id, self.all.get(id)?)))
@@ -144,8 +171,10 @@ impl<C: Copy + Ord> Connections<C> {
         let candidate = |(id, one): (C, &Connection)| DuplicateConnection {
             id,
             dialler: one.dialler,
+            transport: one.transport,
             since: one.since,
             heard: one.heard,
+            is_stalled: one.is_stalled,
             is_drained: self.draining.contains_key(&id)
                 || (one.is_usable && !host.accepts_calls(id)),
         };
@@ -204,11 +233,14 @@ impl<C: Copy + Ord> Connections<C> {
     /// lost, since the peer would never call on it again. A new one is then dialled.
     fn drained(&self, now: Time, host: &impl Host<C>) -> Vec<C> {
         let is_over = |(id, since): &(&C, &Time)| {
-            let used = self.all.get(id).and_then(|one| self.used.get(&one.peer));
-            if used.is_some_and(|used| used.connection == **id) {
+            let one = self.all.get(id);
+            let used = one.and_then(|one| self.used.get(&one.peer));
+            let is_used = used.is_some_and(|used| used.connection == **id);
+            if is_used {
                 host.stop_calls(**id);
             }
-            now >= since.plus(MAX_DRAIN_TIME)
+            let is_replaced = !is_used && one.is_some_and(|one| one.transport == Transport::Tcp);
+            now >= since.plus(if is_replaced { MAX_TCP_DRAIN_TIME } else { MAX_DRAIN_TIME })
                 || (now >= since.plus(DRAIN_DELAY) && host.close_if_idle(**id))
         };
         self.draining.iter().filter(is_over).map(|(id, _)| *id).collect()
@@ -226,19 +258,26 @@ impl<C: Copy + Ord> MeshNode<C> {
     ) {
         self.cells.announced(peer, cell);
         let is_first = self.connections.of(peer).next().is_none();
+        let transport = Transport::of_address(&remote);
         let one = Connection {
             peer,
             is_near: self.cells.is_near(peer),
             dialler: if dialled.is_some() { self.config.id } else { peer },
+            transport,
             remote,
             since: now,
             heard: now,
+            is_stalled: false,
             is_usable: false,
             closing: None,
         };
         self.connections.all.insert(connection, one);
         self.connections.by_peer.entry(peer).or_default().insert(connection);
         self.dialling.connected(now, peer, dialled);
+        if let Some(Dialled { target, .. }) = dialled {
+            self.fallback.end(transport, target.cloned().unwrap_or(DialTarget::Node(peer)));
+        }
+        self.fallback.connected_over(now, peer, self.connections.best_transport(peer));
         if is_first {
             self.evidence(now, Evidence::Linked(peer));
         }
@@ -291,6 +330,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let is_closing = |one: &Connection| one.closing.is_some();
         self.connections.has_closing = self.connections.all.values().any(is_closing);
         self.choose_connection(now, one.peer, host);
+        self.fallback.connected_over(now, one.peer, self.connections.best_transport(one.peer));
         if self.connections.of(one.peer).next().is_none() {
             self.dialling.disconnected(now, one.peer, rng);
             self.evidence(now, Evidence::Unlinked(one.peer));
@@ -301,10 +341,20 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Handles the response to a ping.
     pub fn handle_pong(&mut self, now: Time, connection: C, round_trip: Duration) {
         let Some(one) = self.connections.all.get_mut(&connection) else { return };
-        one.heard = now;
+        (one.heard, one.is_stalled) = (now, false);
         let peer = one.peer;
         self.evidence(now, Evidence::RoundTrip(peer, round_trip));
         self.heard_from(now, peer);
+    }
+
+    /// Handles an overdue response on the connection that is used for a peer.
+    pub(super) fn handle_stalled(&mut self, now: Time, peer: NodeId) {
+        let Some(id) = self.connection(peer) else { return };
+        if let Some(one) = self.connections.all.get_mut(&id)
+            && !std::mem::replace(&mut one.is_stalled, true)
+        {
+            self.fall_back(now, peer);
+        }
     }
 
     /// Whether there is a usable connection to a peer.
@@ -358,13 +408,13 @@ impl<C: Copy + Ord> MeshNode<C> {
         all.filter(|(peer, is_near)| *is_near || self.cells.exchanges_records_with(*peer))
     }
 
-    /// The observed addresses of a peer, newest connection first.
+    /// The observed QUIC addresses of a peer, newest connection first.
     pub(super) fn seen_at(&self, peer: NodeId) -> Vec<String> {
         let mut seen: Vec<&Connection> = self
             .connections
             .of(peer)
             .map(|(_, one)| one)
-            .filter(|one| one.closing.is_none())
+            .filter(|one| one.closing.is_none() && one.transport == Transport::Quic)
             .collect();
         seen.sort_by_key(|one| Reverse(one.since));
         let mut addresses: Vec<String> = Vec::new();

@@ -68,6 +68,10 @@ impl Dialling {
         self.due.min(self.peer_exchange.wake_at())
     }
 
+    pub(super) fn has_stopped(&self) -> bool {
+        self.has_stopped
+    }
+
     pub(super) fn connected(&mut self, now: Time, peer: NodeId, dialled: Option<Dialled<'_>>) {
         if let Some(Dialled { target: Some(DialTarget::Address(text)), .. }) = dialled {
             self.redial.answered(now, text, peer);
@@ -191,8 +195,12 @@ impl<C: Copy + Ord> MeshNode<C> {
         if dialling.has_stopped || now < dialling.due || self.cells.delays_dialling() {
             return;
         }
-        self.out.extend(dialling.redial.due(now, rng).into_iter().map(Output::Dial));
+        let dials = dialling.redial.due(now, rng);
         dialling.due = dialling.redial.wake_at();
+        for dial in dials {
+            self.give_head_start(now, &dial);
+            self.out.push_back(Output::Dial(dial));
+        }
     }
 
     /// The known addresses of other nodes.

@@ -5,11 +5,16 @@ use std::time::Duration;
 
 use wattle_contracts::id::NodeId;
 
+use crate::line::Transport;
 use crate::time::Time;
 
 /// Delay between choosing the connection that stays and closing the others. The peer makes the same
 /// choice a moment later.
 const CLOSE_DELAY: Duration = Duration::from_secs(1);
+
+/// Until the choice is settled, a connection counts as responding if it was heard at most this long
+/// before the newest came up. TCP is dialled only after a longer silence.
+const RECENTLY: Duration = Duration::from_secs(1);
 
 /// One of several connections between the same two nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,10 +23,14 @@ pub struct DuplicateConnection<C> {
     pub id: C,
     /// The node that dialled it.
     pub dialler: NodeId,
+    /// Its transport.
+    pub transport: Transport,
     /// When it came up, by this node's clock.
     pub since: Time,
     /// When anything was last heard on it.
     pub heard: Time,
+    /// Whether a response on it is overdue.
+    pub is_stalled: bool,
     /// Whether one of the two nodes has asked the other to make no more calls on it. That can't be
     /// undone.
     pub is_drained: bool,
@@ -31,7 +40,7 @@ pub struct DuplicateConnection<C> {
 /// newest came up, to see which ones respond.
 ///
 /// Both sides make the same choice without communicating. They prefer a connection that responds,
-/// then one that is not drained, then one that the lower node id dialled, then the newest. A node
+/// then one that is not drained, then QUIC, then one that the lower node id dialled, then the newest. A node
 /// that was killed and restarted dials again while its old connection still looks alive, so a
 /// connection only counts as responding if something arrived on it since the newest came up.
 pub fn which_stays<C: Copy + Ord>(
@@ -42,8 +51,8 @@ pub fn which_stays<C: Copy + Ord>(
     let newest = connections.iter().map(|one| one.since).max()?;
     let since = newest.plus(grace);
     let rank = |one: &&DuplicateConnection<C>| {
-        let answers = one.heard >= newest;
-        (Reverse(answers), one.is_drained, one.dialler, Reverse(one.since), one.id)
+        let answers = one.heard >= newest && !one.is_stalled;
+        (Reverse(answers), one.is_drained, one.transport, one.dialler, Reverse(one.since), one.id)
     };
     let stays = connections.iter().min_by_key(rank)?;
     (now >= since).then_some((stays.id, since))
@@ -51,7 +60,7 @@ pub fn which_stays<C: Copy + Ord>(
 
 /// The connections in order of preference for new traffic. First is the one that stays. Until that
 /// is settled, or if it is unusable, the newest is preferred, because it has just proven that it
-/// works.
+/// works, but TCP only if no QUIC connection responds.
 pub fn by_preference<C: Copy + Ord>(
     connections: &[DuplicateConnection<C>],
     now: Time,
@@ -59,7 +68,12 @@ pub fn by_preference<C: Copy + Ord>(
 ) -> Vec<C> {
     let stays = which_stays(connections, now, grace).map(|(stays, _)| stays);
     let mut all: Vec<&DuplicateConnection<C>> = connections.iter().collect();
-    all.sort_by_key(|one| (Some(one.id) != stays, Reverse(one.since), Reverse(one.id)));
+    let newest = all.iter().map(|one| one.since).max().unwrap_or(now);
+    let responding = all.iter().filter(|one| !one.is_stalled && one.heard.plus(RECENTLY) >= newest);
+    let best = responding.map(|one| one.transport).min();
+    all.sort_by_key(|one| {
+        (Some(one.id) != stays, Some(one.transport) != best, Reverse(one.since), Reverse(one.id))
+    });
     all.into_iter().map(|one| one.id).collect()
 }
 
@@ -96,8 +110,10 @@ mod tests {
         DuplicateConnection {
             id,
             dialler: NodeId::from_bytes([dialler; 32]),
+            transport: Transport::Quic,
             since,
             heard,
+            is_stalled: false,
             is_drained: false,
         }
     }
@@ -130,6 +146,17 @@ mod tests {
         assert_eq!(by_preference(&all, at(8), GRACE), [1, 2, 3]);
         let close = |second| superfluous(&all, at(second), GRACE);
         assert_eq!((close(8), close(9)), (vec![], vec![2, 3]));
+    }
+
+    #[test]
+    fn tcp_is_used_and_kept_only_while_quic_does_not_respond() {
+        let tcp = DuplicateConnection { transport: Transport::Tcp, ..connection(2, 4, 3, true) };
+        let quic = connection(1, 9, 1, true);
+        let stalled = DuplicateConnection { is_stalled: true, ..quic };
+        for (quic, best) in [(quic, 1), (stalled, 2), (connection(1, 9, 1, false), 2)] {
+            assert_eq!(by_preference(&[quic, tcp], at(3), GRACE)[0], best);
+            assert_eq!(stays(&[quic, tcp]), Some(best));
+        }
     }
 
     proptest! {

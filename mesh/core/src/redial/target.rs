@@ -7,6 +7,7 @@ use rand::Rng;
 use wattle_contracts::id::NodeId;
 
 use super::{Config, MAX_ADDRESS, MAX_ADDRESSES, jittered};
+use crate::line::Transport;
 use crate::time::Time;
 
 /// A target to dial.
@@ -114,9 +115,12 @@ impl Entry {
             return false;
         }
         self.addresses.insert(address.clone(), Address { source, heard: now, worked: None });
-        while self.addresses.len() > MAX_ADDRESSES {
-            let Some(worst) = self.addresses().pop() else { break };
-            self.addresses.remove(&worst);
+        if self.addresses.len() > MAX_ADDRESSES {
+            let mut alike = self.addresses();
+            alike.retain(|other| Transport::of_address(other) == Transport::of_address(&address));
+            for worst in alike.iter().skip(MAX_ADDRESSES) {
+                self.addresses.remove(worst);
+            }
         }
         let kept = self.addresses.contains_key(&address);
         if kept {
@@ -125,13 +129,14 @@ impl Entry {
         kept
     }
 
-    /// The addresses, the most promising first: by the last successful connection, then by the
-    /// trustworthiness of the source, then the most recently named.
+    /// The addresses, the most promising first: by the last successful connection, then by
+    /// transport, then by the trustworthiness of the source, then the most recently named.
     pub(super) fn addresses(&self) -> Vec<String> {
         use std::cmp::Reverse;
         let mut sorted: Vec<_> = self.addresses.iter().collect();
         sorted.sort_by_key(|(text, address)| {
-            (Reverse(address.worked), address.source, Reverse(address.heard), *text)
+            let transport = Transport::of_address(text);
+            (Reverse(address.worked), transport, address.source, Reverse(address.heard), *text)
         });
         sorted.into_iter().map(|(text, _)| text.clone()).collect()
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use wattle_contracts::id::NodeId;
+use wattle_mesh_core::line::Transport;
 
 use super::lookup::look_up;
 use crate::quic::multiaddr;
@@ -19,12 +20,14 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of addresses tried per host name.
 const MAX_RESOLVED: usize = 16;
 
-/// A bootstrap node: `HOST:PORT`, or a multiaddress such as `/ip4/192.0.2.1/udp/4433/quic-v1`,
-/// which may start with `/dns/…` and end with `/p2p/…`.
+/// A bootstrap node: `HOST:PORT` for both transports, or a multiaddress such as `/ip4/192.0.2.1/udp/4433/quic-v1` or
+/// `/ip4/192.0.2.1/tcp/443`, which may start with `/dns/…` and end with `/p2p/…`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinTarget {
     host: Host,
     port: u16,
+    /// `None` stands for both.
+    transport: Option<Transport>,
     node: Option<NodeId>,
     text: String,
 }
@@ -40,7 +43,7 @@ enum Host {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{text}` is not a valid join address ({why}); expected HOST:PORT or a multiaddress such as \
-     /ip4/192.0.2.1/udp/4433/quic-v1"
+     /ip4/192.0.2.1/udp/4747/quic-v1 or /dns/example.com/tcp/443"
 )]
 pub struct AddressError {
     text: String,
@@ -53,12 +56,20 @@ impl JoinTarget {
         self.node
     }
 
-    /// Whether this target is `address`. Always false for a host name, which is not resolved here.
+    /// Whether this target is `address`. A host name is not resolved here.
     pub fn is_at(&self, address: &Multiaddr) -> bool {
-        match self.host {
-            Host::Ip(ip) => quic(SocketAddr::new(ip, self.port)) == without_peer(address),
-            Host::Name(_) => false,
-        }
+        let address = Some(without_peer(address));
+        self.unresolved(Transport::Quic) == address || self.unresolved(Transport::Tcp) == address
+    }
+
+    /// Whether the host is a name.
+    pub(crate) fn is_name(&self) -> bool {
+        matches!(self.host, Host::Name(_))
+    }
+
+    /// The only transport of the target; `None` if it has both.
+    pub fn transport(&self) -> Option<Transport> {
+        self.transport
     }
 
     /// The target as `HOST:PORT`, for display.
@@ -69,11 +80,27 @@ impl JoinTarget {
         }
     }
 
-    /// Resolves the target to its current addresses.
-    pub(crate) async fn resolve(&self) -> io::Result<Vec<Multiaddr>> {
-        let found = match &self.host {
-            Host::Ip(ip) => vec![SocketAddr::new(*ip, self.port)],
-            Host::Name(name) => {
+    /// The address over `transport`, if there is one that needs no lookup. TCP takes host names, since often only a
+    /// proxy can resolve them.
+    fn unresolved(&self, transport: Transport) -> Option<Multiaddr> {
+        let host = match &self.host {
+            _ if self.transport.is_some_and(|own| own != transport) => return None,
+            Host::Ip(ip) if transport == Transport::Quic => {
+                return Some(quic(SocketAddr::new(*ip, self.port)));
+            }
+            Host::Name(_) if transport == Transport::Quic => return None,
+            Host::Ip(ip) => Protocol::from(ip.to_canonical()),
+            Host::Name(name) => Protocol::Dns(name.into()),
+        };
+        Some(Multiaddr::from(host).with(Protocol::Tcp(self.port)))
+    }
+
+    /// Resolves the target to its current addresses over `transport`.
+    pub(crate) async fn resolve(&self, transport: Transport) -> io::Result<Vec<Multiaddr>> {
+        let found: Vec<SocketAddr> = match &self.host {
+            Host::Name(name)
+                if transport == Transport::Quic && self.transport != Some(Transport::Tcp) =>
+            {
                 let lookup = look_up(name.clone(), self.port);
                 let found =
                     tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await.map_err(|_| {
@@ -84,6 +111,7 @@ impl JoinTarget {
                     })??;
                 found.into_iter().take(MAX_RESOLVED).collect()
             }
+            _ => return Ok(self.unresolved(transport).into_iter().collect()),
         };
         Ok(found.into_iter().map(quic).collect())
     }
@@ -97,15 +125,16 @@ impl FromStr for JoinTarget {
             text: text.chars().take(120).collect(),
             why: why.to_owned(),
         };
-        let (host, port, node) = if text.starts_with('/') {
+        let (host, port, transport, node) = if text.starts_with('/') {
             from_multiaddr(text).map_err(|why| error(&why))?
         } else {
-            from_host_port(text).map_err(error)?
+            let (host, port) = from_host_port(text).map_err(error)?;
+            (host, port, None, None)
         };
         if port == 0 {
             return Err(error("its port is 0"));
         }
-        Ok(Self { host, port, node, text: text.to_owned() })
+        Ok(Self { host, port, transport, node, text: text.to_owned() })
     }
 }
 
@@ -115,22 +144,25 @@ impl fmt::Display for JoinTarget {
     }
 }
 
-fn from_host_port(text: &str) -> Result<(Host, u16, Option<NodeId>), &'static str> {
+fn from_host_port(text: &str) -> Result<(Host, u16), &'static str> {
     if let Ok(socket) = text.parse::<SocketAddr>() {
-        return Ok((Host::Ip(socket.ip()), socket.port(), None));
+        return Ok((Host::Ip(socket.ip()), socket.port()));
     }
     let (name, port) = text.rsplit_once(':').ok_or("there is no `:` before a port")?;
     let port = port.parse().map_err(|_| "its port is not a number up to 65535")?;
-    let named = !name.is_empty()
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_'));
-    if named {
-        Ok((Host::Name(name.to_owned()), port, None))
+    if is_host_name(name) {
+        Ok((Host::Name(name.to_owned()), port))
     } else {
         Err("its host is neither a name nor an IP address (put IPv6 in brackets)")
     }
 }
 
-fn from_multiaddr(text: &str) -> Result<(Host, u16, Option<NodeId>), String> {
+fn is_host_name(name: &str) -> bool {
+    !name.is_empty()
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_'))
+}
+
+fn from_multiaddr(text: &str) -> Result<(Host, u16, Option<Transport>, Option<NodeId>), String> {
     let address: Multiaddr = text.parse().map_err(|error| format!("{error}"))?;
     let mut parts = address.iter();
     let host = match parts.next() {
@@ -141,12 +173,17 @@ fn from_multiaddr(text: &str) -> Result<(Host, u16, Option<NodeId>), String> {
         }
         _ => return Err("it does not start with /ip4, /ip6 or /dns".into()),
     };
-    let Some(Protocol::Udp(port)) = parts.next() else {
-        return Err("no /udp/PORT follows the host".into());
+    let (port, transport) = match parts.next() {
+        Some(Protocol::Udp(port)) if parts.next() == Some(Protocol::QuicV1) => {
+            (port, Transport::Quic)
+        }
+        Some(Protocol::Udp(_)) => return Err("no /quic-v1 follows the port".into()),
+        Some(Protocol::Tcp(_)) if matches!(&host, Host::Name(name) if !is_host_name(name)) => {
+            return Err("its host is not a valid name".into());
+        }
+        Some(Protocol::Tcp(port)) => (port, Transport::Tcp),
+        _ => return Err("neither /udp/PORT nor /tcp/PORT follows the host".into()),
     };
-    if parts.next() != Some(Protocol::QuicV1) {
-        return Err("no /quic-v1 follows the port".into());
-    }
     let node = match parts.next() {
         None => None,
         Some(Protocol::P2p(peer)) => {
@@ -155,7 +192,7 @@ fn from_multiaddr(text: &str) -> Result<(Host, u16, Option<NodeId>), String> {
         Some(other) => return Err(format!("unexpected `{other}`")),
     };
     match parts.next() {
-        None => Ok((host, port, node)),
+        None => Ok((host, port, Some(transport), node)),
         Some(other) => Err(format!("unexpected `{other}`")),
     }
 }
@@ -180,7 +217,27 @@ pub(crate) fn without_peer(address: &Multiaddr) -> Multiaddr {
     address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
 }
 
-/// Whether this is a QUIC address with an IP address and a port that can be dialled.
+/// The transport of an address.
+pub(crate) fn transport_of(address: &Multiaddr) -> Transport {
+    if matches!(address.iter().nth(1), Some(Protocol::Tcp(_))) {
+        Transport::Tcp
+    } else {
+        Transport::Quic
+    }
+}
+
+/// The address of a TCP port on the host of `address`.
+pub fn over_tcp(address: &Multiaddr, port: u16) -> Option<Multiaddr> {
+    Some(Multiaddr::from(address.iter().next()?).with(Protocol::Tcp(port)))
+}
+
+/// The first `most` addresses of each transport, QUIC first, so that neither crowds out the other.
+pub(crate) fn first_of_each(addresses: &[Multiaddr], most: usize) -> Vec<Multiaddr> {
+    let of = |transport| addresses.iter().filter(move |one| transport_of(one) == transport);
+    of(Transport::Quic).take(most).chain(of(Transport::Tcp).take(most)).cloned().collect()
+}
+
+/// Whether this has a host and a port that can be dialled. Only TCP takes a host name.
 pub(crate) fn is_dialable(address: &Multiaddr) -> bool {
     let mut parts = address.iter();
     let host = match parts.next() {
@@ -189,10 +246,13 @@ pub(crate) fn is_dialable(address: &Multiaddr) -> bool {
         Some(Protocol::Ip6(ip)) => {
             !ip.is_unspecified() && !ip.is_multicast() && !ip.is_unicast_link_local()
         }
+        Some(Protocol::Dns(name)) => is_host_name(&name) && transport_of(address) == Transport::Tcp,
         _ => false,
     };
-    let port = matches!(parts.next(), Some(Protocol::Udp(port)) if port != 0);
-    host && port && parts.next() == Some(Protocol::QuicV1)
+    host && matches!(
+        (parts.next(), parts.next()),
+        (Some(Protocol::Udp(1..)), Some(Protocol::QuicV1)) | (Some(Protocol::Tcp(1..)), None)
+    )
 }
 
 /// The address in the form used in hints, if it can be dialled.
@@ -230,13 +290,14 @@ mod tests {
             "node-1.example.com:4433".to_owned(),
             "/ip4/192.0.2.1/udp/4433/quic-v1".to_owned(),
             "/dns/node.example/udp/4433/quic-v1".to_owned(),
+            "/dns/node.example/tcp/443".to_owned(),
             format!("/ip6/::1/udp/4433/quic-v1/p2p/{id}"),
         ] {
             let target: JoinTarget = good.parse().unwrap();
             assert_eq!(target.to_string(), good);
             assert_eq!(target.node(), good.contains("/p2p/").then_some(id));
         }
-        for bad in ["", "host", ":1", "host:0", "host:70000", "::1:4433", "/ip4/1.2.3.4/tcp/1"] {
+        for bad in ["", "host", ":1", "host:0", "host:70000", "::1:4433", "/dns/a b/tcp/1"] {
             let error = bad.parse::<JoinTarget>().unwrap_err().to_string();
             assert!(error.contains("HOST:PORT"), "{bad}: {error}");
         }
@@ -245,9 +306,11 @@ mod tests {
     #[tokio::test]
     async fn a_name_is_resolved_when_it_is_used() {
         let target: JoinTarget = "localhost:4433".parse().unwrap();
-        let found = target.resolve().await.unwrap();
+        let found = target.resolve(Transport::Quic).await.unwrap();
         assert!(found.iter().all(is_dialable), "{found:?}");
         assert!(!found.is_empty());
+        let unresolved: Multiaddr = "/dns/localhost/tcp/4433".parse().unwrap();
+        assert_eq!(target.resolve(Transport::Tcp).await.unwrap(), [unresolved]);
     }
 
     #[test]
@@ -260,13 +323,14 @@ mod tests {
     }
 
     #[test]
-    fn only_quic_over_ip_with_a_port_is_dialled() {
+    fn only_an_address_with_a_host_and_a_port_is_dialled() {
         let dialable = |text: &str| is_dialable(&text.parse().unwrap());
         assert!(dialable("/ip4/10.0.0.1/udp/1/quic-v1"));
         assert!(!dialable("/ip4/0.0.0.0/udp/1/quic-v1"));
         assert!(!dialable("/ip4/10.0.0.1/udp/0/quic-v1"));
         assert!(!dialable("/ip6/fe80::1/udp/1/quic-v1"));
-        assert!(!dialable("/ip4/10.0.0.1/tcp/1"));
+        assert!(dialable("/ip4/10.0.0.1/tcp/1") && dialable("/dns/example.com/tcp/443"));
+        assert!(!dialable("/ip4/10.0.0.1/tcp/0") && !dialable("/ip4/10.0.0.1/tcp/1/ws"));
         assert!(!dialable("/dns/example.com/udp/1/quic-v1"));
     }
 }

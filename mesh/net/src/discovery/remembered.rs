@@ -8,13 +8,13 @@ use libp2p::Multiaddr;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
 
-use super::canonical;
+use super::{canonical, first_of_each};
 use crate::replace_file::replace_file;
 
 /// Maximum size of the file, in bytes.
 const MAX_FILE: u64 = 4 * 1024 * 1024;
 
-/// Maximum number of addresses saved per peer.
+/// Maximum number of addresses saved per peer and transport.
 const MAX_ADDRESSES: usize = 8;
 
 /// A peer and its last known addresses.
@@ -57,8 +57,8 @@ impl PeersFile {
         let peers = content.peers.into_iter().take(self.limit);
         peers
             .map(|peer| {
-                let addresses = peer.addresses.iter().filter_map(canonical);
-                (peer.node, addresses.take(MAX_ADDRESSES).collect())
+                let addresses = peer.addresses.iter().filter_map(canonical).collect::<Vec<_>>();
+                (peer.node, first_of_each(&addresses, MAX_ADDRESSES))
             })
             .collect()
     }
@@ -68,9 +68,9 @@ impl PeersFile {
         &mut self,
         peers: impl IntoIterator<Item = (NodeId, Vec<Multiaddr>)>,
     ) -> io::Result<()> {
-        let peers = peers.into_iter().take(self.limit).map(|(node, mut addresses)| {
-            addresses.truncate(MAX_ADDRESSES);
-            Entry { node, addresses }
+        let peers = peers.into_iter().take(self.limit).map(|(node, addresses)| Entry {
+            node,
+            addresses: first_of_each(&addresses, MAX_ADDRESSES),
         });
         let text = serde_json::to_vec_pretty(&Content { peers: peers.collect() })?;
         if text == self.written {

@@ -7,18 +7,33 @@ use libp2p::swarm::{ConnectionId, DialError};
 use libp2p::{Multiaddr, PeerId};
 use tokio::task::JoinSet;
 use wattle_contracts::id::NodeId;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::redial::DialTarget;
 
 use super::Driver;
-use crate::discovery::{JoinTarget, canonical, node_of, peer_id};
+use crate::discovery::{JoinTarget, canonical, node_of, peer_id, transport_of};
 
 /// Maximum number of addresses dialled per host name.
 const MAX_RESOLVED: usize = 4;
 
+/// An attempt that the state machine has asked for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Attempt {
+    pub(super) target: DialTarget,
+    /// The transport of a fallback or of a return from it. `None` for the redial loop, which dials QUIC.
+    pub(super) over: Option<Transport>,
+}
+
+impl Attempt {
+    fn transport(&self) -> Transport {
+        self.over.unwrap_or(Transport::Quic)
+    }
+}
+
 /// The resolved addresses of a target.
 #[derive(Debug)]
 pub(super) struct Resolved {
-    target: DialTarget,
+    attempt: Attempt,
     addresses: Vec<Multiaddr>,
     /// The expected node, if the target names one.
     node: Option<NodeId>,
@@ -27,18 +42,13 @@ pub(super) struct Resolved {
 /// The pending dials.
 #[derive(Debug, Default)]
 pub(super) struct Dialling {
-    attempts: BTreeMap<ConnectionId, DialTarget>,
+    attempts: BTreeMap<ConnectionId, Attempt>,
     resolving: JoinSet<Resolved>,
     /// Join addresses that have already been logged as unresponsive.
-    silent: BTreeSet<String>,
+    silent: BTreeSet<(String, Transport)>,
 }
 
 impl Dialling {
-    /// Starts resolving a target's addresses, in order to dial it.
-    pub(super) fn resolve(&mut self, target: DialTarget, addresses: Vec<String>) {
-        self.resolving.spawn(resolve(target, addresses));
-    }
-
     /// The next target whose addresses are known.
     pub(super) async fn resolved(&mut self) -> Option<Resolved> {
         loop {
@@ -52,35 +62,22 @@ impl Dialling {
 
     /// Ends the attempt that produced this connection and returns its target, if this node dialled.
     pub(super) fn connected(&mut self, connection: ConnectionId) -> Option<DialTarget> {
-        let target = self.attempts.remove(&connection)?;
+        let target = self.attempts.remove(&connection)?.target;
         if let DialTarget::Address(text) = &target {
-            self.silent.remove(text);
+            self.silent.retain(|(address, _)| address != text);
         }
         Some(target)
     }
 
-    /// Records a failed attempt. Returns its target, unless another attempt on it is pending.
-    fn failed(&mut self, connection: ConnectionId, error: &DialError) -> Option<DialTarget> {
-        let target = self.attempts.remove(&connection)?;
-        if self.attempts.values().any(|other| *other == target) {
-            return None;
-        }
-        if let DialTarget::Address(address) = &target
-            && self.silent.insert(address.clone())
-        {
-            tracing::warn!(
-                address,
-                "no node of this mesh responded at a --join address; check that one is running \
-                 there (wattle nodes) and that the firewall allows UDP to its port. Retrying \
-                 ({error})"
-            );
-        }
-        Some(target)
+    /// Records a failed dial. Returns its attempt, unless another dial of it is pending.
+    fn failed(&mut self, connection: ConnectionId) -> Option<Attempt> {
+        let attempt = self.attempts.remove(&connection)?;
+        (!self.attempts.values().any(|other| *other == attempt)).then_some(attempt)
     }
 
     /// Ends an attempt on a join address, and returns that address.
     pub(super) fn take_address(&mut self, connection: ConnectionId) -> Option<String> {
-        match self.attempts.get(&connection)? {
+        match &self.attempts.get(&connection)?.target {
             DialTarget::Address(address) => {
                 let address = address.clone();
                 self.attempts.remove(&connection);
@@ -92,12 +89,40 @@ impl Dialling {
 }
 
 impl Driver {
+    /// Starts resolving a target's addresses, in order to dial it.
+    pub(super) fn begin_attempt(&mut self, attempt: Attempt, mut addresses: Vec<String>) {
+        // Addresses reported by other nodes are untrusted.
+        addresses.retain(|text| {
+            !parse(std::slice::from_ref(text)).is_empty()
+                || self.config.join.iter().any(|join| join.to_string() == *text)
+        });
+        if attempt.transport() == Transport::Tcp
+            && (!self.config.tcp || self.is_refused_over_quic(&attempt.target))
+        {
+            return self.give_up(&attempt);
+        }
+        self.dialling.resolving.spawn(resolve(attempt, addresses));
+    }
+
+    /// Whether a target has responded with a refusal, which it would repeat over TCP.
+    fn is_refused_over_quic(&self, target: &DialTarget) -> bool {
+        self.refusals.all().iter().any(|refusal| {
+            let at = refusal.address.as_ref().filter(|at| transport_of(at) == Transport::Quic);
+            at.is_some_and(|at| match target {
+                DialTarget::Node(node) => refusal.peer == *node,
+                DialTarget::Address(text) => {
+                    text.parse::<JoinTarget>().is_ok_and(|join| join.is_at(at))
+                }
+            })
+        })
+    }
+
     /// Dials a resolved target.
     pub(super) fn dial(&mut self, resolved: Resolved) {
         if self.leaving {
             return;
         }
-        let Resolved { target, mut addresses, node } = resolved;
+        let Resolved { attempt, mut addresses, node } = resolved;
         if node.is_some() {
             // Behind two NATs, both nodes may have the same private address. Dialling it would
             // reach this node.
@@ -106,7 +131,7 @@ impl Driver {
         }
         let dials = match node.map(peer_id) {
             _ if addresses.is_empty() => Vec::new(),
-            Some(Some(peer)) => vec![to_node(peer, addresses)],
+            Some(Some(peer)) => vec![to_node(peer, addresses, attempt.over.is_some())],
             Some(None) => Vec::new(),
             None => {
                 let addresses = addresses.into_iter().take(MAX_RESOLVED);
@@ -120,13 +145,13 @@ impl Driver {
                 Ok(()) => {
                     under_way = true;
                     self.metrics.dials.one();
-                    self.dialling.attempts.insert(connection, target.clone());
+                    self.dialling.attempts.insert(connection, attempt.clone());
                 }
-                Err(error) => tracing::debug!(?target, %error, "failed to start a dial"),
+                Err(error) => tracing::debug!(?attempt, %error, "failed to start a dial"),
             }
         }
         if !under_way {
-            self.give_up(&target);
+            self.give_up(&attempt);
         }
     }
 
@@ -137,12 +162,26 @@ impl Driver {
         }
         self.metrics.dials_failed.one();
         tracing::debug!(%error, "a dial failed");
-        if let Some(target) = self.dialling.failed(connection, error) {
-            self.give_up(&target);
+        let Some(attempt) = self.dialling.failed(connection) else { return };
+        if let DialTarget::Address(address) = &attempt.target
+            && self.machine.addresses().is_missing(&attempt.target)
+            && self.dialling.silent.insert((address.clone(), attempt.transport()))
+        {
+            let protocol = if attempt.transport() == Transport::Tcp { "TCP" } else { "UDP" };
+            tracing::warn!(
+                address,
+                "no node of this mesh responded at a --join address; check that one is running \
+                 there (wattle nodes) and that the firewall allows {protocol} to its port. \
+                 Retrying ({error})"
+            );
         }
+        self.give_up(&attempt);
     }
 
-    fn give_up(&mut self, target: &DialTarget) {
+    fn give_up(&mut self, Attempt { target, over }: &Attempt) {
+        if let Some(transport) = over {
+            return self.machine.handle_dial_over_failed(*transport, target);
+        }
         let now = self.now();
         self.machine.handle_dial_failed(now, target, &mut self.rng);
         if let DialTarget::Node(node) = target {
@@ -152,48 +191,43 @@ impl Driver {
 
     /// Dials a node that dials this one at the same moment (hole punching).
     pub(super) fn dial_together(&mut self, node: NodeId, addresses: &[String]) {
-        let addresses = parse(addresses);
+        let mut addresses = parse(addresses);
+        addresses.retain(|address| transport_of(address) == Transport::Quic);
         let Some(peer) = peer_id(node).filter(|_| !addresses.is_empty()) else { return };
         tracing::debug!(%node, ?addresses, "dialling for hole punching");
-        match self.swarm.dial(to_node(peer, addresses)) {
+        match self.swarm.dial(to_node(peer, addresses, false)) {
             Ok(()) => self.metrics.dials_together.one(),
             Err(error) => tracing::debug!(%node, %error, "failed to start a dial"),
         }
     }
 }
 
-fn to_node(peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
-    DialOpts::peer_id(peer)
-        // The peer may have connected while its address was being resolved.
-        .condition(PeerCondition::Disconnected)
-        .addresses(addresses)
-        .build()
+fn to_node(peer: PeerId, addresses: Vec<Multiaddr>, even_if_connected: bool) -> DialOpts {
+    // The peer may have connected while its address was being resolved.
+    let condition =
+        if even_if_connected { PeerCondition::Always } else { PeerCondition::Disconnected };
+    DialOpts::peer_id(peer).condition(condition).addresses(addresses).build()
 }
 
-async fn resolve(target: DialTarget, mut texts: Vec<String>) -> Resolved {
-    let mut node = match &target {
-        DialTarget::Node(node) => {
-            // Addresses reported by other nodes are untrusted.
-            texts.retain(|text| !parse(std::slice::from_ref(text)).is_empty());
-            Some(*node)
-        }
+async fn resolve(attempt: Attempt, texts: Vec<String>) -> Resolved {
+    let mut node = match &attempt.target {
+        DialTarget::Node(node) => Some(*node),
         DialTarget::Address(_) => None,
     };
+    let transport = attempt.transport();
     let mut addresses = Vec::new();
-    for text in texts {
-        let found = match text.parse::<JoinTarget>() {
-            Ok(join) => {
-                node = node.or(join.node());
-                join.resolve().await.map_err(|error| error.to_string())
-            }
-            Err(error) => Err(error.to_string()),
-        };
-        match found {
+    for join in texts.iter().filter_map(|text| text.parse::<JoinTarget>().ok()) {
+        // The redial loop has an attempt of its own for each join address. A slow name server must not delay this one.
+        if node.is_some() && attempt.over.is_none() && join.is_name() && texts.len() > 1 {
+            continue;
+        }
+        node = node.or(join.node());
+        match join.resolve(transport).await {
             Ok(found) => addresses.extend(found),
-            Err(why) => tracing::info!(address = %text, %why, "failed to resolve an address"),
+            Err(why) => tracing::info!(address = %join, %why, "failed to resolve an address"),
         }
     }
-    Resolved { target, addresses, node }
+    Resolved { attempt, addresses, node }
 }
 
 /// Parses addresses, and keeps those that can be dialled.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use libp2p::swarm::{ConnectionId, DialError, ListenError};
 use wattle_contracts::id::NodeId;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::membership::duplicates::REMEDY;
 use wattle_mesh_core::membership::own_key::{OwnKey, OwnKeyHolder};
 use wattle_mesh_core::redial::DialTarget;
@@ -69,9 +70,10 @@ impl Driver {
             let (OwnKeyHolder::Itself(address) | OwnKeyHolder::Another(address)) = &answered;
             let target = DialTarget::Address(address.clone());
             // A name may resolve to several machines, and another of them has also responded.
-            if !self.machine.addresses().is_dialling(&target) {
+            if !self.machine.is_dialling(&target) {
                 continue;
             }
+            self.machine.handle_dial_over_failed(Transport::Tcp, &target);
             match &answered {
                 OwnKeyHolder::Itself(address) => self.machine.handle_own_address(now, address),
                 // Keep retrying: the other node is expected to get its own key.

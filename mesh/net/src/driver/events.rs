@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use libp2p::core::ConnectedPoint;
+use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
-use libp2p::{Multiaddr, PeerId, Stream, identify, mdns, ping};
+use libp2p::{PeerId, Stream, identify, mdns, ping};
 use tokio::sync::{Semaphore, mpsc};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::node::Dialled;
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 
@@ -19,10 +21,10 @@ use crate::artifact;
 use crate::behaviour::BehaviourEvent;
 use crate::calls::PeerLink;
 use crate::control;
-use crate::discovery::for_others;
+use crate::discovery::{first_of_each, for_others, transport_of};
 use crate::streams::{self, Kind};
 
-/// Maximum number of addresses accepted from one identify message.
+/// Maximum number of addresses accepted from one identify message, for each transport.
 const MAX_IDENTIFIED: usize = 16;
 
 /// Maximum number of concurrent streams on which a peer is told that it has too many fetches.
@@ -56,6 +58,7 @@ impl Driver {
                 self.listening.send_modify(|known| {
                     if !known.contains(&address) {
                         known.push(address);
+                        known.sort_by_key(transport_of);
                     }
                 });
                 self.on_addresses();
@@ -91,18 +94,23 @@ impl Driver {
             }
             BehaviourEvent::Identify(identify::Event::Received { peer_id, info, .. }) => {
                 if let Some(node) = admitted(&peer_id) {
-                    for address in texts([&info.observed_addr]) {
+                    // The source port of a TCP connection leads nowhere.
+                    let observed = Some(&info.observed_addr);
+                    for address in texts(observed.filter(|at| transport_of(at) == Transport::Quic))
+                    {
                         self.machine.handle_seen_at(now, node, address);
                     }
-                    let addresses = info.listen_addrs.into_iter().take(MAX_IDENTIFIED);
-                    let addresses = texts(&for_others(addresses.collect()));
+                    let addresses = first_of_each(&info.listen_addrs, MAX_IDENTIFIED);
+                    let addresses = texts(&for_others(addresses));
                     self.machine.add_hint(now, DialTarget::Node(node), addresses, HintSource::Told);
                 }
             }
             BehaviourEvent::Mdns(mdns::Event::Discovered(found))
             | BehaviourEvent::MdnsIpv6(mdns::Event::Discovered(found)) => {
                 for (peer, address) in found {
-                    if let Some(node) = admitted(&peer) {
+                    // Anybody can send these, so they never cause a DNS lookup.
+                    let is_name = address.iter().any(|part| matches!(part, Protocol::Dns(_)));
+                    if let Some(node) = admitted(&peer).filter(|_| !is_name) {
                         let target = DialTarget::Node(node);
                         self.machine.add_hint(now, target, texts([&address]), HintSource::Mdns);
                     }
@@ -139,7 +147,10 @@ impl Driver {
         let dialled = matches!(endpoint, ConnectedPoint::Dialer { .. })
             .then(|| Dialled { target: target.as_ref(), address: &address });
         let cell = self.cell_directory.of(node);
-        self.machine.handle_connected(now, id, (node, &cell, address.clone()), dialled);
+        // The state machine takes the transport from the address, even from one that can't be dialled.
+        let is_tcp = transport_of(remote) == Transport::Tcp;
+        let observed = if is_tcp { remote.to_string() } else { address.clone() };
+        self.machine.handle_connected(now, id, (node, &cell, observed), dialled);
         if is_first {
             let is_dialler = endpoint.is_dialer();
             tracing::info!(%node, address = %remote, is_dialler, "connected");
@@ -286,14 +297,5 @@ impl Driver {
             link.start_draining();
         }
         self.machine.handle_closing(now, id, &host);
-    }
-
-    fn on_addresses(&mut self) {
-        let reachable: Vec<Multiaddr> = self.reachable_at();
-        let texts = for_others(reachable.clone()).iter().map(ToString::to_string).collect();
-        self.about.send_modify(|statement| statement.addresses = texts);
-        self.machine.handle_moved(self.now());
-        self.reachable.send_replace(reachable);
-        self.is_view_stale = true;
     }
 }

@@ -15,7 +15,7 @@ use wattle_mesh_core::node::Output;
 use wattle_mesh_core::redial::{Dial, DialTarget};
 
 use super::Driver;
-use super::dialling::parse;
+use super::dialling::{Attempt, parse};
 use crate::discovery::for_others;
 use crate::gossip::GossipCommand;
 use crate::records::Put;
@@ -55,7 +55,10 @@ impl Driver {
                 if let DialTarget::Node(node) = target {
                     self.peers.set_dialling(node, true);
                 }
-                self.dialling.resolve(target, addresses);
+                self.begin_attempt(Attempt { target, over: None }, addresses);
+            }
+            Output::DialOver(transport, Dial { target, addresses }) => {
+                self.begin_attempt(Attempt { target, over: Some(transport) }, addresses);
             }
             Output::DialTogether { node, addresses } => self.dial_together(node, &addresses),
             Output::Close(connection) => _ = self.swarm.close_connection(connection),

@@ -4,8 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use futures::StreamExt as _;
-use libp2p::swarm::{Config as SwarmConfig, Swarm, SwarmEvent};
+use libp2p::swarm::{Config as SwarmConfig, Swarm};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use tokio::sync::{mpsc, watch};
@@ -56,9 +55,6 @@ const GOSSIP_QUEUE: usize = 256;
 
 /// Capacity of the other queues.
 const QUEUE: usize = 128;
-
-/// Maximum time to wait for every listener to report its address.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Idle timeout of a connection without streams.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -142,6 +138,7 @@ pub(crate) async fn start(
         inbound,
         connections: Connections::default(),
         dialling: Dialling::default(),
+        refusals: refusals.clone(),
         streams: JoinSet::new(),
         says,
         publisher: publisher.clone(),
@@ -302,11 +299,7 @@ fn swarm(
     let behaviour = Behaviour::new(&keypair, config, metrics);
     let settings = SwarmConfig::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT);
     let peer = keypair.public().to_peer_id();
-    let mut swarm = Swarm::new(transport, behaviour, peer, settings);
-    for address in &config.advertise {
-        swarm.add_external_address(address.clone());
-    }
-    Ok(swarm)
+    Ok(Swarm::new(transport, behaviour, peer, settings))
 }
 
 fn link_config(
@@ -328,42 +321,6 @@ fn link_config(
 }
 
 impl Driver {
-    /// Listens on all configured addresses.
-    async fn listen(&mut self) -> Result<(), MeshError> {
-        let mut refusal = None;
-        let mut waiting = Vec::new();
-        for address in self.config.listen.clone() {
-            match self.swarm.listen_on(address.clone()) {
-                Ok(listener) => waiting.push(listener),
-                Err(error) => {
-                    // libp2p wraps the cause too often to find it by type.
-                    let why = format!("{error:?}");
-                    if why.contains("AddrInUse") {
-                        return Err(MeshError::PortInUse { address });
-                    }
-                    tracing::warn!(%address, %error, "failed to listen on an address");
-                    refusal = Some(MeshError::Listen { address, why: cause(&error) });
-                }
-            }
-        }
-        // Start even if only some addresses work, e.g. on a machine without IPv6.
-        if let (true, Some(refusal)) = (waiting.is_empty(), refusal) {
-            return Err(refusal);
-        }
-        let all_said = async {
-            while !waiting.is_empty() {
-                let event = self.swarm.select_next_some().await;
-                if let SwarmEvent::NewListenAddr { listener_id, .. } = &event {
-                    waiting.retain(|listener| listener != listener_id);
-                }
-                self.on_swarm_event(event);
-            }
-        };
-        // An interface may have no address yet.
-        let _ = tokio::time::timeout(LISTEN_TIMEOUT, all_said).await;
-        Ok(())
-    }
-
     fn first_hints(&mut self) {
         let now = self.now();
         for target in &self.config.join {
@@ -375,13 +332,4 @@ impl Driver {
             );
         }
     }
-}
-
-/// The root cause, which is the most useful part of the error.
-fn cause(error: &dyn std::error::Error) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
 }

@@ -73,6 +73,8 @@ async fn behind_shim(mut config: MeshConfig, service: Arc<Echo>) -> (Mesh, Shim)
     let quic = |address: SocketAddr| {
         format!("/ip4/{}/udp/{}/quic-v1", address.ip(), address.port()).parse().unwrap()
     };
+    // A shim forwards only UDP.
+    config.tcp = false;
     config.listen = vec![quic(address)];
     config.advertise = vec![quic(shim.address)];
     config.timing.idle_timeout = Duration::from_millis(1500);

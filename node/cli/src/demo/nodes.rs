@@ -95,7 +95,7 @@ fn spawn(site: &Site, name: &str, wire: &Wire) -> Result<NodeProcess> {
     let (data, log) = (site.folder.join(name), site.folder.join(format!("{name}.log")));
     NodeProcess::start(name, data, log, |command| {
         command
-            .args(["--no-mdns", "--trust", &site.trust, "--http", "127.0.0.1:0"])
+            .args(["--no-mdns", "--no-tcp", "--trust", &site.trust, "--http", "127.0.0.1:0"])
             .args(["--label", &format!("name={name}")])
             .args(["--listen", &wire.inside().to_string()])
             .args(["--advertise", &wire.host_services().to_string()])

@@ -112,7 +112,7 @@ pub(super) fn silence(invited_to: &[JoinTarget]) -> String {
         )
     } else {
         format!(
-            "no node of the mesh answers at {}. Is one running there, and does the network let UDP through to that port?",
+            "no node of the mesh answers at {}. Is one running there, and does the network let UDP or TCP through to that port?",
             addresses.join(", ")
         )
     }

@@ -7,7 +7,6 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use ipnet::IpNet;
-use libp2p::Multiaddr;
 use wattle_contracts::id::PublisherKey;
 use wattle_mesh_core::names;
 use wattle_mesh_core::outbox::Config as OutboxConfig;
@@ -19,6 +18,7 @@ use wattle_node_daemon::{
 };
 use wattle_node_local::data_dir::DataDir;
 
+use super::addresses::{self, Address};
 use crate::invite::read_token;
 use crate::units::{HOURS, MIB, SECONDS, duration, size};
 
@@ -61,12 +61,18 @@ pub(super) struct Options {
     /// data folder as its admin.
     #[arg(long, conflicts_with_all = ["mesh_key", "paper", "invite", "listen", "advertise", "join", "detach"])]
     pub(super) dev: bool,
-    /// The address to listen on: IP:PORT or a multiaddress. Repeatable. Default: UDP port 4747 on every address.
-    #[arg(long, value_name = "ADDRESS", value_parser = quic_address)]
-    listen: Vec<Multiaddr>,
+    /// The address to listen on: IP:PORT or a multiaddress. Repeatable. Default: port 4747, UDP and TCP, on every address.
+    #[arg(long, value_name = "ADDRESS", value_parser = addresses::parse)]
+    listen: Vec<Address>,
+    /// Also accept other nodes on this TCP port, such as 443 for sites behind a strict firewall or a proxy. Repeatable.
+    #[arg(long = "tcp-port", value_name = "PORT", conflicts_with_all = ["no_tcp", "dev"], value_parser = clap::value_parser!(u16).range(1..))]
+    tcp_ports: Vec<u16>,
+    /// Connect to other nodes only over QUIC: don't listen on TCP, and don't fall back to it.
+    #[arg(long)]
+    no_tcp: bool,
     /// The address at which other nodes reach this one, if it differs from --listen. Repeatable.
-    #[arg(long, value_name = "ADDRESS", value_parser = quic_address)]
-    advertise: Vec<Multiaddr>,
+    #[arg(long, value_name = "ADDRESS", value_parser = addresses::parse)]
+    advertise: Vec<Address>,
     /// A node of the mesh to connect to first: HOST:PORT or a multiaddress. Repeatable. Not needed on a network with
     /// multicast, or if this node has connected before.
     #[arg(long, value_name = "ADDRESS")]
@@ -218,8 +224,10 @@ impl Options {
             mesh_key: self.mesh_key,
             invite: self.invite.as_deref().map(read_token).transpose()?,
             dev: self.dev,
-            listen: self.listen,
-            advertise: self.advertise,
+            listen: addresses::to_listen(&self.listen, !self.no_tcp)?,
+            tcp: !self.no_tcp,
+            tcp_ports: self.tcp_ports,
+            advertise: addresses::to_advertise(&self.advertise, !self.no_tcp)?,
             join: self.join,
             mdns: !self.no_mdns,
             host_directory,
@@ -299,41 +307,9 @@ fn metrics_address(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-/// IP:PORT, or a multiaddress as it is.
-fn quic_address(text: &str) -> Result<Multiaddr, String> {
-    if let Ok(address) = text.parse::<SocketAddr>() {
-        let (ip, port) = (address.ip(), address.port());
-        let version = match ip {
-            IpAddr::V4(_) => "ip4",
-            IpAddr::V6(_) => "ip6",
-        };
-        return format!("/{version}/{ip}/udp/{port}/quic-v1")
-            .parse()
-            .map_err(|error| format!("{error}"));
-    }
-    let expected = "expected IP:PORT (192.0.2.1:4747, [::]:4747) or a multiaddress \
-                    (/ip4/192.0.2.1/udp/4747/quic-v1)";
-    let address: Multiaddr = text.parse().map_err(|_| expected.to_string())?;
-    if address.to_string().contains("/quic-v1") {
-        Ok(address)
-    } else {
-        Err(format!("{expected}: Wattle speaks QUIC"))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_address_is_a_socket_address_or_a_multiaddress() {
-        let text = |address| quic_address(address).map(|address| address.to_string());
-        assert_eq!(text("192.0.2.1:4747").unwrap(), "/ip4/192.0.2.1/udp/4747/quic-v1");
-        assert_eq!(text("[::]:0").unwrap(), "/ip6/::/udp/0/quic-v1");
-        assert_eq!(text("/ip4/1.2.3.4/udp/1/quic-v1").unwrap(), "/ip4/1.2.3.4/udp/1/quic-v1");
-        assert!(text("/ip4/1.2.3.4/tcp/1").unwrap_err().contains("QUIC"));
-        assert!(text("192.0.2.1").is_err());
-    }
 
     #[test]
     fn a_proxy_is_an_address_or_a_network() {

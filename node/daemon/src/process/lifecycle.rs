@@ -60,6 +60,10 @@ pub struct UpOptions {
     pub dev: bool,
     /// The addresses on which it listens for other nodes.
     pub listen: Vec<Multiaddr>,
+    /// Whether it falls back to TCP, and listens on it.
+    pub tcp: bool,
+    /// Further TCP ports, on the hosts of its listen addresses.
+    pub tcp_ports: Vec<u16>,
     /// The addresses that it announces to other nodes.
     pub advertise: Vec<Multiaddr>,
     /// The nodes that it dials at the start.
@@ -321,7 +325,9 @@ async fn start_mesh(
     } else {
         config.listen = on_port(DEFAULT_PORT);
     }
-    config.advertise.clone_from(&options.advertise);
+    config.listen = with_tcp_ports(&config.listen, &options.tcp_ports);
+    config.advertise = with_tcp_ports(&options.advertise, &options.tcp_ports);
+    config.tcp = options.tcp && !options.dev;
     config.join.clone_from(&options.join);
     config.mdns = options.mdns && !options.dev;
     config.has_joined_offline = data_dir.has_invitation_key();
@@ -336,8 +342,10 @@ async fn start_mesh(
     let started = match first {
         // Another node on this machine has the usual port: any other will do, as they find each
         // other through the host-local directory.
-        Err(MeshError::PortInUse { .. }) if !fixed_port => {
-            config.listen = on_port(0);
+        Err(MeshError::PortInUse { address })
+            if !fixed_port && on_port(DEFAULT_PORT).contains(&address) =>
+        {
+            config.listen = with_tcp_ports(&on_port(0), &options.tcp_ports);
             Mesh::start(config, store, service).await
         }
         other => other,
@@ -356,6 +364,19 @@ fn on_port(port: u16) -> Vec<Multiaddr> {
         .flatten()
         .filter_map(|ip| format!("{ip}/udp/{port}/quic-v1").parse().ok())
         .collect()
+}
+
+/// The addresses, and each of the TCP `ports` on their hosts.
+fn with_tcp_ports(addresses: &[Multiaddr], ports: &[u16]) -> Vec<Multiaddr> {
+    let mut all = addresses.to_vec();
+    for port in ports {
+        for address in addresses.iter().filter_map(|one| wattle_mesh_net::over_tcp(one, *port)) {
+            if !all.contains(&address) {
+                all.push(address);
+            }
+        }
+    }
+    all
 }
 
 fn announce(

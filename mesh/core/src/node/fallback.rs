@@ -1,0 +1,238 @@
+//! Falls back to TCP while QUIC gets no response, and returns to QUIC once it does.
+//!
+//! [`Redial`](crate::redial::Redial) decides when a target is dialled, and that attempt uses QUIC. This adds two kinds
+//! of attempts:
+//!
+//! - TCP, if that attempt has not connected after a head start, or if a QUIC connection stalls.
+//! - QUIC, with backoff, while the only connections to a peer are over TCP.
+//!
+//! The usual choice among [duplicate connections](crate::redial::which_stays) then moves the traffic.
+//!
+//! Bounds: one waiting and one running attempt for each target of the redial loop, and [`MAX_ATTEMPTS`] running attempts
+//! for each transport.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::Rng;
+use wattle_contracts::id::NodeId;
+
+use super::{MeshNode, Output};
+use crate::line::{self, Transport};
+use crate::redial::{Dial, DialTarget, HintSource, jittered};
+use crate::time::Time;
+
+/// QUIC's head start on a local network.
+const HEAD_START: Duration = Duration::from_secs(1);
+
+/// QUIC's head start while this node is overloaded. A slow handshake then says nothing about UDP, and a second one would
+/// add to the load.
+const LATE_HEAD_START: Duration = Duration::from_secs(4);
+
+/// Maximum number of running attempts for each transport. Hints, which anybody can forge, get half of them.
+const MAX_ATTEMPTS: usize = 32;
+
+/// Timeout of an attempt whose result is not reported.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// Delay before the first attempt to return to QUIC. Each further attempt doubles it.
+const FIRST_RETRY: Duration = Duration::from_secs(2);
+
+/// Maximum interval between attempts to return to QUIC.
+const MAX_RETRY: Duration = Duration::from_secs(60);
+
+/// The same on a metered line. An unanswered handshake sends about 10 kB to each address.
+const MAX_METERED_RETRY: Duration = Duration::from_secs(4 * 3600);
+
+/// A peer that is on TCP again within this time after its return to QUIC has relapsed. Each relapse in a row quadruples
+/// the first delay.
+const STABLE_AFTER: Duration = Duration::from_secs(600);
+
+/// Maximum number of relapses that count: 34 minutes.
+const MAX_RELAPSES: u32 = 5;
+
+/// The attempts besides those of the redial loop.
+#[derive(Debug, Default)]
+pub(super) struct Fallback {
+    /// The targets to dial over TCP, each with the earliest time.
+    waiting: BTreeMap<DialTarget, Time>,
+    /// The running attempts, each with its timeout.
+    running: BTreeMap<(Transport, DialTarget), Time>,
+    /// The peers that are on TCP, or were recently.
+    retries: BTreeMap<NodeId, Retry>,
+}
+
+/// The backoff of the attempts to return to QUIC with one peer.
+#[derive(Debug)]
+struct Retry {
+    state: RetryState,
+    wait: Duration,
+    relapses: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RetryState {
+    /// The peer is on TCP, and the next attempt is due at this time.
+    Due(Time),
+    /// It has returned to QUIC at this time.
+    Returned(Time),
+    /// Its last connection was lost at this time.
+    Lost(Time),
+}
+
+impl Retry {
+    /// The time of the next attempt, or at which this entry expires.
+    fn wake_at(&self) -> Time {
+        match self.state {
+            RetryState::Due(at) => at,
+            RetryState::Returned(at) | RetryState::Lost(at) => at.plus(STABLE_AFTER),
+        }
+    }
+}
+
+impl Fallback {
+    pub(super) fn wake_at(&self) -> Time {
+        let retries = self.retries.values().map(Retry::wake_at);
+        let times = self.waiting.values().chain(self.running.values()).copied().chain(retries);
+        times.min().unwrap_or(Time::NEVER)
+    }
+
+    /// Ends an attempt, whatever its result.
+    pub(super) fn end(&mut self, transport: Transport, target: DialTarget) {
+        self.running.remove(&(transport, target));
+    }
+
+    /// Records the best transport among the connections to a peer; `None` if there is no connection.
+    pub(super) fn connected_over(&mut self, now: Time, peer: NodeId, best: Option<Transport>) {
+        if best == Some(Transport::Tcp) {
+            let new = Retry { state: RetryState::Lost(now), wait: FIRST_RETRY, relapses: 0 };
+            self.retries.entry(peer).or_insert(new);
+        }
+        let Some(retry) = self.retries.get_mut(&peer) else { return };
+        retry.state = match (retry.state, best) {
+            (RetryState::Returned(_), Some(Transport::Tcp)) => {
+                retry.relapses = (retry.relapses + 1).min(MAX_RELAPSES);
+                retry.wait = FIRST_RETRY * 4u32.pow(retry.relapses);
+                RetryState::Due(now.plus(retry.wait))
+            }
+            (RetryState::Lost(_), Some(Transport::Tcp)) => RetryState::Due(now.plus(retry.wait)),
+            (RetryState::Due(_), Some(Transport::Quic)) => RetryState::Returned(now),
+            (RetryState::Due(_) | RetryState::Returned(_), None) => RetryState::Lost(now),
+            (RetryState::Lost(_), Some(Transport::Quic)) => {
+                retry.wait = FIRST_RETRY;
+                RetryState::Lost(now)
+            }
+            (state, _) => state,
+        };
+    }
+
+    fn count_running(&self, transport: Transport) -> usize {
+        self.running.keys().filter(|(over, _)| *over == transport).count()
+    }
+}
+
+impl<C: Copy + Ord> MeshNode<C> {
+    /// Handles the failure of an [`Output::DialOver`].
+    pub fn handle_dial_over_failed(&mut self, transport: Transport, target: &DialTarget) {
+        self.fallback.end(transport, target.clone());
+    }
+
+    /// Whether an attempt on `target` is under way, over either transport.
+    pub fn is_dialling(&self, target: &DialTarget) -> bool {
+        self.addresses().is_dialling(target)
+            || self.fallback.running.contains_key(&(Transport::Tcp, target.clone()))
+    }
+
+    /// Schedules the TCP attempt that follows an attempt of the redial loop.
+    pub(super) fn give_head_start(&mut self, now: Time, dial: &Dial) {
+        if !dial.addresses.iter().any(|address| Transport::Tcp.is_offered_at(address)) {
+            return;
+        }
+        let base = if self.addresses().is_late() { LATE_HEAD_START } else { HEAD_START };
+        let round_trip = match dial.target {
+            DialTarget::Node(node) => self.membership.node(node).and_then(|one| one.round_trip()),
+            DialTarget::Address(_) => None,
+        };
+        let at = now.plus(line::timeout(base, round_trip.unwrap_or_default()));
+        self.fallback.waiting.entry(dial.target.clone()).or_insert(at);
+    }
+
+    /// Dials a peer over TCP at once, because its QUIC connection has stalled.
+    pub(super) fn fall_back(&mut self, now: Time, peer: NodeId) {
+        self.fallback.waiting.insert(DialTarget::Node(peer), now);
+    }
+
+    /// Begins the attempts that are due.
+    pub(super) fn dial_fallbacks(&mut self, now: Time, rng: &mut impl Rng) {
+        self.fallback.running.retain(|_, timeout| now < *timeout);
+        let due = self.fallback.waiting.iter().filter(|(_, at)| **at <= now);
+        let source = |target| self.addresses().source(target);
+        let mut due: Vec<_> = due
+            .map(|(target, at)| (source(target) != Some(HintSource::Flag), *at, target.clone()))
+            .collect();
+        // The node that an operator has named may be the only one that is reachable.
+        due.sort();
+        for (.., target) in due {
+            let places = MAX_ATTEMPTS / if self.addresses().is_trusted(&target) { 1 } else { 2 };
+            if !self.needs_tcp(&target) {
+                self.fallback.waiting.remove(&target);
+            } else if self.fallback.count_running(Transport::Tcp) < places {
+                self.fallback.waiting.remove(&target);
+                self.dial_over(now, Transport::Tcp, target);
+            }
+        }
+        self.retry_quic(now, rng);
+    }
+
+    fn needs_tcp(&self, target: &DialTarget) -> bool {
+        match target {
+            DialTarget::Node(peer) if !self.connections_to(*peer).is_empty() => {
+                self.connections.are_all_stalled_quic(*peer) && self.may_redial(*peer)
+            }
+            _ => self.addresses().is_missing(target),
+        }
+    }
+
+    /// Whether a connected peer may be dialled again.
+    fn may_redial(&self, peer: NodeId) -> bool {
+        self.connections.has_dialled(peer) || self.addresses().may_dial(&DialTarget::Node(peer))
+    }
+
+    fn retry_quic(&mut self, now: Time, rng: &mut impl Rng) {
+        let is_due = |retry: &Retry| retry.wake_at() <= now;
+        let retries = &mut self.fallback.retries;
+        retries.retain(|_, retry| matches!(retry.state, RetryState::Due(_)) || !is_due(retry));
+        let due = retries.iter().filter(|(_, retry)| is_due(retry));
+        let due: Vec<NodeId> = due.map(|(peer, _)| *peer).collect();
+        for peer in due {
+            if self.fallback.count_running(Transport::Quic) >= MAX_ATTEMPTS {
+                return;
+            }
+            let is_metered = self.connections.is_metered(peer);
+            let slowest = if is_metered { MAX_METERED_RETRY } else { MAX_RETRY };
+            if let Some(retry) = self.fallback.retries.get_mut(&peer) {
+                let growth = if is_metered { 4 } else { 2 };
+                retry.wait = (retry.wait * growth).min(slowest).max(retry.wait);
+                retry.state = RetryState::Due(now.plus(jittered(retry.wait, rng)));
+            }
+            // A node of another cell that has dialled this one is most likely behind a NAT, and retries by itself.
+            if self.connections.has_dialled(peer) || (self.is_near(peer) && self.may_redial(peer)) {
+                self.dial_over(now, Transport::Quic, DialTarget::Node(peer));
+            }
+        }
+    }
+
+    fn dial_over(&mut self, now: Time, transport: Transport, target: DialTarget) {
+        let mut addresses = self.addresses().addresses_of(&target);
+        addresses.retain(|address| transport.is_offered_at(address));
+        let key = (transport, target.clone());
+        if addresses.is_empty()
+            || self.dialling.has_stopped()
+            || self.fallback.running.contains_key(&key)
+        {
+            return;
+        }
+        self.fallback.running.insert(key, now.plus(ATTEMPT_TIMEOUT));
+        self.out.push_back(Output::DialOver(transport, Dial { target, addresses }));
+    }
+}
