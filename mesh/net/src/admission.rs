@@ -1,9 +1,10 @@
 //! The admission handshake: two nodes exchange certificates before any other traffic.
 //!
-//! It runs in the transport's upgrade, on the first substream of a new connection, so the swarm and
-//! the layers above never see a peer that is not admitted. [`Admission`] decides the order of the
-//! messages: neither side reveals anything until the other has proved that it knows the mesh, and a
-//! listener sends its certificate only to a peer that has presented a valid one.
+//! It runs in the transport's upgrade, on the first substream of a QUIC connection or on the bare
+//! TLS stream of a TCP connection, so the swarm and the layers above never see a peer that is not
+//! admitted. [`Admission`] decides the order of the messages: neither side reveals anything until
+//! the other has proved that it knows the mesh, and a listener sends its certificate only to a peer
+//! that has presented a valid one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -117,10 +118,7 @@ impl AdmissionHandler {
         M: StreamMuxer + Unpin,
         M::Substream: Unpin,
     {
-        let (role, dialled) = match &point {
-            ConnectedPoint::Dialer { address, .. } => (ConnectionSide::Dialler, Some(address)),
-            ConnectedPoint::Listener { .. } => (ConnectionSide::Listener, None),
-        };
+        let role = side(&point);
         let admission = async {
             let stream = match role {
                 ConnectionSide::Dialler => poll_fn(|cx| connection.poll_outbound_unpin(cx)).await,
@@ -154,10 +152,36 @@ impl AdmissionHandler {
         let timeout = tokio::time::timeout(self.timeout, admission);
         let outcome =
             timeout.await.unwrap_or(Err(AdmissionError::TooSlow { peer, within: self.timeout }));
+        self.conclude(peer, &point, outcome).map(|()| (peer, connection))
+    }
+
+    /// Admits the peer at the other end of a connection that has no substreams yet.
+    pub(super) async fn admit_stream<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        peer: PeerId,
+        stream: &mut S,
+        point: &ConnectedPoint,
+        round_trip: Duration,
+    ) -> Result<(), AdmissionError> {
+        let within = wattle_mesh_core::line::timeout(self.timeout, round_trip);
+        let is_good = AtomicBool::new(false);
+        let admission = self.run_handshake(peer, side(point), stream, &is_good);
+        let outcome = tokio::time::timeout(within, admission).await;
+        self.conclude(peer, point, outcome.unwrap_or(Err(AdmissionError::TooSlow { peer, within })))
+    }
+
+    /// Records the outcome of a handshake.
+    fn conclude(
+        &self,
+        peer: PeerId,
+        point: &ConnectedPoint,
+        outcome: Result<(), AdmissionError>,
+    ) -> Result<(), AdmissionError> {
+        let dialled = point.is_dialer().then(|| point.get_remote_address());
         match outcome {
             Ok(()) => {
                 self.refusals.admitted(&peer);
-                Ok((peer, connection))
+                Ok(())
             }
             Err(error) => {
                 if let AdmissionError::RefusedByPeer { peer, reason, knows_mesh } = &error {
@@ -294,6 +318,10 @@ impl AdmissionHandler {
         logged.insert(peer, Instant::now());
         true
     }
+}
+
+fn side(point: &ConnectedPoint) -> ConnectionSide {
+    if point.is_dialer() { ConnectionSide::Dialler } else { ConnectionSide::Listener }
 }
 
 fn interrupted(peer: PeerId, error: &io::Error) -> AdmissionError {

@@ -15,6 +15,7 @@ use super::discovery::JoinTarget;
 use super::error::MeshError;
 use super::quic::multiaddr;
 use super::statement::About;
+use super::tcp::Proxy;
 
 /// The configuration for [`Mesh::start`](super::Mesh::start).
 #[derive(Debug, Clone)]
@@ -32,6 +33,8 @@ pub struct MeshConfig {
     pub advertise: Vec<Multiaddr>,
     /// Bootstrap nodes.
     pub join: Vec<JoinTarget>,
+    /// The HTTP proxy through which TCP addresses are dialled.
+    pub proxy: Option<Proxy>,
     /// Whether to discover nodes on the local network by multicast DNS.
     pub mdns: bool,
     /// Whether traffic to other cells costs money, and is traded for slower failure detection.
@@ -67,6 +70,7 @@ impl MeshConfig {
             tcp: true,
             advertise: Vec::new(),
             join: Vec::new(),
+            proxy: None,
             mdns: true,
             metered: false,
             has_joined_offline: false,

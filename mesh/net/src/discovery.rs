@@ -11,5 +11,6 @@ pub(super) use address::{
     canonical, first_of_each, for_others, node_of, peer_id, transport_of, without_peer,
 };
 pub(super) use host_directory::HostFiles;
+pub(super) use lookup::look_up;
 pub(super) use remembered::PeersFile;
 pub(super) use watch::{Hint, remember, watch_host};

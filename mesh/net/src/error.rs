@@ -36,7 +36,7 @@ pub enum MeshError {
     #[error("no address to listen on was given")]
     NoAddress,
     /// The transport could not be created.
-    #[error("the QUIC transport can't be set up: {0}")]
+    #[error("the transport can't be set up: {0}")]
     Transport(String),
     /// A file or folder of the node can't be used.
     #[error("{what} `{path}` can't be used: {source}")]

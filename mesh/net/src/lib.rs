@@ -1,4 +1,4 @@
-//! The mesh's network driver: a libp2p swarm over QUIC, and the tasks around it.
+//! The mesh's network driver: a libp2p swarm over QUIC and TCP, and the tasks around it.
 //!
 //! The layers above use a [`Mesh`] to call other nodes, publish this node's state, write records,
 //! and watch the other nodes. They supply a [`PeerService`], which handles calls, and a
@@ -17,16 +17,19 @@ mod calls;
 mod cell_directory;
 mod config;
 mod control;
+mod dial_failure;
 mod discovery;
 mod driver;
 mod error;
 pub mod gossip;
 mod line;
+mod listen_addresses;
 mod member_registry;
 mod mesh;
 mod messages;
 mod metrics;
 mod peers;
+mod probe;
 mod progress;
 mod quic;
 mod rate_limiter;
@@ -37,6 +40,8 @@ mod replace_file;
 mod service;
 mod statement;
 mod streams;
+mod tcp;
+mod tls;
 mod transport;
 mod versions;
 mod view;
@@ -46,6 +51,7 @@ pub use audit::{AuditSink, NoAudit};
 pub use backlog::announce_backlog;
 pub use body::{BodySender, BodyStream};
 pub use config::{HostDirectory, Limits, MeshConfig, Timing, WallClock};
+pub use dial_failure::{DialFailure, FailedDial, OtherProtocol, ProxyFailure};
 pub use discovery::{AddressError, JoinTarget, over_tcp};
 pub use error::{FetchError, MeshError, PutError, SayError, StoreError};
 pub use libp2p::Multiaddr;
@@ -56,12 +62,14 @@ pub use messages::{
     MessageStore, Messenger, NotTaken, StoredMessages, TakenMessages,
 };
 pub use metrics::{MetricsSnapshot, OutcomesSnapshot};
+pub use probe::Probed;
 pub use progress::TransferHandle;
 pub use rate_limiter::rate_limit_prefix;
 pub use records::RecordSnapshot;
 pub use refusals::AdmissionRefusal;
 pub use service::{ArtifactSource, LoadedRecords, PeerService, RecordStore, Reply};
 pub use statement::{About, AboutStatement, ComponentLoad, Declaration, Load, Runs, StartFailure};
+pub use tcp::{Proxy, ProxyError};
 pub use versions::oldest_known_version;
 pub use view::{FoundBy, NodeStatus, NodeView, NodeViews, ReachReport, Seen, View};
 pub use wattle_mesh_core::transfers::{TransferKey, TransferProgress};

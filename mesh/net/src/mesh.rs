@@ -44,6 +44,7 @@ use super::refusals::{AdmissionRefusal, Refusals};
 use super::relay::Relays;
 use super::service::{PeerService, RecordStore, Reply};
 use super::statement::{About, AboutStatement, Load, Runs, Topic};
+use super::tcp::Dialler;
 use super::view::{NodeView, View};
 
 /// Timeout for dialling a node to fetch an artifact.
@@ -60,7 +61,7 @@ const NEW_MEMBER_TIME: Duration = Duration::from_secs(30);
 /// A running mesh node. Cheap to clone. The node stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Mesh {
-    inner: Arc<Inner>,
+    pub(super) inner: Arc<Inner>,
 }
 
 /// The state shared by all clones of the handle.
@@ -84,6 +85,7 @@ pub(super) struct Inner {
     pub(super) leaving: AtomicBool,
     pub(super) transfers: Arc<TransferRegistry>,
     pub(super) registry: Arc<MemberRegistry>,
+    pub(super) dialler: Arc<Dialler>,
     pub(super) refusals: Arc<Refusals>,
     pub(super) fetches: Arc<Fetches>,
     pub(super) split_cells: watch::Receiver<Vec<SplitCell>>,

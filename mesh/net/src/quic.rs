@@ -3,12 +3,10 @@
 //! It is wire-compatible with `libp2p-quic`, which has no settings for the cipher, the datagram
 //! size or the socket buffers.
 
-mod certificate;
 mod connection;
 mod listener;
 mod settings;
 mod socket;
-mod tls;
 mod transport;
 
 pub(super) use listener::multiaddr;

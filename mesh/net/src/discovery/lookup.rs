@@ -7,7 +7,7 @@ use std::thread;
 use tokio::sync::oneshot;
 
 /// Resolves a host name.
-pub(super) async fn look_up(name: String, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub(crate) async fn look_up(name: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     detached("lookup", move || Ok((name.as_str(), port).to_socket_addrs()?.collect())).await
 }
 

@@ -47,6 +47,7 @@ use crate::refusals::Refusals;
 use crate::relay::Relays;
 use crate::service::{PeerService, RecordStore};
 use crate::statement::AboutStatement;
+use crate::tcp::Dialler;
 use crate::transport;
 use crate::view::View;
 
@@ -84,6 +85,7 @@ pub(crate) async fn start(
     let host = host_files(&config)?;
     let registry = Arc::new(MemberRegistry::new(&config, cell_directory.clone()));
     let refusals = Arc::new(Refusals::default());
+    let dialler = transport::dialler(&config)?;
     let fetches = Arc::new(Fetches::new(node));
     let remembered = config.data.as_deref().map(|data| PeersFile::new(data, config.limits.nodes));
     let publisher =
@@ -120,7 +122,7 @@ pub(crate) async fn start(
     let mut driver = Driver {
         node,
         machine: MeshNode::new(machine, Time::ZERO, &known),
-        swarm: swarm(&config, &cell_directory, &registry, &refusals, &metrics, &lines)?,
+        swarm: swarm(&config, &cell_directory, &registry, &refusals, &metrics, &lines, &dialler)?,
         lines: lines.clone(),
         started: Instant::now(),
         rng: SmallRng::from_os_rng(),
@@ -237,6 +239,7 @@ pub(crate) async fn start(
         leaving: AtomicBool::new(false),
         transfers: crate::progress::TransferRegistry::new(),
         registry,
+        dialler,
         refusals,
         fetches,
         split_cells: driver.split_cells.subscribe(),
@@ -282,6 +285,7 @@ fn swarm(
     refusals: &Arc<Refusals>,
     metrics: &Arc<Metrics>,
     lines: &Arc<Lines>,
+    dialler: &Arc<Dialler>,
 ) -> Result<Swarm<Behaviour>, MeshError> {
     let keypair = transport::keypair(&config.key)?;
     let admission = AdmissionHandler {
@@ -295,7 +299,13 @@ fn swarm(
         refusals: refusals.clone(),
         logged: Mutex::default(),
     };
-    let transport = transport::build(&keypair, &config.timing, Arc::new(admission), lines.clone())?;
+    let transport = transport::build(
+        &keypair,
+        &config.timing,
+        Arc::new(admission),
+        lines.clone(),
+        dialler.clone(),
+    )?;
     let behaviour = Behaviour::new(&keypair, config, metrics);
     let settings = SwarmConfig::with_tokio_executor().with_idle_connection_timeout(IDLE_TIMEOUT);
     let peer = keypair.public().to_peer_id();

@@ -15,8 +15,8 @@ use quinn::{Connecting, ConnectionError, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
 use wattle_mesh_core::line::Transport;
 
-use super::certificate;
 use crate::line::{Gauge, Line, Reading};
+use crate::tls;
 
 /// A pending handshake, which yields the peer and the connection.
 pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Connection)>>;
@@ -31,10 +31,7 @@ pub(super) fn handshake(connecting: Connecting, limit: Duration) -> Handshake {
         let connection = connected?;
         let shown = connection.peer_identity();
         let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'_>>>().ok());
-        let peer = match shown.as_deref().map(Vec::as_slice) {
-            Some([shown]) => certificate::owner(shown).map_err(io::Error::other)?,
-            _ => return Err(io::Error::other("the peer presented no certificate")),
-        };
+        let peer = tls::peer(shown.as_deref().map(Vec::as_slice))?;
         Ok((peer, Connection::new(connection)))
     })
 }

@@ -14,8 +14,8 @@ use quinn::{
 use ring::hmac;
 
 use super::socket;
-use super::tls::{self, Cipher};
 use crate::config::Timing;
+use crate::tls::{self, Cipher};
 
 /// Maximum number of streams that a peer may open per connection: control, calls, artifacts, and
 /// libp2p's own short-lived streams.

@@ -3,11 +3,14 @@
 //!
 //! libp2p generates the certificates. Admission decides whether their owner is a member.
 
+mod certificate;
+
 use std::io;
 use std::sync::Arc;
 
+use libp2p::PeerId;
 use libp2p::identity::Keypair;
-use libp2p::tls::certificate;
+use libp2p::tls::certificate::generate;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
@@ -20,7 +23,8 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::certificate::{SCHEMES, check_signature, owner};
+pub(super) use certificate::ForeignCertificate;
+use certificate::{SCHEMES, check_signature, owner};
 
 const ALPN: &[u8] = b"libp2p";
 
@@ -62,7 +66,7 @@ pub(super) fn configs(
     preferred: Cipher,
 ) -> io::Result<(ClientConfig, ServerConfig)> {
     let provider = preferred.provider();
-    let (certificate, key) = certificate::generate(keypair).map_err(io::Error::other)?;
+    let (certificate, key) = generate(keypair).map_err(io::Error::other)?;
     let key = provider.key_provider.load_private_key(key).map_err(io::Error::other)?;
     let own = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key)));
 
@@ -70,25 +74,43 @@ pub(super) fn configs(
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier))
+        .with_custom_certificate_verifier(Arc::new(Verifier::default()))
         .with_client_cert_resolver(own.clone());
     client.alpn_protocols = vec![ALPN.to_vec()];
 
     let mut server = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])
         .map_err(io::Error::other)?
-        .with_client_cert_verifier(Arc::new(Verifier))
+        .with_client_cert_verifier(Arc::new(Verifier::default()))
         .with_cert_resolver(own);
     server.alpn_protocols = vec![ALPN.to_vec()];
     server.ignore_client_order = preferred == Cipher::ChaCha;
     Ok((client, server))
 }
 
+/// Offers what a web server needs in order to present its certificate. That is still refused, but
+/// then the error can name it, and with it whoever intercepts TLS.
+pub(super) fn offer_what_web_servers_need(client: &mut ClientConfig) {
+    client.alpn_protocols.push(b"http/1.1".to_vec());
+    client.dangerous().set_certificate_verifier(Arc::new(Verifier { offers_rsa: true }));
+}
+
+/// The peer that has presented these certificates in a completed handshake.
+pub(super) fn peer(shown: Option<&[CertificateDer<'_>]>) -> io::Result<PeerId> {
+    match shown {
+        Some([shown]) => owner(shown).map_err(io::Error::other),
+        _ => Err(io::Error::other("the peer presented no certificate")),
+    }
+}
+
 /// Applies the same checks to clients and servers.
-#[derive(Debug)]
-struct Verifier;
+#[derive(Debug, Default)]
+struct Verifier {
+    offers_rsa: bool,
+}
 
 fn check_chain(own: &CertificateDer<'_>, issuers: &[CertificateDer<'_>]) -> Result<(), Error> {
+    certificate::check_is_libp2p(own)?;
     match issuers {
         [] => owner(own).map(drop),
         _ => Err(Error::General("expected a single certificate, not a chain".into())),
@@ -126,7 +148,8 @@ impl ServerCertVerifier for Verifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        SCHEMES.to_vec()
+        let rsa = self.offers_rsa.then_some(SignatureScheme::RSA_PSS_SHA256);
+        SCHEMES.into_iter().chain(rsa).collect()
     }
 }
 
@@ -228,7 +251,7 @@ mod tests {
 
     #[test]
     fn the_certificate_of_another_or_a_chain_is_refused_by_both_sides() {
-        let made = || certificate::generate(&Keypair::generate_ed25519()).unwrap();
+        let made = || generate(&Keypair::generate_ed25519()).unwrap();
         let ((own, key), (other, _)) = (made(), made());
         let key = default_provider().key_provider.load_private_key(key).unwrap();
         for shown in [vec![other.clone()], vec![own, other]] {
@@ -247,7 +270,7 @@ mod tests {
             .with_protocol_versions(&[&TLS13])
             .unwrap()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Verifier))
+            .with_custom_certificate_verifier(Arc::new(Verifier::default()))
             .with_no_client_auth();
         client.alpn_protocols = vec![ALPN.to_vec()];
         assert_eq!(shake(client, node(Cipher::Aes).1).err(), Some(Error::NoCertificatesPresented));

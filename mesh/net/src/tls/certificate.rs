@@ -4,13 +4,15 @@
 //! clock, so a machine that boots in 1970 could not connect. Admission decides whether a node is a
 //! member at the current time.
 
+use std::sync::Arc;
+
 use libp2p::PeerId;
 use libp2p::identity::PublicKey;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
-use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
 use x509_parser::asn1_rs::{FromDer as _, OctetString, Sequence};
 use x509_parser::certificate::X509Certificate;
 
@@ -26,6 +28,30 @@ const EXTENSION: [u8; 10] = [0x2b, 6, 1, 4, 1, 0x83, 0xa2, 0x5a, 1, 1];
 
 /// The host key signs this prefix, followed by the certificate's public key.
 const SIGNING_PREFIX: &[u8] = b"libp2p-tls-handshake:";
+
+/// Maximum length of a name from a certificate in an error, in characters.
+const MAX_NAME: usize = 120;
+
+/// The certificate of something other than a node.
+#[derive(Debug, thiserror::Error)]
+#[error("its certificate is for `{subject}`, issued by `{issuer}`")]
+pub(crate) struct ForeignCertificate {
+    subject: String,
+    issuer: String,
+}
+
+/// Fails with [`ForeignCertificate`] if the certificate lacks libp2p's extension.
+pub(super) fn check_is_libp2p(shown: &CertificateDer<'_>) -> Result<(), Error> {
+    let certificate = parse(shown)?;
+    if certificate.extensions().iter().any(|one| one.oid.as_bytes() == EXTENSION) {
+        return Ok(());
+    }
+    // The names are untrusted, and end up in the log.
+    let [subject, issuer] = [certificate.subject(), certificate.issuer()]
+        .map(|name| name.to_string().chars().filter(|c| !c.is_control()).take(MAX_NAME).collect());
+    let foreign = ForeignCertificate { subject, issuer };
+    Err(CertificateError::Other(OtherError(Arc::new(foreign))).into())
+}
 
 /// Verifies a certificate, and returns the peer whose host key has signed its key.
 pub(super) fn owner(shown: &CertificateDer<'_>) -> Result<PeerId, Error> {

@@ -1,0 +1,292 @@
+//! The reasons why an address can't be dialled, and the latest one for each address.
+
+use std::fmt::Display;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// A failure expires unless it is repeated within this time.
+const RETENTION: Duration = Duration::from_secs(15 * 60);
+
+/// Maximum number of addresses whose failure is kept.
+const MAX_FAILURES: usize = 64;
+
+/// The reason why no node was reached at an address. The text does not repeat the address.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DialFailure {
+    /// The text is neither a QUIC nor a TCP address.
+    #[error("not an address; expected /ip4/ADDRESS/udp/PORT/quic-v1 or /ip4/ADDRESS/tcp/PORT")]
+    Address,
+    /// The host name can't be resolved.
+    #[error("the name can't be resolved ({why}); check its spelling and this machine's DNS")]
+    Name {
+        /// The resolver's error.
+        why: String,
+    },
+    /// Nothing came back over UDP.
+    #[error(
+        "no response over UDP; check that a node is running there, and that the firewalls allow \
+         UDP to its port"
+    )]
+    NoUdpResponse,
+    /// Nothing came back over TCP.
+    #[error(
+        "no response over TCP within {within:?}; check that the firewalls allow TCP to this port, \
+         or set HTTPS_PROXY if this network has a proxy"
+    )]
+    NoTcpResponse {
+        /// The timeout.
+        within: Duration,
+    },
+    /// Nothing listens on the TCP port, or a firewall rejects the connection.
+    #[error(
+        "the TCP connection was refused; check that a node of version 0.3 or later listens on this \
+         port, and that no firewall rejects it"
+    )]
+    Refused,
+    /// The port accepts connections, and does not respond.
+    #[error(
+        "the port accepted the connection, but did not complete a TLS handshake within {within:?}; \
+         check that it is the port of a Wattle node"
+    )]
+    Silent {
+        /// The timeout.
+        within: Duration,
+    },
+    /// The connection was closed during the handshake.
+    #[error(
+        "the connection was closed during the TLS handshake; check that it is the port of a Wattle \
+         node, and that no firewall filters TLS. A node also does this while it is stopping or has \
+         too many new connections"
+    )]
+    Closed,
+    /// The port belongs to a server that does not speak TLS.
+    #[error(
+        "the port speaks {0}, not Wattle's protocol; check the port, which must be one that \
+         `wattle nodes` lists on that node"
+    )]
+    OtherProtocol(OtherProtocol),
+    /// The port belongs to a TLS server that is not a node.
+    #[error(
+        "a TLS server responded that is not a Wattle node ({evidence}); check the port. If a \
+         firewall intercepts TLS, or a load balancer terminates it, have it pass this address \
+         through unchanged"
+    )]
+    OtherTlsServer {
+        /// Its certificate, or its alert.
+        evidence: String,
+    },
+    /// The same, through the proxy.
+    #[error(
+        "the proxy intercepts TLS, or this port belongs to another TLS server ({evidence}); ask \
+         the proxy's administrator to exempt this address from TLS inspection"
+    )]
+    Intercepted {
+        /// The certificate, or the alert.
+        evidence: String,
+    },
+    /// The proxy opened no tunnel.
+    #[error("the proxy {proxy} {why}")]
+    Proxy {
+        /// Its host and port.
+        proxy: String,
+        /// The reason.
+        why: ProxyFailure,
+    },
+    /// Any other failure, such as a missing route.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The protocol of a server that is not a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum OtherProtocol {
+    /// A web server, a node's gateway or API, or a firewall's block page.
+    #[error("HTTP")]
+    Http,
+    /// An SSH server.
+    #[error("SSH")]
+    Ssh,
+    /// Anything else.
+    #[error("an unknown protocol")]
+    Unknown,
+}
+
+/// The reason why a proxy opened no tunnel. The text continues "the proxy …".
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProxyFailure {
+    /// There is no connection to the proxy.
+    #[error("can't be reached ({0}); check its address, and that it is running")]
+    Unreachable(String),
+    /// It requires a login, and none is configured.
+    #[error("requires a login; set HTTPS_PROXY to http://USER:PASSWORD@HOST:PORT")]
+    NeedsLogin,
+    /// It rejected the login.
+    #[error(
+        "rejected the login; check the user and the password, in which special characters must be \
+         percent-encoded (%40 for @)"
+    )]
+    WrongLogin,
+    /// It does not offer basic authentication.
+    #[error(
+        "requires a login by a method other than Basic, such as NTLM or Kerberos; ask its \
+         administrator to allow Basic, or use a local proxy that logs in, such as cntlm"
+    )]
+    LoginMethod,
+    /// Its rules forbid the tunnel.
+    #[error(
+        "refused the connection (status {status}); ask its administrator to allow CONNECT to this \
+         address. Many proxies allow only port 443, so have the other node listen there"
+    )]
+    Refused {
+        /// The HTTP status.
+        status: u16,
+    },
+    /// It failed to connect to the address.
+    #[error(
+        "failed to connect (status {status}); check that a node listens on this TCP port, and that \
+         its firewall lets the proxy in"
+    )]
+    NoRoute {
+        /// The HTTP status.
+        status: u16,
+    },
+    /// It does not know `CONNECT`.
+    #[error("does not support CONNECT (status {status}); check that this is the proxy's address")]
+    NoTunnels {
+        /// The HTTP status.
+        status: u16,
+    },
+    /// Its response is not HTTP.
+    #[error("did not respond in HTTP; check that this is the address of an HTTP proxy")]
+    NotAProxy,
+    /// It closed the connection without a response.
+    #[error(
+        "closed the connection without a response; check that it is an HTTP proxy, and that it \
+         serves this machine"
+    )]
+    Closed,
+    /// It did not respond.
+    #[error(
+        "opened no tunnel within {within:?}; check that the other node's firewall lets the proxy in"
+    )]
+    Silent {
+        /// The timeout.
+        within: Duration,
+    },
+}
+
+impl DialFailure {
+    pub(super) fn other(error: impl Display) -> Self {
+        Self::Other(error.to_string())
+    }
+
+    /// Whether a setting is wrong, so that retrying is unlikely to help. Otherwise the node may just
+    /// be down, or behind NAT.
+    pub fn is_misconfiguration(&self) -> bool {
+        match self {
+            Self::Proxy { why, .. } => {
+                !matches!(why, ProxyFailure::NoRoute { .. } | ProxyFailure::Silent { .. })
+            }
+            Self::Address
+            | Self::Silent { .. }
+            | Self::OtherProtocol(_)
+            | Self::OtherTlsServer { .. }
+            | Self::Intercepted { .. } => true,
+            Self::Name { .. }
+            | Self::NoUdpResponse
+            | Self::NoTcpResponse { .. }
+            | Self::Refused
+            | Self::Closed
+            | Self::Other(_) => false,
+        }
+    }
+}
+
+/// The latest failure to dial a TCP address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailedDial {
+    /// The address, as `HOST:PORT`.
+    pub address: String,
+    /// The reason.
+    pub failure: DialFailure,
+}
+
+/// The addresses whose latest dial failed.
+#[derive(Debug, Default)]
+pub(crate) struct DialFailures(Mutex<Vec<Kept>>);
+
+#[derive(Debug)]
+struct Kept {
+    dial: FailedDial,
+    at: Instant,
+    is_logged: bool,
+}
+
+impl DialFailures {
+    /// Records a failure.
+    pub(super) fn record(&self, address: &str, failure: &DialFailure) {
+        self.insert(address, failure, false);
+    }
+
+    /// Records a failure, and warns of a misconfiguration once, for all retries and addresses.
+    pub(super) fn record_and_log(&self, address: &str, failure: &DialFailure) {
+        if self.insert(address, failure, failure.is_misconfiguration()) {
+            tracing::warn!("can't connect to {address} over TCP: {failure}");
+        }
+    }
+
+    /// `address` was reached.
+    pub(super) fn clear(&self, address: &str) {
+        self.kept().retain(|old| old.dial.address != address);
+    }
+
+    /// All failures, oldest first.
+    pub(super) fn all(&self) -> Vec<FailedDial> {
+        self.kept().iter().map(|kept| kept.dial.clone()).collect()
+    }
+
+    /// Returns whether the failure is to be logged now.
+    fn insert(&self, address: &str, failure: &DialFailure, logs: bool) -> bool {
+        let mut kept = self.kept();
+        let was_logged = kept.iter().any(|old| old.is_logged && old.dial.failure == *failure);
+        kept.retain(|old| old.dial.address != address);
+        if kept.len() >= MAX_FAILURES {
+            // The private addresses of other sites must not displace what needs attention.
+            let ordinary = kept.iter().position(|old| !old.is_logged);
+            kept.remove(ordinary.unwrap_or_default());
+        }
+        let dial = FailedDial { address: address.to_owned(), failure: failure.clone() };
+        kept.push(Kept { dial, at: Instant::now(), is_logged: was_logged || logs });
+        logs && !was_logged
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Vec<Kept>> {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.retain(|old| old.at.elapsed() < RETENTION);
+        kept
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_is_logged_once_and_outlasts_ordinary_failures() {
+        let failures = DialFailures::default();
+        let login = DialFailure::Proxy { proxy: "proxy:1".into(), why: ProxyFailure::NeedsLogin };
+        failures.record("a:1", &login);
+        assert!(failures.insert("a:1", &login, true));
+        failures.record("a:1", &login);
+        for port in 0..2 * MAX_FAILURES {
+            failures.record_and_log(&format!("c:{port}"), &DialFailure::Refused);
+        }
+        assert_eq!(failures.all().len(), MAX_FAILURES);
+        assert!(!failures.insert("a:1", &login, true) && !failures.insert("b:1", &login, true));
+        failures.clear("a:1");
+        failures.clear("b:1");
+        assert!(failures.insert("a:1", &login, true));
+    }
+}
