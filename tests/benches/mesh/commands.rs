@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, bail};
 
+use crate::lines;
 use crate::threads::Threads;
 
 pub(crate) const HELP: &str = "\
@@ -9,7 +10,7 @@ usage: cargo xtask bench -- -- [--quick] [ROW]...
 
 Measures all rows, or the named ones: across same-node http durable blobs bodies stores sql
 replicas merge idle-stores new-replica bundles messages adapters declared telemetry update page
-first-call first-steps idle.
+first-call first-steps idle tcp quiet quiet-30 thin satellite. `lines` names the last five.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they are the system's.
 WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with the benchmark.
@@ -74,7 +75,8 @@ impl Command {
                     let threads = threads.context("--helper needs a number of threads")?;
                     return Ok(Self::Helper { role, threads, argument: words.next() });
                 }
-                row if ROWS.contains(&row) => options.rows.push(word),
+                "lines" => options.rows.extend(lines::ROWS.map(String::from)),
+                row if ROWS.contains(&row) || lines::ROWS.contains(&row) => options.rows.push(word),
                 _ => bail!("`{word}` is neither a row nor an option\n{HELP}"),
             }
         }

@@ -23,6 +23,7 @@ mod idle;
 mod jetstream;
 mod jetstream_rally;
 mod job;
+mod lines;
 mod load;
 mod machine;
 mod messages;
@@ -139,11 +140,14 @@ async fn measure(options: &Options) -> Result<()> {
     if options.wants("idle") {
         idle::measure(options, &mut report).await?;
     }
+    let mut over_lines = Report::default();
+    let lines = lines::measure(options, &mut over_lines);
     let path = places::root().join("docs/performance.md");
     for (section, report, is_complete) in [
         ("Results", report, options.is_complete()),
         ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
         ("Bundles", carried, options.measures_all(&["bundles"])),
+        ("Lines", over_lines, lines.is_ok() && options.measures_all(&lines::ROWS)),
     ] {
         println!("\n{}", report.tables(true));
         if is_complete {
@@ -151,5 +155,5 @@ async fn measure(options: &Options) -> Result<()> {
             println!("written to \"{section}\" in docs/performance.md");
         }
     }
-    Ok(())
+    lines
 }

@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::net::UnixStream;
+use wattle_tests::network::Place;
 use wattle_tests::wire::Wire;
 
 use crate::places;
@@ -69,12 +70,21 @@ impl Site {
         .await
     }
 
+    /// Starts a node on the default ports of `place`. It finds others only through `flags`.
+    pub(crate) async fn start_in(&self, name: &str, place: &Place, flags: &[&str]) -> Result<Node> {
+        let flags = [flags, &["--host-directory", "off"]].concat();
+        self.spawn(place.command(&self.wattle), name, &flags).await
+    }
+
     async fn start_at(&self, name: &str, listen: &str, flags: &[&str]) -> Result<Node> {
+        self.spawn(Command::new(&self.wattle), name, &[flags, &["--listen", listen]].concat()).await
+    }
+
+    async fn spawn(&self, mut command: Command, name: &str, flags: &[&str]) -> Result<Node> {
         let data = self.folder.path().join(name);
         let log = data.with_extension("log");
-        let mut command = Command::new(&self.wattle);
         command
-            .args(["up", "--no-mdns", "--listen", listen, "--trust", &self.publisher])
+            .args(["up", "--no-mdns", "--trust", &self.publisher])
             .args(["--label", &format!("role={name}")])
             .arg("--data")
             .arg(&data)

@@ -107,6 +107,12 @@ impl Report {
         self.figures.push((what, figure));
     }
 
+    /// Adds the results of `other`, which are shown already.
+    pub(crate) fn append(&mut self, other: Self) {
+        self.comparisons.extend(other.comparisons);
+        self.figures.extend(other.figures);
+    }
+
     /// Formats the results as Markdown tables. The terminal also shows each target; the manual does not.
     pub(crate) fn tables(&self, with_targets: bool) -> String {
         let mut text = String::new();

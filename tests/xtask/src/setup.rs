@@ -25,7 +25,7 @@ const FOR_TESTS: &[(&str, &str)] = &[
 
 /// Servers that the benchmark compares with. With systemd, Debian's packages also start them as services.
 const FOR_BENCH: &[(&str, &str)] =
-    &[("pg_ctlcluster", "postgresql"), ("redis-server", "redis-server")];
+    &[("pg_ctlcluster", "postgresql"), ("redis-server", "redis-server"), ("zstd", "zstd")];
 
 /// NATS for the benchmark, unless `WATTLE_NATS_SERVER` names one.
 const NATS: &[(&str, &str)] = &[("nats-server", "nats-server")];
