@@ -37,6 +37,7 @@ pub mod names;
 pub mod node;
 pub mod offline;
 pub mod outbox;
+pub mod pacer;
 pub mod placement;
 pub mod publishers;
 pub mod rate_limiter;

@@ -21,6 +21,7 @@ use wattle_mesh_core::backlog::Backlogs;
 use wattle_mesh_core::clock::WrongClock;
 use wattle_mesh_core::drain::{Drain, DrainStep};
 use wattle_mesh_core::node::SplitCell;
+use wattle_mesh_core::pacer::Pacing;
 use wattle_mesh_core::records::RecordRefusal;
 use wattle_mesh_core::replicator::Host as _;
 use wattle_mesh_core::rights::Rights;
@@ -30,6 +31,7 @@ use wattle_mesh_core::transfers::{TransferKey, TransferProgress};
 
 use super::artifact::{self, Artifact, ArtifactClaim, Fetches};
 use super::body::BodyStream;
+use super::bulk::{BulkPermit, Pacers};
 use super::config::{MeshConfig, Timing, WallClock};
 use super::driver::{self, Command};
 use super::error::{FetchError, MeshError, PutError, SayError};
@@ -88,6 +90,7 @@ pub(super) struct Inner {
     pub(super) dialler: Arc<Dialler>,
     pub(super) refusals: Arc<Refusals>,
     pub(super) fetches: Arc<Fetches>,
+    pub(super) pacers: Pacers,
     pub(super) split_cells: watch::Receiver<Vec<SplitCell>>,
 }
 
@@ -206,6 +209,18 @@ impl Mesh {
             }
         };
         link.call(header, payload, body).await
+    }
+
+    /// Waits until more bulk bytes may travel to or from `peer` without delaying calls. For a transfer that has one
+    /// request in flight at a time.
+    pub async fn bulk(&self, peer: NodeId) -> BulkPermit {
+        self.inner.pacers.of(peer).permit(Pacing::StopAndWait).await
+    }
+
+    /// Like [`Mesh::bulk`], for a transfer that asks for the next permit while earlier ones are in flight. Only such a
+    /// transfer fills a line with a long round trip.
+    pub async fn bulk_pipelined(&self, peer: NodeId) -> BulkPermit {
+        self.inner.pacers.of(peer).permit(Pacing::Pipelined).await
     }
 
     /// Fetches an artifact of at most `limit` bytes from node `from`, through a common neighbour if

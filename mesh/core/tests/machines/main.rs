@@ -10,6 +10,7 @@ mod links;
 mod membership;
 mod mux;
 mod outbox;
+mod pacer;
 mod redial;
 mod renewal;
 mod replicator;

@@ -242,6 +242,7 @@ pub(crate) async fn start(
         dialler,
         refusals,
         fetches,
+        pacers: Default::default(),
         split_cells: driver.split_cells.subscribe(),
     };
     // The driver keeps a sender alive, because without discovery nothing else holds one.
