@@ -76,6 +76,8 @@ pub(super) enum Command {
     Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<PeerLink>>>),
     /// Report when the view reflects the current records.
     CatchUp(oneshot::Sender<()>),
+    /// Report the offsets of the peers' clocks.
+    ClockOffsets(oneshot::Sender<BTreeMap<NodeId, i64>>),
     /// Close everything, and report completion.
     Stop(oneshot::Sender<()>),
 }
@@ -188,6 +190,7 @@ impl Driver {
                         self.on_tick();
                         catching_up.push(answer);
                     }
+                    Some(Command::ClockOffsets(answer)) => _ = answer.send(self.clock_offsets()),
                     Some(Command::Stop(done)) => {
                         self.save_contacts(Some(self.config.clock.now()));
                         self.write_farewell().await;

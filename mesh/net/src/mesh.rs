@@ -33,6 +33,7 @@ use super::artifact::{self, Artifact, ArtifactClaim, Fetches};
 use super::body::BodyStream;
 use super::bulk::{BulkPermit, Pacers};
 use super::config::{MeshConfig, Timing, WallClock};
+use super::discovery::JoinTarget;
 use super::driver::{self, Command};
 use super::error::{FetchError, MeshError, PutError, SayError};
 use super::gossip::StatementPublisher;
@@ -72,6 +73,7 @@ pub(super) struct Inner {
     pub(super) mesh: MeshId,
     pub(super) timing: Timing,
     pub(super) peers: Arc<Peers>,
+    pub(super) join: Vec<JoinTarget>,
     pub(super) lines: Arc<Lines>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) service: Arc<dyn PeerService>,

@@ -10,5 +10,5 @@ mod socket;
 mod transport;
 
 pub(super) use listener::multiaddr;
-pub(super) use socket::route_source;
+pub(super) use socket::{route_mtu, route_source};
 pub(super) use transport::QuicTransport;

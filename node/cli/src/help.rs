@@ -39,6 +39,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "up",
             "leave",
             "nodes",
+            "doctor",
             "survive",
             "upgrade",
             "ui",

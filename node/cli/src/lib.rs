@@ -17,6 +17,7 @@ mod data_access;
 mod demo;
 mod deploy;
 mod dev;
+mod doctor;
 mod help;
 mod history;
 mod import;
@@ -124,6 +125,8 @@ enum Verb {
     Inspect(inspect::Inspect),
     /// List the nodes of the mesh and their connectivity.
     Nodes(nodes::Nodes),
+    /// Check the network, clock, certificates and disk, and say what to do.
+    Doctor(doctor::Doctor),
     /// Show which failures of machines and lines the apps survive.
     Survive(survive::Survive),
     /// Stop a node after its calls in progress finish.
@@ -250,6 +253,7 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
             Verb::Publisher(verb) => done(verb.run().await),
             Verb::Sign(verb) => done(verb.run()),
             Verb::Inspect(verb) => done(verb.run()),
+            Verb::Doctor(verb) => done(verb.run().await),
             Verb::Nodes(verb) => done(verb.run().await),
             Verb::Survive(verb) => done(verb.run().await),
             Verb::Leave(verb) => done(verb.run().await),

@@ -12,6 +12,7 @@ mod bundles;
 mod calls;
 mod data_access;
 mod deploy;
+mod diagnosis;
 mod each_side;
 mod exporters;
 mod gateway;

@@ -35,6 +35,7 @@ mod databases;
 mod detours;
 mod dev;
 mod discovery;
+mod doctor;
 mod each_side;
 mod exactly_once;
 mod examples;

@@ -78,6 +78,13 @@ impl OtherClocks {
         u64::try_from(median - at_start(now, UnixMillis(0))).ok().map(UnixMillis)
     }
 
+    /// The number of milliseconds by which each other clock is ahead of `wall`.
+    pub fn offsets(&self, now: Time, wall: UnixMillis) -> impl Iterator<Item = (NodeId, i64)> {
+        let own = at_start(now, wall);
+        let offset = move |theirs: i128| i64::try_from(theirs - own).unwrap_or(i64::MAX);
+        self.at_start.iter().map(move |(node, theirs)| (*node, offset(*theirs)))
+    }
+
     /// The error of this node's clock, which reads `wall`; `None` if it is not off.
     pub fn off(&self, now: Time, wall: UnixMillis) -> Option<ClockOff> {
         let own = at_start(now, wall);

@@ -12,10 +12,13 @@ use wattle_contracts::id::NodeId;
 use wattle_mesh_core::line::Transport;
 
 use super::lookup::look_up;
-use crate::quic::multiaddr;
+use crate::quic::{multiaddr, route_mtu};
 
 /// Timeout for resolving a host name.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The datagram size that QUIC requires of a path (RFC 9000, section 14).
+const MIN_QUIC_DATAGRAM_BYTES: u32 = 1200;
 
 /// Maximum number of addresses tried per host name.
 const MAX_RESOLVED: usize = 16;
@@ -63,7 +66,7 @@ impl JoinTarget {
     }
 
     /// Whether the host is a name.
-    pub(crate) fn is_name(&self) -> bool {
+    pub fn is_name(&self) -> bool {
         matches!(self.host, Host::Name(_))
     }
 
@@ -83,37 +86,52 @@ impl JoinTarget {
     /// The address over `transport`, if there is one that needs no lookup. TCP takes host names, since often only a
     /// proxy can resolve them.
     fn unresolved(&self, transport: Transport) -> Option<Multiaddr> {
-        let host = match &self.host {
-            _ if self.transport.is_some_and(|own| own != transport) => return None,
-            Host::Ip(ip) if transport == Transport::Quic => {
-                return Some(quic(SocketAddr::new(*ip, self.port)));
-            }
-            Host::Name(_) if transport == Transport::Quic => return None,
+        let needs_lookup = transport == Transport::Quic && self.is_name();
+        let has_it = self.transport.is_none_or(|own| own == transport);
+        (has_it && !needs_lookup).then(|| self.multiaddr(transport))
+    }
+
+    /// The target's host and port as a multiaddress of `transport`.
+    pub fn multiaddr(&self, transport: Transport) -> Multiaddr {
+        let host = Multiaddr::from(match &self.host {
             Host::Ip(ip) => Protocol::from(ip.to_canonical()),
             Host::Name(name) => Protocol::Dns(name.into()),
-        };
-        Some(Multiaddr::from(host).with(Protocol::Tcp(self.port)))
+        });
+        match transport {
+            Transport::Quic => host.with(Protocol::Udp(self.port)).with(Protocol::QuicV1),
+            Transport::Tcp => host.with(Protocol::Tcp(self.port)),
+        }
+    }
+
+    /// The current IP addresses of the host.
+    pub async fn look_up(&self) -> io::Result<Vec<SocketAddr>> {
+        match &self.host {
+            Host::Ip(ip) => Ok(vec![SocketAddr::new(*ip, self.port)]),
+            Host::Name(name) => {
+                let found = tokio::time::timeout(RESOLVE_TIMEOUT, look_up(name.clone(), self.port));
+                found.await.map_err(|_| {
+                    let why = format!("the DNS lookup timed out after {RESOLVE_TIMEOUT:?}");
+                    io::Error::new(io::ErrorKind::TimedOut, why)
+                })?
+            }
+        }
+    }
+
+    /// The MTU of the route to the target's IP address, if QUIC's packets don't fit it.
+    pub fn mtu_below_quic(&self) -> Option<u32> {
+        let Host::Ip(ip) = self.host else { return None };
+        let headers = if ip.is_ipv4() { 28 } else { 48 };
+        let mtu = route_mtu(SocketAddr::new(ip, self.port)).ok()?;
+        (mtu < MIN_QUIC_DATAGRAM_BYTES + headers).then_some(mtu)
     }
 
     /// Resolves the target to its current addresses over `transport`.
     pub(crate) async fn resolve(&self, transport: Transport) -> io::Result<Vec<Multiaddr>> {
-        let found: Vec<SocketAddr> = match &self.host {
-            Host::Name(name)
-                if transport == Transport::Quic && self.transport != Some(Transport::Tcp) =>
-            {
-                let lookup = look_up(name.clone(), self.port);
-                let found =
-                    tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await.map_err(|_| {
-                        io::Error::new(
-                            io::ErrorKind::TimedOut,
-                            format!("the DNS lookup timed out after {RESOLVE_TIMEOUT:?}"),
-                        )
-                    })??;
-                found.into_iter().take(MAX_RESOLVED).collect()
-            }
-            _ => return Ok(self.unresolved(transport).into_iter().collect()),
-        };
-        Ok(found.into_iter().map(quic).collect())
+        if self.is_name() && transport == Transport::Quic && self.transport != Some(Transport::Tcp)
+        {
+            return Ok(self.look_up().await?.into_iter().take(MAX_RESOLVED).map(quic).collect());
+        }
+        Ok(self.unresolved(transport).into_iter().collect())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The wall clocks of the other nodes, and the report to the operator if this machine's is wrong.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::control::Control;
@@ -85,6 +86,10 @@ impl Driver {
                  back each other's changes, and timers run at the wrong times"
             );
         }
+    }
+
+    pub(super) fn clock_offsets(&self) -> BTreeMap<NodeId, i64> {
+        self.clocks.others.offsets(self.now(), self.config.clock.now()).collect()
     }
 
     /// Whether this clock is ahead of those of most peers, and of more than one.

@@ -224,6 +224,7 @@ pub(crate) async fn start(
         mesh,
         timing,
         peers,
+        join: driver.config.join.clone(),
         lines,
         metrics,
         service,

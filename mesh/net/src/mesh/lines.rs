@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::line;
 
 use super::Mesh;
+use crate::discovery::JoinTarget;
+use crate::driver::Command;
 use crate::line::Traffic;
 
 impl Mesh {
@@ -25,6 +28,18 @@ impl Mesh {
     /// The size of the largest IP packet that is known to reach `node`, if it is connected.
     pub fn mtu(&self, node: NodeId) -> Option<u16> {
         self.inner.peers.line(node).map(|line| line.read().mtu)
+    }
+
+    /// The bootstrap nodes.
+    pub fn join_targets(&self) -> &[JoinTarget] {
+        &self.inner.join
+    }
+
+    /// The number of milliseconds by which each connected peer's clock is ahead of this node's.
+    pub async fn clock_offsets(&self) -> BTreeMap<NodeId, i64> {
+        let (answer, offsets) = oneshot::channel();
+        let _ = self.inner.commands.send(Command::ClockOffsets(answer)).await;
+        offsets.await.unwrap_or_default()
     }
 
     /// The traffic with each peer since this node started.

@@ -38,7 +38,7 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// The MTU of the route to `remote`, in bytes.
-pub(super) fn route_mtu(remote: SocketAddr) -> io::Result<u32> {
+pub(crate) fn route_mtu(remote: SocketAddr) -> io::Result<u32> {
     let socket = routed(remote)?;
     Ok(if remote.is_ipv6() { ipv6_mtu(&socket)? } else { ip_mtu(&socket)? })
 }

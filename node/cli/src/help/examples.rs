@@ -69,6 +69,7 @@ const EXAMPLES: &[(&str, &[&str])] = &[
             "wattle nodes --json",
         ],
     ),
+    ("doctor", &["wattle doctor", "wattle doctor --report report.txt"]),
     ("survive", &["wattle survive", "wattle survive shop", "wattle survive --cut cell=north"]),
     ("ui", &["wattle ui", "wattle ui --print --port 4750"]),
     ("leave", &["wattle leave"]),

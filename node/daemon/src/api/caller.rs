@@ -119,6 +119,8 @@ impl<'a> Needs<'a> {
                 _ => Self::Owner,
             },
             "offline-sites" => Self::Admin,
+            // It makes the node dial its peers, which costs money on a metered line.
+            "diagnosis" => Self::Admin,
             // A bundle may hold the data of all apps.
             "bundles" => Self::Admin,
             // A subject belongs to no app.

@@ -118,6 +118,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
     Router::new()
         .route("/v1/nodes", get(nodes))
         .route("/v1/traffic", get(lines::traffic))
+        .route("/v1/diagnosis", post(lines::diagnosis))
         .route("/v1/apps", get(apps).post(apply))
         .route("/v1/apps/{name}", delete(remove))
         .route("/v1/apps/{name}/record", get(trust::record_of_app))

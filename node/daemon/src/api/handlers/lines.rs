@@ -1,4 +1,4 @@
-//! The traffic of this node: `/v1/traffic`.
+//! This node's lines to its peers: `/v1/traffic` and `/v1/diagnosis`.
 
 use std::sync::Arc;
 
@@ -8,8 +8,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_mesh_net::{ByteCount, Traffic, TrafficKind};
 use wattle_node_api::{TrafficInfo, TrafficReply};
+use wattle_node_local::data_dir::DataDir;
 
 use super::failure;
+use crate::diagnosis::diagnose;
 use crate::state::NodeState;
 
 pub(super) async fn traffic(State(state): State<Arc<NodeState>>) -> Response {
@@ -23,6 +25,14 @@ pub(super) async fn traffic(State(state): State<Arc<NodeState>>) -> Response {
     let peers = mesh.traffic().into_iter().map(|(peer, traffic)| (peer, by_kind(traffic).into()));
     let reply = TrafficReply { uptime_seconds: state.uptime().as_secs(), peers: peers.collect() };
     Json(reply).into_response()
+}
+
+pub(super) async fn diagnosis(
+    State(state): State<Arc<NodeState>>,
+    State(data_dir): State<DataDir>,
+) -> Response {
+    let Some(mesh) = state.mesh() else { return starting() };
+    Json(diagnose(mesh, &data_dir).await).into_response()
 }
 
 fn starting() -> Response {

@@ -1,0 +1,111 @@
+//! `wattle doctor`.
+
+mod machine;
+mod network;
+mod report;
+#[cfg(test)]
+mod tests;
+
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use serde::Serialize;
+use serde_json::json;
+use wattle_node_api::{Diagnosis, NodesReply};
+
+use super::NodeArgs;
+use super::output::{print_outcome, shown};
+
+#[derive(Args)]
+pub(super) struct Doctor {
+    /// Also write the results to this file, for a bug report. It contains no keys, tokens, passwords or data of apps.
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+/// The result of one check.
+#[derive(Debug, Serialize)]
+struct Finding {
+    check: &'static str,
+    level: Level,
+    text: String,
+    /// The errors behind it.
+    details: Vec<String>,
+    /// What to do.
+    remedy: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Level {
+    Ok,
+    /// It works, but not as well as it could, or not for long.
+    Warning,
+    Problem,
+}
+
+impl Doctor {
+    pub(super) async fn run(self) -> Result<()> {
+        let client = self.node.client()?;
+        let findings = match client.get::<NodesReply>("/v1/nodes").await {
+            Ok(nodes) => check(&nodes, &client.post("/v1/diagnosis", &json!({})).await?),
+            Err(error) if error.is_nobody() => machine::stopped(&error, self.node.data_folder()),
+            Err(error) => return Err(error.into()),
+        };
+        let mut text = describe(&findings);
+        if let Some(path) = &self.report {
+            report::write(path, &text, &client).await?;
+            text.push_str(&format!("the report is in {}\n", path.display()));
+        }
+        print_outcome(self.node.json, &json!({ "findings": findings }), &text)?;
+        let problems = findings.iter().filter(|finding| finding.level == Level::Problem).count();
+        ensure!(problems == 0, "{problems} of {} checks found a problem", findings.len());
+        Ok(())
+    }
+}
+
+impl Finding {
+    fn ok(check: &'static str, text: String) -> Self {
+        Self { check, level: Level::Ok, text, details: Vec::new(), remedy: None }
+    }
+
+    fn warning(check: &'static str, text: String, remedy: impl Into<String>) -> Self {
+        Self { level: Level::Warning, remedy: Some(remedy.into()), ..Self::ok(check, text) }
+    }
+
+    fn problem(check: &'static str, text: String, remedy: impl Into<String>) -> Self {
+        Self { level: Level::Problem, ..Self::warning(check, text, remedy) }
+    }
+}
+
+fn check(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
+    let mut findings = network::peers(nodes, diagnosis);
+    findings.extend(network::membership(nodes));
+    findings.extend(network::mtu(diagnosis));
+    findings.extend(network::names(diagnosis));
+    findings.extend(machine::clocks(nodes, diagnosis));
+    findings.extend(machine::certificates(nodes));
+    findings.push(machine::disk(diagnosis.disk_left_bytes));
+    findings.push(machine::versions(nodes));
+    findings
+}
+
+fn describe(findings: &[Finding]) -> String {
+    let mut text = String::new();
+    for Finding { check, level, text: summary, details, remedy } in findings {
+        let level = match level {
+            Level::Ok => "ok",
+            Level::Warning => "warning",
+            Level::Problem => "PROBLEM",
+        };
+        text.push_str(&format!("{level:<8} {check:<12} {}\n", shown(summary)));
+        let remedy = remedy.iter().map(|remedy| format!("to do: {remedy}"));
+        for line in details.iter().cloned().chain(remedy) {
+            text.push_str(&format!("{:22}{}\n", "", shown(&line)));
+        }
+    }
+    text
+}

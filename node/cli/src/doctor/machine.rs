@@ -1,0 +1,113 @@
+//! The checks of machines: clocks, certificates, disk space and versions.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use indicatif::HumanBytes;
+use wattle_contracts::id::NodeId;
+use wattle_node_api::{ClientError, Diagnosis, MemberStatus, NodeInfo, NodesReply};
+use wattle_node_storage::state::Reserve;
+
+use super::Finding;
+use crate::output::rfc3339;
+
+/// Clock offset above which timers and logs are noticeably wrong, in milliseconds.
+const MAX_CLOCK_OFFSET_MILLIS: u64 = 5_000;
+
+/// Free space below which the disk is reported, in bytes: room for an upgrade and a few updates.
+const MIN_DISK_BYTES: u64 = 1 << 30;
+
+const SET_CLOCK: &str = "set the time (timedatectl set-ntp true, or timedatectl set-time)";
+
+/// What can be checked without a node.
+pub(super) fn stopped(error: &ClientError, data: Option<PathBuf>) -> Vec<Finding> {
+    let remedy = "start it with wattle up -d, which prints the reason if it can't start";
+    let node = Finding::problem("node", "the node does not respond".into(), remedy);
+    let disk = data.and_then(|data| Reserve::of(&data).left()).map(|left| disk(Some(left)));
+    [Finding { details: vec![error.to_string()], ..node }].into_iter().chain(disk).collect()
+}
+
+pub(super) fn clocks(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
+    if let Some(off) = &nodes.clock_off {
+        return vec![Finding::problem("clock", off.clone(), SET_CLOCK)];
+    }
+    let names = nodes.names();
+    let off = |(id, ahead): (&NodeId, &i64)| {
+        // The time was under way for up to a round trip.
+        let node = nodes.nodes.iter().find(|node| node.id == *id);
+        let delay = node.and_then(|node| node.rtt_micros).unwrap_or_default() / 1000;
+        (ahead.unsigned_abs() > MAX_CLOCK_OFFSET_MILLIS + delay).then(|| {
+            let side = if *ahead > 0 { "ahead of" } else { "behind" };
+            let (name, seconds) = (names.short(*id), ahead.unsigned_abs() / 1000);
+            let text = format!("the clock of {name} is {seconds} s {side} this machine's");
+            Finding::warning("clock", text, format!("on the machine that is wrong, {SET_CLOCK}"))
+        })
+    };
+    let findings: Vec<Finding> = diagnosis.clock_offsets.iter().filter_map(off).collect();
+    let text = match diagnosis.clock_offsets.values().map(|ahead| ahead.unsigned_abs()).max() {
+        _ if !findings.is_empty() => return findings,
+        Some(most) => format!("within {most} ms of every connected peer's"),
+        None => "there is no peer's clock to compare it with".into(),
+    };
+    vec![Finding::ok("clock", text)]
+}
+
+pub(super) fn certificates(nodes: &NodesReply) -> Vec<Finding> {
+    let names = nodes.names();
+    let expiring = || members(nodes).filter_map(|node| Some((node, node.certificate.as_ref()?)));
+    let late = expiring().filter(|(_, one)| one.late || one.expired).map(|(node, certificate)| {
+        let (name, until) = (names.short(node.id), rfc3339(certificate.until));
+        let remedy = format!("with the mesh's key, run wattle mesh renew {}", node.id);
+        if certificate.expired {
+            Finding::problem("certificate", format!("that of {name} expired at {until}"), remedy)
+        } else {
+            Finding::warning("certificate", format!("that of {name} expires at {until}"), remedy)
+        }
+    });
+    let findings: Vec<Finding> = late.collect();
+    let text = match expiring().map(|(_, certificate)| certificate.until).min() {
+        _ if !findings.is_empty() => return findings,
+        Some(first) => format!("all are valid until at least {}", rfc3339(first)),
+        None => "none expires".into(),
+    };
+    vec![Finding::ok("certificate", text)]
+}
+
+pub(super) fn disk(left: Option<u64>) -> Finding {
+    let remedy = "delete other files on the disk of the data folder; wattle store ls shows the \
+                  size of each store";
+    let Some(left) = left else {
+        let remedy = "check that the data folder's disk is mounted (df)";
+        return Finding::warning("disk", "the free space is unknown".into(), remedy);
+    };
+    let text = format!("{} are free for stores and files", HumanBytes(left));
+    match left {
+        0 => Finding::problem("disk", "it is full, so stores refuse writes".into(), remedy),
+        1..MIN_DISK_BYTES => Finding::warning("disk", format!("only {text}"), remedy),
+        _ => Finding::ok("disk", text),
+    }
+}
+
+pub(super) fn versions(nodes: &NodesReply) -> Finding {
+    let mut by_version = BTreeMap::<&str, Vec<NodeId>>::new();
+    for node in members(nodes).filter(|node| !node.version.is_empty()) {
+        by_version.entry(&node.version).or_default().push(node.id);
+    }
+    let own = env!("CARGO_PKG_VERSION");
+    if by_version.keys().all(|version| *version == own) {
+        return Finding::ok("versions", format!("this command and all known nodes run {own}"));
+    }
+    let names = nodes.names();
+    let others = by_version.iter().filter(|(version, _)| **version != own);
+    let others = others.map(|(version, nodes)| {
+        let names = crate::questions::first_few(nodes.iter().map(|id| names.short(*id)).collect());
+        format!("{version}: {names}")
+    });
+    let text = format!("this command is version {own}, and some nodes are not");
+    let remedy = "upgrade the older ones (wattle upgrade --help); new features wait for all nodes";
+    Finding { details: others.collect(), ..Finding::warning("versions", text, remedy) }
+}
+
+fn members(nodes: &NodesReply) -> impl Iterator<Item = &NodeInfo> {
+    nodes.nodes.iter().filter(|node| node.status != MemberStatus::Left)
+}

@@ -1,0 +1,149 @@
+//! The checks of the network: peers, admission, MTU and name resolution.
+
+use wattle_contracts::wire::RELEASE_0_3;
+use wattle_mesh_core::membership::duplicates::REMEDY;
+use wattle_node_api::{
+    Diagnosis, NameLookup, NodeInfo, NodesReply, PeerDiagnosis, ProbeInfo, Transport,
+};
+
+use super::Finding;
+
+/// The reachability of each tested peer and join address.
+pub(super) fn peers(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
+    let mut findings: Vec<Finding> = diagnosis.peers.iter().map(|one| peer(nodes, one)).collect();
+    if diagnosis.untested > 0 {
+        let text = format!("{} more peers were not tested", diagnosis.untested);
+        findings.push(Finding::warning("network", text, "run wattle doctor on those nodes"));
+    } else if findings.is_empty() {
+        findings.push(Finding::ok("network", "this node has no peer to connect to".into()));
+    }
+    findings
+}
+
+fn peer(nodes: &NodesReply, tested: &PeerDiagnosis) -> Finding {
+    let names = nodes.names();
+    let known = nodes.nodes.iter().find(|node| Some(node.id) == tested.node);
+    let name = match (&tested.join, tested.node) {
+        (Some(join), _) => format!("join address {join}"),
+        (None, node) => node.map(|node| names.short(node)).unwrap_or_default(),
+    };
+    let probes = |transport| tested.probes.iter().filter(move |one| one.transport == transport);
+    let working = |transport| probes(transport).find(|one| one.error.is_none());
+    let errors = |transport| probes(transport).filter_map(error).collect::<Vec<_>>();
+    let open = |transport| {
+        let protocol = if transport == Transport::Quic { "UDP" } else { "TCP" };
+        let address = probes(transport).next().map_or("its port", |one| &one.address);
+        format!("allow {protocol} to {address} in the firewalls on the way")
+    };
+    let (udp_errors, tcp_errors) = (errors(Transport::Quic), errors(Transport::Tcp));
+    match (working(Transport::Quic), working(Transport::Tcp)) {
+        (Some(_), Some(tcp)) => {
+            Finding::ok("network", format!("{name} responds over UDP and {}", way(tcp)))
+        }
+        (Some(_), None) if tcp_errors.is_empty() || known.is_some_and(is_too_old_for_tcp) => {
+            Finding::ok("network", format!("{name} responds over UDP, and does not offer TCP"))
+        }
+        (Some(_), None) => {
+            let text = format!("{name} responds over UDP, but there is no TCP fallback");
+            let finding = Finding::warning("network", text, open(Transport::Tcp));
+            Finding { details: tcp_errors, ..finding }
+        }
+        (None, Some(tcp)) if udp_errors.is_empty() => {
+            Finding::ok("network", format!("{name} responds over {}", way(tcp)))
+        }
+        (None, Some(tcp)) => {
+            let text = format!("{name} responds only over {}", way(tcp));
+            let remedy = format!(
+                "nothing, if this network allows no UDP. QUIC copes better with packet loss: {}",
+                open(Transport::Quic)
+            );
+            Finding { details: udp_errors, ..Finding::warning("network", text, remedy) }
+        }
+        (None, None) if known.is_some_and(|node| node.connected) => Finding::ok(
+            "network",
+            format!(
+                "{name} is connected, and accepts no new connections from here (NAT or a firewall)"
+            ),
+        ),
+        (None, None) => {
+            let remedy = format!("{}, or {}", open(Transport::Quic), open(Transport::Tcp));
+            let has_others = nodes.nodes.iter().any(|node| node.connected);
+            let finding = match known.and_then(|node| node.via) {
+                Some(via) => {
+                    let text = format!("{name} is reached only through {}", names.short(via));
+                    Finding::warning("network", text, format!("for a direct connection, {remedy}"))
+                }
+                None => {
+                    let is_needed = tested.join.is_none() || !has_others;
+                    let finding = if is_needed { Finding::problem } else { Finding::warning };
+                    let remedy = format!("check that its node runs; then {remedy}");
+                    finding("network", format!("{name} does not respond"), remedy)
+                }
+            };
+            Finding { details: [udp_errors, tcp_errors].concat(), ..finding }
+        }
+    }
+}
+
+fn is_too_old_for_tcp(node: &NodeInfo) -> bool {
+    node.reads < Some(RELEASE_0_3)
+}
+
+fn way(tcp: &ProbeInfo) -> &'static str {
+    if tcp.through_proxy { "TCP, through the proxy" } else { "TCP" }
+}
+
+fn error(probe: &ProbeInfo) -> Option<String> {
+    Some(format!("{} {}: {}", probe.transport, probe.address, probe.error.as_ref()?))
+}
+
+/// The faults of membership that look like those of a network.
+pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
+    let names = nodes.names();
+    let refusals = nodes.refused_by.iter().filter(|refusal| !refusal.other_mesh).map(|refusal| {
+        let text = format!("{} refuses this node: {}", names.short(refusal.node), refusal.reason);
+        let remedy = "renew its certificate (wattle mesh renew), or join with a new invitation";
+        Finding::problem("membership", text, remedy)
+    });
+    let duplicates = nodes.nodes.iter().filter(|node| node.duplicate_key).map(|node| {
+        let text = format!("two nodes run with the key of {}", names.short(node.id));
+        Finding::problem("membership", text, REMEDY)
+    });
+    let splits = nodes.split_cells.iter().map(|(cell, parts)| {
+        let text = format!("in the cell {cell}, {} don't reach each other", names.all(parts));
+        let remedy = "check its network; if they are at different sites, give each its own cell";
+        Finding::warning("membership", text, remedy)
+    });
+    refusals.chain(duplicates).chain(splits).collect()
+}
+
+pub(super) fn mtu(diagnosis: &Diagnosis) -> Option<Finding> {
+    let mut probes = diagnosis.peers.iter().flat_map(|peer| &peer.probes);
+    if let Some((address, mtu)) = probes.find_map(|one| Some((&one.address, one.small_mtu?))) {
+        let text = format!("the route to {address} has an MTU of {mtu} bytes, too small for QUIC");
+        let remedy = "raise the MTU of that interface or tunnel to 1280 bytes or more";
+        return Some(Finding::warning("mtu", text, remedy));
+    }
+    let smallest = diagnosis.peers.iter().filter_map(|peer| peer.mtu).min()?;
+    Some(Finding::ok("mtu", format!("packets of {smallest} bytes reach every connected peer")))
+}
+
+pub(super) fn names(diagnosis: &Diagnosis) -> Vec<Finding> {
+    let is_proxied = |join: &String| {
+        let peers = diagnosis.peers.iter().filter(|peer| peer.join.as_ref() == Some(join));
+        peers.flat_map(|peer| &peer.probes).any(|one| one.through_proxy && one.error.is_none())
+    };
+    let lookup = |NameLookup { join, error }: &NameLookup| match error {
+        None => Finding::ok("names", format!("{join} resolves")),
+        Some(_) if is_proxied(join) => Finding::ok("names", format!("the proxy resolves {join}")),
+        Some(error) => Finding::problem(
+            "names",
+            format!("{join} does not resolve: {error}"),
+            "check the name and this machine's DNS server, or use an IP address with --join",
+        ),
+    };
+    if diagnosis.names.is_empty() {
+        return vec![Finding::ok("names", "no join address needs name resolution".into())];
+    }
+    diagnosis.names.iter().map(lookup).collect()
+}
