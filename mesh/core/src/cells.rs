@@ -23,6 +23,9 @@
 //!
 //! That holds between hubs. A leaf ([`role`]) connects only to hubs, and knows no other leaf (`leaves`).
 //!
+//! A cell with a [`metered`] node has one bridge to each hub if there are several, and the summaries that it reads last
+//! longer.
+//!
 //! A cell across an [air gap](crate::offline) is never dialled, and its summary is no evidence of liveness. Records are
 //! still exchanged over a connection that it opens.
 //!
@@ -39,6 +42,7 @@ pub mod fetch_turns;
 pub mod hub_limit;
 mod leaves;
 pub mod listing;
+pub mod metered;
 mod plan_inputs;
 mod rank;
 mod remote_cell;
@@ -156,6 +160,8 @@ pub struct Cells {
     cell: CellName,
     config: Config,
     is_leaf: bool,
+    /// Whether this cell has a metered node.
+    is_metered: bool,
     offline_sites: OfflineSites,
     known: BTreeMap<CellName, KnownCell>,
     /// The cell of each node in a summary, keyed by the short id that reports use.
@@ -189,6 +195,7 @@ struct KnownCell {
     summary: Arc<Summary>,
     ranked: Vec<NodeId>,
     role: CellRole,
+    is_metered: bool,
 }
 
 impl Cells {
@@ -199,6 +206,7 @@ impl Cells {
             cell,
             config,
             is_leaf: false,
+            is_metered: false,
             offline_sites: OfflineSites::default(),
             known: BTreeMap::new(),
             names: BTreeMap::new(),
@@ -256,7 +264,18 @@ impl Cells {
     }
 
     fn believed_until(&self, known: &KnownCell) -> UnixMillis {
-        at(known.version).plus(self.config.lifetime)
+        at(known.version).plus(metered::stretched(self.config.lifetime, &known.summary))
+    }
+
+    /// Sets whether this cell has a metered node.
+    pub fn set_metered(&mut self, is_metered: bool) {
+        self.inputs.is_stale |= self.is_metered != is_metered;
+        self.is_metered = is_metered;
+    }
+
+    /// Whether this cell or one that it knows has a metered node.
+    pub fn knows_metered(&self) -> bool {
+        self.is_metered || self.known.values().any(|known| known.is_metered)
     }
 
     /// The addresses of the nodes of other cells, however old their summaries are.
@@ -306,6 +325,7 @@ impl Cells {
         (plan.is_leaf, plan.is_stranded) = (self.is_leaf, self.is_leaf);
         let (mut leaves, mut hub_step) = (Vec::new(), None::<usize>);
         let mut uninvited = BTreeSet::<NodeId>::new();
+        let has_several_hubs = self.hubs().nth(1).is_some();
         for (cell, remote) in &remote_cells {
             let reached = !remote.linked.is_empty() || !remote.holders.is_empty();
             let is_leaf = remote.members.is_leaf || (self.is_leaf && !remote.members.has_summary);
@@ -327,7 +347,10 @@ impl Cells {
             } else {
                 plan.is_stranded &= !reached;
                 hub_step = Some(hub_step.map_or(step, |lowest| lowest.min(step)));
-                self.plan_links(remote, step, &mut plan);
+                let is_metered =
+                    self.is_metered || self.known.get(*cell).is_some_and(|known| known.is_metered);
+                let count = if is_metered && has_several_hubs { 1 } else { self.config.bridges };
+                self.plan_links(remote, (step, count), &mut plan);
             }
         }
         plan.wanted.extend(&plan.remote_peers);

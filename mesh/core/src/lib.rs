@@ -52,6 +52,7 @@ pub mod routes;
 pub mod routing;
 pub mod scaling;
 pub mod sites;
+pub mod slow_links;
 pub mod statement;
 pub mod time;
 pub mod timers;

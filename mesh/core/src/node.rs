@@ -15,6 +15,7 @@ mod dialling;
 mod fallback;
 mod hole_punching;
 mod liveness;
+mod metered;
 mod offline;
 mod own_summary;
 mod remote_members;
@@ -48,6 +49,7 @@ use dialling::Dialling;
 use fallback::Fallback;
 use hole_punching::HolePunching;
 use liveness::Liveness;
+use metered::Outages;
 use own_summary::OwnSummary;
 pub use remote_members::{RemoteMember, SplitCell};
 use roles::Roles;
@@ -141,6 +143,7 @@ pub struct MeshNode<C> {
     out: VecDeque<Output<C>>,
     connections: Connections<C>,
     dialling: Dialling,
+    outages: Outages,
     fallback: Fallback,
     membership: Membership,
     liveness: Liveness,
@@ -170,6 +173,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             connections: Connections::default(),
             dialling: Dialling::new(&config, now, remembered),
             fallback: Fallback::default(),
+            outages: Outages::default(),
             membership,
             liveness: Liveness::new(config.ping_interval),
             cells: RemoteCells::new(config.id, config.cell.clone()),

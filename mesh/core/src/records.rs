@@ -29,8 +29,8 @@
 //! outside of the set, until this node's clock catches up or the writer's is corrected
 //! ([`future`]).
 //!
-//! For replication between cells, see [`remote_peers`]. A leaf holds only a part of the records
-//! ([`leaves`]).
+//! For replication between cells, see [`remote_peers`] and [`metered_peers`]. A leaf holds only a
+//! part of the records ([`leaves`]).
 //!
 //! **The driver's duties.** For each batch of outputs, first make every [`Output::Persist`]
 //! durable, atomically, and then execute the rest. So nothing is acknowledged, shown or forwarded
@@ -51,6 +51,7 @@ mod import;
 mod leaf_mark;
 mod leaves;
 mod limits;
+mod metered_peers;
 mod output;
 mod ranges;
 mod read;
@@ -85,6 +86,7 @@ use super::rights::{Rights, certificate_hlc};
 use super::time::Time;
 use future::Corrections;
 use leaves::LeafState;
+use metered_peers::MeteredPeers;
 use rumours::Rumours;
 use set::Set;
 
@@ -164,6 +166,7 @@ pub struct Records {
     remote_peers: BTreeSet<NodeId>,
     next_remote_round: Time,
     leaves: LeafState,
+    metered: MeteredPeers,
     /// The newly connected peers that have not been compared with yet.
     fresh: BTreeSet<NodeId>,
     /// The peer of the comparison that may be in progress, and the time of its last step. There is
@@ -221,6 +224,7 @@ impl Records {
             remote_peers: BTreeSet::new(),
             next_remote_round: Time::ZERO,
             leaves: LeafState::default(),
+            metered: MeteredPeers::default(),
             fresh: BTreeSet::new(),
             comparing: None,
             asked: None,
@@ -374,6 +378,7 @@ impl Records {
         self.peers.remove(&peer);
         self.remote_peers.remove(&peer);
         self.leaves.peer_down(peer);
+        self.metered.peer_down(peer);
         self.fresh.remove(&peer);
     }
 
@@ -400,6 +405,7 @@ impl Records {
         self.wanted.retain(|_, (_, asked)| now.since(*asked) < RECORD_REQUEST_TIMEOUT);
         self.release((now, wall), rng, out);
         self.rumours.forget(now);
+        self.compare_with_metered(now, out);
         let is_late = self.asked.is_none_or(|(_, at)| {
             now.since(at) >= SYNC_EVERY_N_ROUNDS_WHILE_GOSSIPING * SYNC_INTERVAL
         });

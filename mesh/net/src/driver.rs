@@ -11,6 +11,7 @@ mod eviction;
 mod listening;
 mod outputs;
 mod renewal;
+mod slow_links;
 mod start;
 mod statements;
 mod stop;
@@ -30,6 +31,7 @@ use wattle_contracts::control::PeerHint;
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_mesh_core::backlog::{self, Backlogs};
 use wattle_mesh_core::cells::CellPlan;
+use wattle_mesh_core::cells::metered;
 use wattle_mesh_core::clock::WrongClock;
 use wattle_mesh_core::node::{MeshNode, SplitCell};
 use wattle_mesh_core::redial::DialTarget;
@@ -60,6 +62,7 @@ use dialling::{Dialling, parse, texts};
 use duplicates::Duplicates;
 use eviction::EvictionState;
 use renewal::Renewing;
+use slow_links::SlowLinkWatch;
 pub(super) use start::start;
 use view::{RemoteViews, Shown};
 
@@ -134,6 +137,7 @@ pub(super) struct Driver {
     registry: Arc<MemberRegistry>,
     eviction: EvictionState,
     renewing: Renewing,
+    slow_links: SlowLinkWatch,
     clocks: Clocks,
     duplicates: Duplicates,
     /// Whether this machine's clock differs from those of others.
@@ -224,6 +228,7 @@ impl Driver {
         let host = HostState { connections: &self.connections, registry: &self.registry, wall };
         self.machine.handle_timeout(now, wall, &mut self.rng, &host);
         self.update_clocks(now);
+        self.update_slow_links(now);
         self.update_duplicates(now);
         self.update_contacts(now);
         if self.labels_for_older_author != *self.machine.labels_for_older_author() {
@@ -288,6 +293,9 @@ impl Driver {
     fn publish_about(&mut self) {
         let mut statement = self.about.borrow().clone();
         Versions::announce(&mut statement.about.labels);
+        if self.config.metered {
+            metered::announce(&mut statement.about.labels);
+        }
         backlog::announce(&mut statement.about.labels, &self.backlogs);
         statement.about.labels.extend(self.labels_for_older_author.clone());
         match self.publisher.sign(Topic::About, &statement) {

@@ -157,6 +157,10 @@ pub struct NodeView {
     pub transport: Option<Transport>,
     /// Whether that connection is metered.
     pub is_metered: bool,
+    /// Whether it was started with the setting for metered links.
+    pub has_metered_link: bool,
+    /// Whether it is in this node's cell, but behind a slow link.
+    pub has_slow_link: bool,
     /// The common neighbour that relays calls to it, if it is not directly reachable.
     pub via: Option<NodeId>,
     /// Whether its packets arrive here while it does not receive the replies.

@@ -55,8 +55,10 @@ impl Nodes {
         let (reach, certificates) = (reach(&reply), certificates(&reply));
         let clock = reply.clock_off.as_ref().map(|off| format!("\n{off}: correct the clock\n"));
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
-        let (duplicates, refusals) =
-            (duplicates(&reply) + &splits(&reply), refusals(&reply) + &damage(&reply));
+        let (duplicates, refusals) = (
+            duplicates(&reply) + &splits(&reply),
+            refusals(&reply) + &damage(&reply) + &link_warnings(&reply),
+        );
         let partial = reply.partial_note().map(|note| format!("\n{note}\n")).unwrap_or_default();
         let upgrade = super::upgrade::notice(&client).await;
         let mut offline = String::new();
@@ -138,6 +140,11 @@ pub(crate) fn refusals(reply: &NodesReply) -> String {
         format!("\n{} refuses this node: {reason}\n", names.short(*node))
     });
     text.collect()
+}
+
+/// The warnings about slow and metered links.
+pub(crate) fn link_warnings(reply: &NodesReply) -> String {
+    reply.link_warnings.iter().map(|warning| format!("\n{warning}\n")).collect()
 }
 
 /// The nodes that have found damage on their disks.

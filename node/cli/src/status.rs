@@ -23,7 +23,7 @@ use self::sites::SiteRows;
 pub(crate) use self::sites::{ago, silence, site_notes};
 use super::call_stats::{self, Total};
 use super::deploy::{self, Url, urls};
-use super::nodes::{Nodes, refusals};
+use super::nodes::{Nodes, link_warnings, refusals};
 use super::output::{print, print_json, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
 use super::site::{SiteArgs, SiteName};
@@ -117,6 +117,7 @@ impl Status {
         };
         let mut text = text(&status, &nodes.nodes, &names, rows, timestamp::now().0);
         text.push_str(&refusals(&nodes));
+        text.push_str(&link_warnings(&nodes));
         if !nodes.offline_sites.is_empty() {
             let BundlesReply { sites, .. } = client.get("/v1/bundles").await?;
             text.push_str(&section(

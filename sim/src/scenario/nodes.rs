@@ -7,6 +7,7 @@ use toml::Spanned;
 use wattle_contracts::id::CellName;
 use wattle_contracts::manifest::Text;
 use wattle_contracts::wire;
+use wattle_mesh_core::cells::metered;
 
 use super::ScenarioError;
 use super::quantity::{time, time_or};
@@ -66,13 +67,17 @@ impl Nodes {
         let start = time_or(at, &raw.start, Duration::ZERO)?;
         let every = raw.every.as_ref().map(|text| time(at, text)).transpose()?;
         let reads = raw.version.as_ref().map_or(Ok(None), |text| version(at, text))?;
+        let mut labels = raw.labels.clone();
+        if raw.metered {
+            metered::announce(&mut labels);
+        }
         let mut set = NodeSet::default();
         for index in 0..count {
             set.insert(self.plans.len());
             let name = if count == 1 { name.clone() } else { format!("{name}/{index}") };
             self.plans.push(NodePlan {
                 name,
-                labels: raw.labels.clone(),
+                labels: labels.clone(),
                 reads,
                 ..NodePlan::default()
             });

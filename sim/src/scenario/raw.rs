@@ -83,6 +83,8 @@ pub(super) struct RawNodes {
     pub(super) labels: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) nat: bool,
+    #[serde(default)]
+    pub(super) metered: bool,
     pub(super) start: Option<Text>,
     pub(super) every: Option<Text>,
     pub(super) version: Option<Text>,

@@ -20,7 +20,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 
 use super::listing::{self, ListedNode, Presence, Sighting};
-use super::{Config, ranked};
+use super::{Config, metered, ranked};
 use crate::membership::NodeStatus;
 use crate::time::Time;
 
@@ -114,7 +114,9 @@ impl Author {
         current: Option<Current<'_>>,
         mates: impl IntoIterator<Item = CellMate>,
     ) -> Vec<ListedNode> {
-        let is_young = current.is_some_and(|one| wall <= one.at.plus(Config::default().lifetime));
+        let is_young = current.is_some_and(|one| {
+            wall <= one.at.plus(metered::stretched(Config::default().lifetime, one.summary))
+        });
         let is_starting = is_young && now < self.started.plus(STARTUP_PATIENCE);
         let is_introduced = self.read.is_some_and(|at| now.since(at) < INTRODUCTION_PATIENCE);
         let mut mates: BTreeMap<_, _> = mates.into_iter().map(|one| (one.node, one)).collect();
@@ -165,7 +167,7 @@ impl Author {
                 && self.has_waited(now, MIN_WRITE_INTERVAL);
         };
         if current.summary == mine {
-            return wall >= current.at.plus(REWRITE_INTERVAL)
+            return wall >= current.at.plus(metered::stretched(REWRITE_INTERVAL, mine))
                 && self.has_waited(now, MIN_WRITE_INTERVAL);
         }
         if self.is_contended(now, current, mine) {

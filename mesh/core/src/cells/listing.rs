@@ -15,6 +15,7 @@ use wattle_contracts::record::{CellMember, Declaration, Hlc, Summary};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 
+use super::metered::QUIET_LABEL;
 use super::role::ROLE_LABEL;
 use crate::statement::{About, Runs, StartFailure};
 
@@ -113,6 +114,7 @@ pub(super) fn remove_marks(labels: &mut Labels) {
     labels.remove(ABSENT);
     labels.remove(LEFT);
     labels.remove(ROLE_LABEL);
+    labels.remove(QUIET_LABEL);
 }
 
 /// Replaces the reserved labels with a node's release, gateway and failures.
@@ -130,7 +132,8 @@ pub fn add_details(labels: &mut Labels, about: &About, runs: &Runs) {
 
 /// Removes all labels that only summaries use.
 pub fn remove_details(labels: &mut Labels) {
-    let is_reserved = |key: &str| [RELEASE, HTTP, ABSENT, LEFT, ROLE_LABEL].contains(&key);
+    let is_reserved =
+        |key: &str| [RELEASE, HTTP, ABSENT, LEFT, ROLE_LABEL, QUIET_LABEL].contains(&key);
     labels.retain(|key, _| !is_reserved(key) && !key.starts_with(FAILS));
 }
 

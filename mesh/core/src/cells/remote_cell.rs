@@ -52,8 +52,14 @@ impl PlanInputs {
 }
 
 impl Cells {
-    pub(super) fn plan_links(&self, remote: &RemoteCell<'_>, step: usize, plan: &mut CellPlan) {
-        let (own, count) = (&self.inputs.own, self.config.bridges);
+    /// Plans the connections of `count` bridges to a hub, at a `step` of the search.
+    pub(super) fn plan_links(
+        &self,
+        remote: &RemoteCell<'_>,
+        (step, count): (usize, usize),
+        plan: &mut CellPlan,
+    ) {
+        let own = &self.inputs.own;
         let RemoteCell { members, linked, holders } = remote;
         let holds = |node: &NodeId| {
             if *node == self.me { !linked.is_empty() } else { holders.contains_key(node) }

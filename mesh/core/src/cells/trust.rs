@@ -10,7 +10,7 @@ use std::sync::Arc;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{Summary, Version};
 
-use super::{CellRole, Cells, KnownCell, MAX_CELLS, at, ranked, reach};
+use super::{CellRole, Cells, KnownCell, MAX_CELLS, at, metered, ranked, reach};
 
 impl Cells {
     /// Updates the known summaries, each with the version of its record. This cell's own may be
@@ -45,7 +45,9 @@ impl Cells {
                 let nodes = summary.members.iter().map(|member| member.node);
                 let ranked = ranked(cell, nodes.filter(|node| *node != self.me));
                 let (role, summary) = (CellRole::of(summary), Arc::new(summary.clone()));
-                known.insert(cell.clone(), KnownCell { version, summary, ranked, role });
+                let is_metered = metered::nodes(&summary).next().is_some();
+                known
+                    .insert(cell.clone(), KnownCell { version, summary, ranked, role, is_metered });
                 is_news = true;
             } else {
                 known.extend(old.map(|old| (cell.clone(), old.clone())));
@@ -83,8 +85,7 @@ impl Cells {
         let lists =
             |known: &KnownCell| known.summary.members.iter().any(|member| member.node == writer);
         let is_listed = self.known.get(cell).is_some_and(lists);
-        let lifetime = self.config.lifetime;
-        let young = |known: &KnownCell| at(version) <= at(known.version).plus(lifetime);
+        let young = |known: &KnownCell| at(version) <= self.believed_until(known);
         let is_elsewhere =
             |(other, known): (&CellName, &KnownCell)| other != cell && young(known) && lists(known);
         if is_listed {

@@ -253,7 +253,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let changed = self.cells.merge_summaries(wall);
         self.has_changed |= !changed.is_empty();
         self.unobserved.extend(changed);
-        self.confine_dialling(wall);
+        self.confine_dialling(now, wall);
         if self.release_moved_neighbours(now) {
             // The plan has counted them among this cell's bridges and authors.
             self.has_changed = true;

@@ -56,6 +56,11 @@ pub trait Host<C> {
     /// Whether other nodes accept records from this node.
     fn may_write_records(&self) -> bool;
 
+    /// Whether a node is known to run a release before 0.3.
+    fn is_older(&self, _: NodeId) -> bool {
+        false
+    }
+
     /// The time at which a node joined the mesh, if that is known. The oldest cells stay hubs.
     fn joined_at(&self, _: NodeId) -> Option<UnixMillis> {
         None
@@ -273,6 +278,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         };
         self.connections.all.insert(connection, one);
         self.connections.by_peer.entry(peer).or_default().insert(connection);
+        self.outages.end(&DialTarget::Node(peer));
+        dialled.and_then(|one| one.target).into_iter().for_each(|target| self.outages.end(target));
         self.dialling.connected(now, peer, dialled);
         if let Some(Dialled { target, .. }) = dialled {
             self.fallback.end(transport, target.cloned().unwrap_or(DialTarget::Node(peer)));

@@ -164,6 +164,7 @@ impl<C: Copy + Ord> MeshNode<C> {
     pub fn handle_dial_failed(&mut self, now: Time, target: &DialTarget, rng: &mut impl Rng) {
         self.dialling.due = Time::ZERO;
         self.dialling.redial.failed(now, target, rng);
+        self.note_outage(now, target);
     }
 
     /// Handles an address that led to this node itself.

@@ -8,7 +8,7 @@ use rand::Rng;
 use wattle_contracts::control::{Control, HolePunch};
 use wattle_contracts::id::NodeId;
 
-use super::{MeshNode, Output};
+use super::{MeshNode, Outages, Output};
 use crate::hole_punching::{
     Action, Config, Initiator, MAX_DIRECT_ADDRESSES, Rendezvous, RendezvousAction,
 };
@@ -100,6 +100,7 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// Handles a change of this node's addresses.
     pub fn handle_moved(&mut self, now: Time) {
+        self.outages = Outages::default();
         self.hole_punching.initiator.start_afresh(now);
         self.hole_punching.schedule_check();
     }

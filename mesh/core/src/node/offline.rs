@@ -8,6 +8,7 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::{MeshNode, RemoteMember};
 use crate::redial::{DialTarget, HintSource};
+use crate::time::Time;
 
 impl<C: Copy + Ord> MeshNode<C> {
     /// Whether an air gap lies between this node and `node`.
@@ -16,8 +17,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.cells.cells.offline_sites().separates(&self.config.cell, cell)
     }
 
-    /// Bars the targets that may be across an air gap.
-    pub(super) fn confine_dialling(&mut self, wall: UnixMillis) {
+    /// Bars the targets that may be across an air gap, and those that are paused.
+    pub(super) fn confine_dialling(&mut self, now: Time, wall: UnixMillis) {
         let (sites, own) = (self.cells.cells.offline_sites(), &self.config.cell);
         let is_offline = sites.contains(own);
         let summary = self.own_summary.current().map(|current| current.summary);
@@ -39,8 +40,11 @@ impl<C: Copy + Ord> MeshNode<C> {
             }
         };
         let targets = self.addresses().targets().take_while(|_| !sites.is_empty());
-        let barred: BTreeSet<DialTarget> =
-            targets.filter(is_barred).map(|(target, _)| target.clone()).collect();
+        let barred: BTreeSet<DialTarget> = targets
+            .filter(is_barred)
+            .map(|(target, _)| target.clone())
+            .chain(self.paused_targets(now))
+            .collect();
         self.dialling.bar(barred);
     }
 }

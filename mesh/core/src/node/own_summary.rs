@@ -13,6 +13,7 @@ use wattle_contracts::wire::{RELEASE_0_3, VERSION};
 use super::{Host, MeshNode, Output};
 use crate::cells::author::{self, Author, CellMate, Current};
 use crate::cells::listing::{self, ListedNode, Presence, Sighting};
+use crate::cells::metered;
 use crate::cells::role::CellRole;
 use crate::membership::MemberState;
 use crate::statement::Topic;
@@ -121,6 +122,9 @@ impl<C: Copy + Ord> MeshNode<C> {
         if let Some(record) = record {
             own.author.read(now, record.version.writer);
         }
+        let is_metered =
+            own.current().is_some_and(|one| metered::nodes(one.summary).next().is_some());
+        self.cells.cells.set_metered(is_metered);
         let entries = own.entries().into_iter();
         let sightings = entries.map(|(member, sighting)| (member.node, sighting)).collect();
         own.sightings = sightings;
@@ -141,6 +145,9 @@ impl<C: Copy + Ord> MeshNode<C> {
         let nodes = self.list_cell(now, wall, host);
         let (mut mine, bytes) = author::draft(&self.config.cell, self.config.id, nodes);
         role.mark(&mut mine);
+        if self.cells.cells.knows_metered() && !self.everybody().any(|node| host.is_older(node)) {
+            metered::mark_quiet(&mut mine);
+        }
         // Only connected cells take a recent summary for a sign of life.
         let is_same = || self.own_summary.current().is_some_and(|current| *current.summary == mine);
         if is_carried && self.cell_plan().cells.is_empty() && is_same() {

@@ -47,6 +47,7 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         self.offer_to_leaves(now, news, out);
+        self.offer_to_metered(news, from, out);
         let (summaries, news): (Vec<ElementId>, Vec<ElementId>) =
             news.iter().copied().partition(|id| self.is_summary(id));
         self.offer(&summaries, from, rng, out);

@@ -17,7 +17,7 @@ use std::time::Duration;
 use wattle_contracts::control::{ElementId, RecordMessage};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Hlc, OfflineSite, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{Hlc, OfflineSite, Record, RecordBody, RecordKey, Summary};
 
 use super::leaf_mark::{is_scoped, leaf_of, set_mark};
 use super::scopes::{self, RecordScope};
@@ -38,9 +38,9 @@ pub const FOREIGN_REPORT_LIFETIME: Duration = Duration::from_secs(120);
 /// A node's state for the replication with leaves.
 #[derive(Debug, Default)]
 pub(super) struct LeafState {
-    cell: CellName,
+    pub(super) cell: CellName,
     /// The cells of the peers in other cells.
-    cells: BTreeMap<NodeId, CellName>,
+    pub(super) cells: BTreeMap<NodeId, CellName>,
     /// The remote peers that hold less than this node.
     pub(super) peers: BTreeSet<NodeId>,
     /// The count of scope changes for which `peers` is valid.
@@ -171,8 +171,12 @@ impl Records {
     }
 
     fn role_of(&self, cell: &CellName) -> Option<CellRole> {
+        self.summary_of(cell).map(CellRole::of)
+    }
+
+    pub(super) fn summary_of(&self, cell: &CellName) -> Option<&Summary> {
         match &self.set.get(&RecordKey::Cell(cell.clone()))?.body {
-            RecordBody::Cell(summary) => Some(CellRole::of(summary)),
+            RecordBody::Cell(summary) => Some(summary),
             _ => None,
         }
     }

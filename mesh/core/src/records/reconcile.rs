@@ -35,7 +35,7 @@ const MAX_COMPARED_TAGS: usize = 4 * MAX_TAGGED_ELEMENTS;
 const TAG_BYTES: usize = 8;
 const RANGE_BYTES: usize = 16;
 const RANGE_HASHES_BYTES: usize = 16 * 16 + RANGE_BYTES;
-const LINE_BYTES: usize = 16 + 14;
+pub(super) const LINE_BYTES: usize = 16 + 14;
 
 fn tag(salt: u64, element: &Element) -> [u8; TAG_BYTES] {
     let salted = [salt.to_le_bytes().as_slice(), &element.hash].concat();
@@ -73,6 +73,7 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         if root == self.set.compared_mut().root() {
+            self.metered.agrees(now, from);
             // The partition has healed, so the peers on its other side no longer need priority.
             if self.fresh.contains(&from) {
                 self.fresh.clear();
@@ -80,8 +81,9 @@ impl Records {
             return;
         }
         let is_recent = |at: Time| now.since(at) < SYNC_RESTART_DELAY;
-        let is_busy =
-            self.comparing.is_some_and(|(_, at)| is_recent(at)) && !self.is_leaf_peer(from);
+        let is_busy = self.comparing.is_some_and(|(_, at)| is_recent(at))
+            && !self.is_leaf_peer(from)
+            && !self.metered.contains(from);
         // If the requests have crossed, only one node responds.
         let crossed = self.asked.is_some_and(|(peer, at)| peer == from && is_recent(at));
         let is_theirs = crossed && self.me > from;

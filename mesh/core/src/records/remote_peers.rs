@@ -81,15 +81,20 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
-        let held = ids.iter().filter_map(|id| Some((*id, self.set.ranges.get(id)?)));
-        let lines: Vec<(ElementId, Hlc)> =
-            held.map(|(id, element)| (id, element.record.version.at)).collect();
+        let lines = self.lines_of(ids);
         if lines.is_empty() {
             return;
         }
         for to in self.draw(from, SUMMARY_OFFER_FANOUT, rng) {
             out.push(Output::Send { to, message: RecordMessage::Have(lines.clone()) });
         }
+    }
+
+    /// The versions of those elements that this node holds.
+    pub(super) fn lines_of(&self, ids: &[ElementId]) -> Vec<(ElementId, Hlc)> {
+        ids.iter()
+            .filter_map(|id| Some((*id, self.set.ranges.get(id)?.record.version.at)))
+            .collect()
     }
 
     /// Requests the offered records that are new to this node.
@@ -104,6 +109,9 @@ impl Records {
             Some(ours) => ours.record.version.at < *at,
             None => true,
         });
+        if !lines.is_empty() {
+            self.metered.differs(now, from);
+        }
         self.want(now, wall, from, lines, out);
     }
 }

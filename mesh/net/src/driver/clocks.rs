@@ -11,8 +11,8 @@ use wattle_mesh_core::time::Time;
 
 use super::Driver;
 
-/// Interval at which peers are sent this node's time.
-const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(300);
+/// Interval at which peers are sent this node's time, so that they notice a drift.
+const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// A step of the wall clock by more than this is sent to the peers at once.
 const MAX_UNREPORTED_STEP: Duration = Duration::from_secs(5);

@@ -9,6 +9,7 @@ use tokio::sync::{Semaphore, mpsc};
 use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::RELEASE_0_3;
 use wattle_mesh_core::node::Host;
 
 use crate::calls::{Ended as CallsEnded, PeerLink};
@@ -99,6 +100,10 @@ impl Host<ConnectionId> for HostState<'_> {
     fn may_write_records(&self) -> bool {
         // Peers reject the records of a node that has no membership record.
         self.registry.rights().is_recorded(self.registry.me())
+    }
+
+    fn is_older(&self, node: NodeId) -> bool {
+        self.registry.has_reported(node) && self.registry.reads(node) < RELEASE_0_3
     }
 
     fn joined_at(&self, node: NodeId) -> Option<UnixMillis> {

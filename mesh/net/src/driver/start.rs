@@ -25,6 +25,7 @@ use super::dialling::{Dialling, texts};
 use super::duplicates::Duplicates;
 use super::eviction::EvictionState;
 use super::renewal::Renewing;
+use super::slow_links::SlowLinkWatch;
 use super::view::{RemoteViews, Shown};
 use super::{Driver, Inputs};
 use crate::admission::AdmissionHandler;
@@ -165,6 +166,7 @@ pub(crate) async fn start(
         cell_directory,
         eviction: EvictionState::default(),
         renewing: Renewing::new(node),
+        slow_links: SlowLinkWatch::default(),
         clocks: Clocks::default(),
         duplicates: Duplicates::default(),
         wrong_clock: watch::channel(None).0,

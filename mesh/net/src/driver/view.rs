@@ -8,7 +8,7 @@ use libp2p::swarm::ConnectionId;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::VERSION;
-use wattle_mesh_core::cells::listing;
+use wattle_mesh_core::cells::{listing, metered};
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::node::{MeshNode, RemoteMember};
 use wattle_mesh_core::redial::{DialTarget, HintSource};
@@ -185,6 +185,8 @@ impl Driver {
             connected: !is_self && machine.is_connected(id),
             transport: line.map(|(transport, _)| transport),
             is_metered: line.is_some_and(|(_, is_metered)| is_metered),
+            has_metered_link: false,
+            has_slow_link: self.slow_links.links.is_slow(id),
             via: machine.via(id),
             one_way: machine.membership().is_one_way(now, id),
             duplicate_key: self.duplicates.contains(id),
@@ -219,6 +221,7 @@ impl Driver {
             let has_spoken = !labels.is_empty() || !node.about.version.is_empty();
             node.name = names::take(labels);
             node.backlog = backlog::take(labels);
+            node.has_metered_link = metered::take(labels);
             listing::remove_details(labels);
             let reads = Versions::take(labels).or(has_spoken.then_some(VERSION));
             said.extend(reads.map(|reads| (node.id, reads)));

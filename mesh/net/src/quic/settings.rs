@@ -32,6 +32,9 @@ const CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 /// passes ten datagrams to the kernel at once, which accepts at most 64 KiB in total.
 const LARGE_DATAGRAM_BYTES: u16 = 6_500;
 
+/// Interval between searches for a larger MTU. On a path with a small one, each search wastes about 10 kB.
+const MTU_SEARCH_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
 /// The QUIC settings of one node.
 pub(super) struct Settings {
     endpoint: EndpointConfig,
@@ -88,7 +91,8 @@ impl Settings {
     }
 }
 
-fn transport(timing: &Timing, discovery: MtuDiscoveryConfig) -> TransportConfig {
+fn transport(timing: &Timing, mut discovery: MtuDiscoveryConfig) -> TransportConfig {
+    discovery.interval(MTU_SEARCH_INTERVAL);
     let idle_millis = u32::try_from(timing.idle_timeout.as_millis()).unwrap_or(u32::MAX);
     let mut transport = TransportConfig::default();
     transport

@@ -34,6 +34,9 @@ pub struct NodesReply {
     /// The cells that are declared offline.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub offline_sites: BTreeMap<CellName, OfflineSite>,
+    /// Warnings about slow links within the responding node's cell and about costly metered links, each with its remedy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub link_warnings: Vec<String>,
 }
 
 impl NodesReply {
@@ -133,6 +136,12 @@ pub struct NodeInfo {
     /// Whether another node runs with the same key.
     #[serde(default)]
     pub duplicate_key: bool,
+    /// Whether it was started with `--metered`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub metered_link: bool,
+    /// Whether it is in the responding node's cell, but behind a slow link.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub slow_link: bool,
     /// The stores in which it has found damage.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<ComponentId>,

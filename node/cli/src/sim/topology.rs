@@ -248,6 +248,8 @@ mod tests {
             via: None,
             one_way: false,
             duplicate_key: false,
+            metered_link: false,
+            slow_link: false,
             damaged: Vec::new(),
             sees: BTreeMap::new(),
             rtt_micros: rtt,

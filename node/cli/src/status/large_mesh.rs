@@ -81,6 +81,8 @@ fn node(cell: &str, number: u8, sees: &Arc<ReachReport>) -> NodeView {
         connected: !is_lost,
         transport: None,
         is_metered: false,
+        has_metered_link: false,
+        has_slow_link: false,
         via: None,
         one_way: false,
         duplicate_key: false,

@@ -80,6 +80,10 @@ pub(super) struct Options {
     /// Don't discover nodes by multicast DNS.
     #[arg(long)]
     no_mdns: bool,
+    /// The link to other cells is paid by the byte: send little while idle, and notice failures there later. Set it on
+    /// every node of the site, which needs a cell of its own.
+    #[arg(long)]
+    metered: bool,
     /// The folder through which nodes on this machine discover each other; `off` disables it.
     #[arg(long, value_name = "FOLDER")]
     host_directory: Option<PathBuf>,
@@ -230,6 +234,7 @@ impl Options {
             advertise: addresses::to_advertise(&self.advertise, !self.no_tcp)?,
             join: self.join,
             mdns: !self.no_mdns,
+            metered: self.metered,
             host_directory,
             labels: self.labels.into_iter().collect(),
             trust: self.trust,

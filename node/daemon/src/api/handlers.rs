@@ -50,6 +50,7 @@ mod config;
 mod describe;
 mod history;
 mod lines;
+mod link_warnings;
 mod links;
 mod messages;
 mod notice;

@@ -70,6 +70,8 @@ pub struct UpOptions {
     pub join: Vec<JoinTarget>,
     /// Whether it discovers nodes on the local network by mDNS.
     pub mdns: bool,
+    /// Whether its link to other cells is paid by the byte.
+    pub metered: bool,
     /// The folder through which nodes on one machine find each other.
     pub host_directory: HostDirectory,
     /// The labels by which components and providers select it.
@@ -330,6 +332,7 @@ async fn start_mesh(
     config.tcp = options.tcp && !options.dev;
     config.join.clone_from(&options.join);
     config.mdns = options.mdns && !options.dev;
+    config.metered = options.metered;
     config.has_joined_offline = data_dir.has_invitation_key();
     config.host_directory =
         if options.dev { HostDirectory::Off } else { options.host_directory.clone() };

@@ -279,6 +279,8 @@ mod tests {
             connected: true,
             transport: None,
             is_metered: false,
+            has_metered_link: false,
+            has_slow_link: false,
             via: None,
             one_way: false,
             duplicate_key: false,

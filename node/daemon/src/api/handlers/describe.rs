@@ -19,6 +19,7 @@ use wattle_node_api::{
 };
 use wattle_runtime::Allocator;
 
+use super::link_warnings::link_warnings;
 use crate::api::caller::Caller;
 use crate::apps::{Replicas, Running, Updates, call_stats};
 use crate::artifacts::ArtifactLoader;
@@ -69,6 +70,7 @@ impl MeshSnapshot<'_> {
             refused_by: Vec::new(),
             split_cells: BTreeMap::new(),
             offline_sites: BTreeMap::new(),
+            link_warnings: link_warnings(view),
         }
     }
 }
@@ -142,6 +144,8 @@ fn describe(
         via: node.via,
         one_way: node.one_way,
         duplicate_key: node.duplicate_key,
+        metered_link: node.has_metered_link,
+        slow_link: node.has_slow_link,
         damaged: damaged.map(|(store, _)| store.clone()).collect(),
         sees: node.sees.as_deref().map(seen).unwrap_or_default(),
         rtt_micros: node.rtt.and_then(|rtt| u64::try_from(rtt.as_micros()).ok()),
