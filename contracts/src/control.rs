@@ -38,17 +38,19 @@ pub enum Control {
     Clock(UnixMillis),
     /// The sender pays for each byte of this connection, so both ends keep it quiet.
     Metered,
+    /// New statements of the sender, or of nodes in its cell that don't reach the receiver.
+    Statements(Vec<SignedStatement>),
 }
 
 impl Control {
     /// The number of message kinds. Higher numbers belong to future versions.
-    pub const KINDS: u32 = 8;
+    pub const KINDS: u32 = 9;
 
     /// Whether a peer that speaks this version of the wire can read messages of this kind.
     pub fn is_known_to(&self, version: u16) -> bool {
         match self {
             Self::Clock(_) => version > wire::VERSION,
-            Self::Metered => version >= wire::RELEASE_0_3,
+            Self::Metered | Self::Statements(_) => version >= wire::RELEASE_0_3,
             _ => true,
         }
     }

@@ -158,7 +158,6 @@ pub(crate) enum Then {
 pub(crate) enum Wake {
     Tick(u64),
     RecordReplicator,
-    Gossip,
     Reconcile,
     Compiled(u64),
     Messages,
@@ -327,7 +326,9 @@ impl Machine {
         }
         machine.publish_about(cx);
         cx.wake(first, Wake::Tick(0));
-        machine.gossip.advance(&mut machine.node, cx);
+        if machine.settings.gossip {
+            machine.node.start_gossip(cx.now, machine.settings.timing.gossip);
+        }
         machine.settle(cx);
         machine
     }
@@ -342,7 +343,6 @@ impl Machine {
             }
             Wake::Tick(_) => return,
             Wake::RecordReplicator => self.replicator_due(cx),
-            Wake::Gossip => self.gossip.advance(&mut self.node, cx),
             Wake::Reconcile => self.changed = true,
             Wake::Compiled(number) => self.compiled(number, cx),
             Wake::Messages => self.step_changed_queues(cx),
@@ -383,6 +383,9 @@ impl Machine {
                 self.node.handle_hole_punch(cx.now, from, message, cx.rng);
             }
             Payload::Control(Control::Goodbye(statement)) => self.on_goodbye(from, *statement, cx),
+            Payload::Control(Control::Statements(statements)) => {
+                self.node.handle_pushed(cx.now, from, statements, cx.rng);
+            }
             Payload::Control(Control::Gossip(_)) | Payload::Gossip(_) => {
                 self.gossip.receive(from, payload, &mut self.node, cx);
             }

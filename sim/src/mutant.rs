@@ -30,7 +30,7 @@ pub enum Mutant {
     NoReconciliation,
     /// No peer is dialled a second time.
     NoRedial,
-    /// Every gossip reply is sent to all peers, five times.
+    /// Every gossip reply is sent to all peers, many times.
     Chatter,
     /// A node runs timers as if it were the only node.
     RunAlone,

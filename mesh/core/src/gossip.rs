@@ -1,4 +1,4 @@
-//! Limits how often a node starts a gossip exchange, by its cost.
+//! Limits the bytes that a node spends on gossip exchanges while its cell is busy, and on pushes.
 //!
 //! chitchat starts exchanges with three nodes in every round, and each exchange names every node of
 //! the cell twice. So the cost of a round grows with the cell, and the total cost with its square.
@@ -8,12 +8,41 @@
 //!
 //! A node's own updates don't wait for the budget: after [`GossipBudget::news`], it starts as many
 //! exchanges as chitchat would for a few rounds. Updates from other nodes don't count. Otherwise
-//! each change would make the whole cell talk at once, and heartbeats would briefly arrive so fast
-//! that chitchat's failure detector would take the following silence for death.
+//! heartbeats would briefly arrive so fast that the failure detector of versions 0.1 and 0.2 would take
+//! the following silence for death.
 
 use std::time::Duration;
 
 use super::time::Time;
+
+/// Number of rounds between two exchanges that a node starts while its cell is idle.
+pub const IDLE_ROUNDS: u32 = 20;
+
+/// Average allowance for pushed statements, in bytes per second.
+const PUSH_BYTES_PER_SECOND: u32 = 32_000;
+
+/// Time for which unused allowance for pushes is kept.
+const PUSH_BURST: Duration = Duration::from_secs(15);
+
+/// The allowance for pushed statements. Those that have to wait are replaced by their successors.
+#[derive(Debug, Default)]
+pub struct PushBudget {
+    /// The time at which the allowance has paid for all pushes so far.
+    paid: Time,
+}
+
+impl PushBudget {
+    /// The earliest time of the next push.
+    pub fn allowed_at(&self) -> Time {
+        Time::since_start(self.paid.elapsed().saturating_sub(PUSH_BURST))
+    }
+
+    /// Charges a push of `bytes` bytes.
+    pub fn charge(&mut self, now: Time, bytes: usize) {
+        let cost = Duration::from_secs(bytes as u64) / PUSH_BYTES_PER_SECOND;
+        self.paid = self.paid.max(now).plus(cost);
+    }
+}
 
 /// Limits on the gossip that a node starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,6 +186,15 @@ mod tests {
         let told: Vec<usize> = (1..=26).map(|round| told(&mut budget, round)).collect();
         assert_eq!(told.iter().filter(|begun| **begun == 3).count(), 6, "{told:?}");
         assert_eq!(told.get(..2), Some(&[3, 3][..]));
+    }
+
+    #[test]
+    fn pushes_are_immediate_up_to_a_burst_and_then_follow_the_allowance() {
+        let (mut budget, now) = (PushBudget::default(), Time::ZERO.plus(ROUND * 1000));
+        budget.charge(now, 480_000);
+        assert_eq!(budget.allowed_at(), now);
+        budget.charge(now, 64_000);
+        assert_eq!(budget.allowed_at(), now.plus(Duration::from_secs(2)));
     }
 
     proptest! {

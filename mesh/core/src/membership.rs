@@ -84,7 +84,7 @@ pub struct Config {
     /// Time for which a disconnected node stays suspect if gossip has no verdict on it.
     pub suspect_for: Duration,
     /// Time after a disconnect in which gossip's verdict that the node is alive may be outdated. It
-    /// is longer than the failure detector takes.
+    /// is longer than the other nodes take to notice a failure and report it.
     pub gossip_lags: Duration,
     /// Time for which an unfinished handshake, whose responses don't arrive, indicates a one-way
     /// partition. It is longer than such a node waits between two attempts.
@@ -109,12 +109,12 @@ pub enum Evidence {
     Linked(NodeId),
     /// The last connection to it is gone.
     Unlinked(NodeId),
-    /// A new verdict of gossip's failure detector. It says nothing about a node that is in neither
-    /// set.
+    /// A new verdict from the cell's reachability reports. It says nothing about a node that is in
+    /// neither set.
     Gossip {
-        /// Nodes whose heartbeat moves.
+        /// Nodes that some node of the cell reaches.
         live: BTreeSet<NodeId>,
-        /// Nodes whose heartbeat has stopped.
+        /// Nodes that none reaches.
         dead: BTreeSet<NodeId>,
     },
     /// It announced over its own connection that it is leaving.

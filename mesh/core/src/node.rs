@@ -13,6 +13,7 @@ mod connections;
 mod contact;
 mod dialling;
 mod fallback;
+mod gossip;
 mod hole_punching;
 mod liveness;
 mod metered;
@@ -47,6 +48,8 @@ pub use connections::Host;
 pub use dialling::Dialled;
 use dialling::Dialling;
 use fallback::Fallback;
+use gossip::Gossip;
+pub use gossip::MAX_PUSHED;
 use hole_punching::HolePunching;
 use liveness::Liveness;
 use metered::Outages;
@@ -104,8 +107,8 @@ pub enum Output<C> {
         /// The connection.
         connection: Option<C>,
     },
-    /// A peer of this node's cell has become usable: gossip with it at once.
-    Greet(NodeId),
+    /// Start a chitchat exchange with this peer of the node's cell.
+    Gossip(NodeId),
     /// Sign this reachability report, hand it back ([`MeshNode::handle_statement`]) and gossip it.
     Publish(ReachReport),
     /// Keep these nodes and addresses for the next start.
@@ -147,6 +150,8 @@ pub struct MeshNode<C> {
     fallback: Fallback,
     membership: Membership,
     liveness: Liveness,
+    /// `None` until [`MeshNode::start_gossip`].
+    gossip: Option<Gossip>,
     cells: RemoteCells,
     own_summary: OwnSummary,
     contacts: Contacts,
@@ -176,6 +181,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             outages: Outages::default(),
             membership,
             liveness: Liveness::new(config.ping_interval),
+            gossip: None,
             cells: RemoteCells::new(config.id, config.cell.clone()),
             own_summary: OwnSummary::new(config.id, now),
             contacts: Contacts::default(),
@@ -221,6 +227,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.exchange_peers(now);
         self.check_liveness(now, rng);
         self.dial_fallbacks(now, rng);
+        self.check_gossip(now, rng);
         self.find_rendezvous(now, rng);
     }
 
@@ -231,7 +238,8 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// The next time at which [`MeshNode::handle_timeout`] has work, unless an input arrives first.
     pub fn next_deadline(&self) -> Time {
-        let others = self.cells.wake_at().min(self.hole_punching.wake_at());
+        let gossip = self.gossip.as_ref().map_or(Time::NEVER, Gossip::wake_at);
+        let others = self.cells.wake_at().min(self.hole_punching.wake_at()).min(gossip);
         let own = self.dialling.wake_at().min(self.fallback.wake_at()).min(self.liveness.wake_at());
         self.connections.wake_at().min(own).min(others)
     }

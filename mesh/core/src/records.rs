@@ -19,7 +19,7 @@
 //!   unreliable on a lossy network.
 //! - **Anti-entropy.** Every [`SYNC_INTERVAL`], a node sends the hash of everything it holds to one
 //!   random peer. If the peer's hash differs, they compare range by range ([`reconcile`]). This
-//!   finds whatever the rumours missed.
+//!   finds whatever the rumours missed. While nothing changes, peers in its cell get it less often.
 //!
 //! Once [`Records::enforce_rights`] has named the mesh, [`Rights`] decide whether a record's writer
 //! is authorized. Rights change with the records. A record that is no longer authorized is dropped.
@@ -165,6 +165,9 @@ pub struct Records {
     /// Peers of other cells ([`remote_peers`]).
     remote_peers: BTreeSet<NodeId>,
     next_remote_round: Time,
+    /// The last time at which a record was new, or a peer's records differed.
+    changed: Time,
+    next_idle_round: Time,
     leaves: LeafState,
     metered: MeteredPeers,
     /// The newly connected peers that have not been compared with yet.
@@ -223,6 +226,8 @@ impl Records {
             peers: BTreeSet::new(),
             remote_peers: BTreeSet::new(),
             next_remote_round: Time::ZERO,
+            changed: Time::ZERO,
+            next_idle_round: Time::ZERO,
             leaves: LeafState::default(),
             metered: MeteredPeers::default(),
             fresh: BTreeSet::new(),

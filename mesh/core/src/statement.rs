@@ -128,6 +128,16 @@ impl Topic {
     pub const GOSSIPED: [Topic; 5] =
         [Topic::About, Topic::Runs, Topic::Load, Topic::Reach, Topic::Audit];
 
+    /// The gossiped topic with this name.
+    pub fn gossiped(name: &str) -> Option<Self> {
+        Self::GOSSIPED.into_iter().find(|topic| topic.name() == name)
+    }
+
+    /// Whether its statements must spread quickly, because calls and their routes depend on them.
+    pub fn is_urgent(self) -> bool {
+        matches!(self, Topic::About | Topic::Runs | Topic::Reach)
+    }
+
     /// The topic's name on the wire.
     pub fn name(self) -> &'static str {
         match self {

@@ -122,7 +122,7 @@ pub enum HostDirectory {
 /// Intervals and timeouts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
-    /// Interval between gossip rounds.
+    /// Interval between gossip rounds while the cell is busy.
     pub gossip: Duration,
     /// Interval between scans of the host-local directory.
     pub host_directory: Duration,

@@ -51,6 +51,7 @@ impl Ended {
 pub(super) enum PeerMessage {
     Peers(Vec<PeerHint>),
     Goodbye(Box<SignedStatement>),
+    Statements(Vec<SignedStatement>),
     Probe(Probe),
     HolePunch(HolePunch),
     Clock(UnixMillis),
@@ -120,6 +121,9 @@ async fn read(
             }
             Control::Goodbye(statement) => {
                 inbound.driver.send((peer, PeerMessage::Goodbye(statement))).await.is_err()
+            }
+            Control::Statements(statements) => {
+                inbound.driver.send((peer, PeerMessage::Statements(statements))).await.is_err()
             }
             Control::Probe(probe) => {
                 inbound.driver.try_send((peer, PeerMessage::Probe(probe))).is_err()

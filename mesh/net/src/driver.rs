@@ -162,6 +162,7 @@ impl Driver {
     async fn run(mut self, mut inputs: Inputs) {
         let mut tick = tokio::time::interval(self.config.timing.tick);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        self.machine.start_gossip(self.now(), self.config.timing.gossip);
         let mut catching_up = Vec::new();
         let stopped = loop {
             tokio::select! {
@@ -264,6 +265,7 @@ impl Driver {
                 self.on_returned(&statement);
             }
             PeerMessage::Goodbye(statement) => self.on_goodbye(now, from, *statement),
+            PeerMessage::Statements(statements) => self.on_pushed(from, statements),
             PeerMessage::Probe(probe) => self.machine.handle_probe(now, from, probe, rng),
             PeerMessage::HolePunch(message) => {
                 self.machine.handle_hole_punch(now, from, message, rng);
@@ -281,13 +283,15 @@ impl Driver {
     }
 
     fn on_heard(&mut self, heard: GossipUpdate) {
-        let now = self.now();
-        let GossipUpdate { live, dead, statements, duplicates } = self.without_revoked(heard);
+        let GossipUpdate { mut statements, duplicates, is_in_doubt } = heard;
         if let Some(nodes) = duplicates {
             self.on_duplicates(nodes);
         }
-        self.return_superseding(&statements);
-        self.machine.handle_gossip(now, (live, dead), statements, &mut self.rng);
+        if is_in_doubt {
+            self.machine.hurry_gossip();
+        }
+        statements.retain(|statement| !self.registry.is_revoked(statement.node));
+        self.machine.handle_statements(self.now(), statements, &mut self.rng);
     }
 
     fn publish_about(&mut self) {

@@ -1,6 +1,6 @@
 //! Gossip: each node's statements about itself, carried by chitchat over the control streams.
 //!
-//! chitchat spreads the statements within the node's cell and detects failed nodes. It is not
+//! chitchat repairs what pushes have missed, in the exchanges that the state machine starts. It is not
 //! trusted: every statement is signed by its author, and incoming messages are filtered before
 //! chitchat sees them, because an unknown id in a digest creates state there.
 //!
@@ -38,7 +38,7 @@ use super::member_registry::MemberRegistry;
 use super::metrics::Metrics;
 use super::peers::Peers;
 use super::statement::Topic;
-pub use encoding::{chitchat_config, is_urgent, node_of, parse, synthetic, text_of};
+pub use encoding::{chitchat_config, node_of, parse, synthetic, text_of};
 pub use error::GossipError;
 pub use filter::GossipFilter;
 pub use reader::{GossipChanges, GossipReader};
@@ -55,8 +55,8 @@ const MIN_GENERATION_ROUNDS: u32 = 30;
 pub(super) enum GossipCommand {
     /// Publish a statement.
     SignedStatement(PublishedStatement),
-    /// This node has just connected: gossip with it immediately.
-    Greet(NodeId),
+    /// Start an exchange with this peer.
+    Exchange(NodeId),
 }
 
 /// Signs a node's own statements.
@@ -134,14 +134,12 @@ pub(super) struct PublishedStatement {
 /// An update from gossip to the driver.
 #[derive(Debug, Default)]
 pub(super) struct GossipUpdate {
-    /// Nodes whose heartbeat advances.
-    pub(super) live: BTreeSet<NodeId>,
-    /// Nodes whose heartbeat has stopped.
-    pub(super) dead: BTreeSet<NodeId>,
     /// New statements of nodes, not checked yet.
     pub(super) statements: Vec<SignedStatement>,
     /// The nodes whose key is used twice, if that set has changed.
     pub(super) duplicates: Option<BTreeSet<NodeId>>,
+    /// Whether a key may be used twice.
+    pub(super) is_in_doubt: bool,
 }
 
 /// The channels of the gossip task.
@@ -194,8 +192,7 @@ impl Gossip {
         let filter = GossipFilter::new(config.node(), config.limits.nodes);
         let filter = Arc::new(filter.among(move |node| registry.is_member(node, clock.now())));
         let round = config.timing.gossip;
-        let carrier =
-            Carrier::new(peers, cell_directory, filter.clone(), metrics.clone(), inbox, round);
+        let carrier = Carrier::new(peers, cell_directory, filter.clone(), metrics.clone(), inbox);
         Self {
             node: config.node(),
             mesh: config.mesh().to_string(),
@@ -246,7 +243,7 @@ impl Gossip {
                 Err(error) => return tracing::error!(%error, "failed to restart gossip"),
             }
             for peer in self.carrier.connected() {
-                self.say(&chitchat, GossipCommand::Greet(peer)).await;
+                self.say(&chitchat, GossipCommand::Exchange(peer)).await;
             }
         }
     }
@@ -272,7 +269,8 @@ impl Gossip {
                     };
                     let now = Time::since_start(self.started.elapsed());
                     let duplicates = self.duplicates.observe(now, heartbeats).cloned();
-                    if self.pass_on(news, duplicates).await.is_err() {
+                    let is_in_doubt = self.duplicates.is_in_doubt(now);
+                    if self.pass_on(news, duplicates, is_in_doubt).await.is_err() {
                         return End::Over;
                     }
                     if self.filter.take_lie() && begun.elapsed() >= self.interval * MIN_GENERATION_ROUNDS {
@@ -289,13 +287,10 @@ impl Gossip {
             GossipCommand::SignedStatement(PublishedStatement { topic, text, .. }) => {
                 let state = chitchat.chitchat();
                 state.lock().await.self_node_state().set(topic.name(), &text);
-                if is_urgent(topic.name()) {
-                    self.carrier.news();
-                }
                 self.own.insert(topic, text);
             }
-            GossipCommand::Greet(peer) => {
-                self.carrier.greet(peer);
+            GossipCommand::Exchange(peer) => {
+                self.carrier.allow(peer);
                 let _ = chitchat.gossip(synthetic(peer));
             }
         }
@@ -306,15 +301,16 @@ impl Gossip {
         &self,
         news: Option<GossipChanges>,
         duplicates: Option<BTreeSet<NodeId>>,
+        is_in_doubt: bool,
     ) -> Result<(), ()> {
-        if news.is_none() && duplicates.is_none() {
+        if news.is_none() && duplicates.is_none() && !is_in_doubt {
             return Ok(());
         }
-        let GossipChanges { live, dead, statements, refused } = news.unwrap_or_default();
+        let GossipChanges { statements, refused } = news.unwrap_or_default();
         for (node, topic) in refused {
             self.metrics.facts_refused.one();
             tracing::debug!(%node, topic, "ignored a signed statement that can't be read");
         }
-        self.heard.send(GossipUpdate { live, dead, statements, duplicates }).await.map_err(|_| ())
+        self.heard.send(GossipUpdate { statements, duplicates, is_in_doubt }).await.map_err(|_| ())
     }
 }

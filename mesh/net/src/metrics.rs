@@ -73,7 +73,7 @@ counters! {
     dials_together,
     /// Gossip messages sent to peers.
     gossip_sent,
-    /// Gossip exchanges skipped because the round's budget was used up.
+    /// Gossip exchanges that chitchat proposed and the node skipped.
     gossip_spared,
     /// Gossip messages dropped because the peer was not connected or its queue was full.
     gossip_dropped,

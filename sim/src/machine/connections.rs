@@ -83,8 +83,7 @@ impl Machine {
         }
         if let Some(peer) = self.node.peer_of(connection) {
             cx.out.push(Effect::Close { connection });
-            let gossip = (Default::default(), [peer].into());
-            self.node.handle_gossip(cx.now, gossip, [], cx.rng);
+            self.node.handle_verdicts(cx.now, [].into(), [peer].into());
         }
         self.settle(cx);
     }

@@ -35,7 +35,7 @@ impl Machine {
             Output::DialTogether { node, .. } => cx.out.push(Effect::DialTogether { node }),
             Output::Close(connection) => self.close(connection, cx),
             Output::Use { .. } | Output::SummaryRefused { .. } => {}
-            Output::Greet(peer) => self.gossip.greet(peer, &mut self.node, cx),
+            Output::Gossip(peer) => self.gossip.exchange(peer, &mut self.node, cx),
             Output::Publish(report) if self.settings.gossip => {
                 self.publish_statement(reach::TOPIC, &report, cx);
             }
@@ -102,7 +102,7 @@ impl Machine {
     ) {
         let Some(statement) = self.sign_statement(topic, statement, cx) else { return };
         self.node.handle_statement(cx.now, statement.clone());
-        self.gossip.publish(cx.now, statement);
+        self.gossip.publish(statement);
     }
 
     pub(super) fn publish_about(&mut self, cx: &mut Cx<'_>) {

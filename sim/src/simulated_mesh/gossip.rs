@@ -1,7 +1,7 @@
 //! The transport of gossip: chitchat itself, or a stand-in where chitchat would be too slow.
 //!
-//! Both carry the statements of nodes over the simulated connections, and report them and the verdicts of their failure
-//! detector to the node's state machine, as `mesh::net::gossip` does.
+//! Both run the exchanges that the node's state machine starts, and report the statements in them to it, as
+//! `mesh::net::gossip` does.
 
 mod chitchat;
 mod stand_in;
@@ -10,26 +10,22 @@ use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::gossip::{Config, GossipBudget};
 use wattle_mesh_core::node::MeshNode;
-use wattle_mesh_core::time::Time;
-use wattle_mesh_net::gossip::is_urgent;
 
 use self::chitchat::ChitchatNode;
 use self::stand_in::StandIn;
 pub(crate) use self::stand_in::StandInMessage;
-use crate::machine::{Cx, Effect, Payload, Wake};
+use crate::machine::{Cx, Effect, Payload};
 use crate::mutant::Mutant;
 use crate::{GossipBy, Settings};
 
-/// Number of live peers with which a node gossips in a round (chitchat's `server.rs`).
-const PEERS: usize = 3;
+/// Number of copies of each reply that [`Mutant::Chatter`] sends to each peer.
+const FLOOD: usize = 300;
 
 /// The gossip of one node.
 #[derive(Debug)]
 pub(crate) struct GossipTransport {
     protocol: GossipProtocol,
-    budget: GossipBudget,
     /// Whether [`Mutant::Chatter`] is on.
     floods: bool,
 }
@@ -45,7 +41,6 @@ enum GossipProtocol {
 struct GossipIo<'a, 'b> {
     node: &'a mut MeshNode<u64>,
     cx: &'a mut Cx<'b>,
-    budget: &'a mut GossipBudget,
     floods: bool,
 }
 
@@ -56,17 +51,13 @@ impl GossipTransport {
         let protocol = match settings.gossip_by {
             _ if !settings.gossip => GossipProtocol::Off,
             GossipBy::Chitchat => GossipProtocol::Chitchat(Box::new(ChitchatNode::new(me, round))),
-            GossipBy::StandIn => GossipProtocol::StandIn(StandIn::new(me, generation, round)),
+            GossipBy::StandIn => GossipProtocol::StandIn(StandIn::new(me, generation)),
         };
-        let budget = GossipBudget::new(Config::with_rounds_of(round), Time::ZERO);
-        Self { protocol, budget, floods: settings.broken == Some(Mutant::Chatter) }
+        Self { protocol, floods: settings.broken == Some(Mutant::Chatter) }
     }
 
-    /// Spreads a statement of this node, beginning with the next round.
-    pub(crate) fn publish(&mut self, now: Time, statement: SignedStatement) {
-        if is_urgent(&statement.topic) {
-            self.budget.news(now);
-        }
+    /// Adds a statement of this node to the next exchanges.
+    pub(crate) fn publish(&mut self, statement: SignedStatement) {
         match &mut self.protocol {
             GossipProtocol::Off => {}
             GossipProtocol::Chitchat(chitchat) => chitchat.publish(&statement),
@@ -74,23 +65,13 @@ impl GossipTransport {
         }
     }
 
-    /// Starts the protocol at the first call, and runs the round that is due at each [`Wake::Gossip`].
-    pub(crate) fn advance(&mut self, node: &mut MeshNode<u64>, cx: &mut Cx<'_>) {
-        let io = &mut GossipIo { node, cx, budget: &mut self.budget, floods: self.floods };
+    /// Starts an exchange with a peer.
+    pub(crate) fn exchange(&mut self, peer: NodeId, node: &mut MeshNode<u64>, cx: &mut Cx<'_>) {
+        let io = &mut GossipIo { node, cx, floods: self.floods };
         match &mut self.protocol {
             GossipProtocol::Off => {}
-            GossipProtocol::Chitchat(chitchat) => chitchat.advance(io),
-            GossipProtocol::StandIn(stand_in) => stand_in.advance(io),
-        }
-    }
-
-    /// Gossips at once with a peer that has just connected.
-    pub(crate) fn greet(&mut self, peer: NodeId, node: &mut MeshNode<u64>, cx: &mut Cx<'_>) {
-        let io = &mut GossipIo { node, cx, budget: &mut self.budget, floods: self.floods };
-        match &mut self.protocol {
-            GossipProtocol::Off => {}
-            GossipProtocol::Chitchat(chitchat) => chitchat.greet(peer, io),
-            GossipProtocol::StandIn(stand_in) => stand_in.greet(peer, io),
+            GossipProtocol::Chitchat(chitchat) => chitchat.exchange(peer, io),
+            GossipProtocol::StandIn(stand_in) => stand_in.exchange(peer, io),
         }
     }
 
@@ -105,7 +86,7 @@ impl GossipTransport {
         if !node.is_near(from) {
             return;
         }
-        let io = &mut GossipIo { node, cx, budget: &mut self.budget, floods: self.floods };
+        let io = &mut GossipIo { node, cx, floods: self.floods };
         match (&mut self.protocol, payload) {
             (GossipProtocol::Chitchat(chitchat), Payload::Control(Control::Gossip(message))) => {
                 chitchat.receive(from, &message, io);
@@ -133,14 +114,10 @@ impl GossipIo<'_, '_> {
     /// Replies to a digest.
     fn reply(&mut self, to: NodeId, payload: Payload) {
         if self.floods {
-            for peer in self.peers().repeat(5) {
+            for peer in self.peers().repeat(FLOOD) {
                 self.send(peer, payload.clone());
             }
         }
         self.send(to, payload);
-    }
-
-    fn advance_at(&mut self, at: Time) {
-        self.cx.wake(at, Wake::Gossip);
     }
 }

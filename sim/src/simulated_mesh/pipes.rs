@@ -316,7 +316,9 @@ impl SimulatedMesh {
         traffic.record_messages += u64::from(is_record);
         let kind = match payload {
             Payload::Control(Control::Records(_)) => &mut traffic.records,
-            Payload::Gossip(_) | Payload::Control(Control::Gossip(_)) => &mut traffic.gossip,
+            Payload::Gossip(_) | Payload::Control(Control::Gossip(_) | Control::Statements(_)) => {
+                &mut traffic.gossip
+            }
             Payload::Call(_) | Payload::Replica(_) => &mut traffic.calls,
             Payload::Control(_) | Payload::Witness(_) => &mut traffic.other,
         };

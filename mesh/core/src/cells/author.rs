@@ -30,7 +30,7 @@ pub const REWRITE_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// Minimum interval between two different summaries.
 pub const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The same, if the second one introduces a node. Other cells refuse its calls until then.
+/// The same, if the second one lists a new or returned node. Other cells don't call it until then.
 const NEWCOMER_WRITE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum average rate at which a cell writes summaries, in bytes per second.

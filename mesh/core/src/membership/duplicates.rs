@@ -114,6 +114,15 @@ impl DuplicateDetector {
         is_news.then_some(&self.found)
     }
 
+    /// Whether two starts of a node may both be running. Gossip must then run at its full rate, since
+    /// the heartbeats of an idle cell are too rare to decide that.
+    pub fn is_in_doubt(&self, now: Time) -> bool {
+        let silence = self.round * MAX_SILENT_ROUNDS;
+        let beats = |start: &Start| start.arrived > 1 && now.since(start.last) <= silence;
+        let mut once = BTreeSet::new();
+        self.starts.iter().any(|((node, _), start)| beats(start) && !once.insert(*node))
+    }
+
     fn running_twice(&self, now: Time, silence: Duration) -> BTreeSet<NodeId> {
         let runs = |start: &Start| {
             start.arrived >= MIN_HEARTBEATS
@@ -141,6 +150,18 @@ mod tests {
 
     fn heartbeat(start: u64, count: u64) -> Heartbeat {
         Heartbeat { node: NodeId::from_bytes([7; 32]), start, count }
+    }
+
+    #[test]
+    fn the_rare_heartbeats_of_an_idle_cell_raise_a_doubt_unless_one_start_has_ended() {
+        for (step, expected) in [(1, true), (0, false)] {
+            let mut detector = DuplicateDetector::new(ROUND);
+            for turn in 0..3 {
+                detector.observe(at(turn * 15), [heartbeat(1, turn * step), heartbeat(2, turn)]);
+            }
+            assert_eq!(detector.is_in_doubt(at(30)), expected);
+            assert!(!detector.is_in_doubt(at(60)));
+        }
     }
 
     proptest! {

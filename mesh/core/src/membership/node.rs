@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
+use wattle_contracts::trust::UnixMillis;
 
 use super::probe::Probed;
 use super::reach::{self, ReachReport, Seen};
@@ -19,7 +20,6 @@ pub struct MemberState {
     id: NodeId,
     admitted: bool,
     linked: bool,
-    linked_at: Time,
     unlinked: Option<Time>,
     gossip: Gossip,
     /// The result of the last probe; `None` if nothing is in doubt.
@@ -29,12 +29,13 @@ pub struct MemberState {
     round_trip: Option<Duration>,
     statements: BTreeMap<String, SignedStatement>,
     report: Option<Arc<ReachReport>>,
+    has_reported_change: bool,
     heard: Time,
     status: NodeStatus,
     since: Time,
 }
 
-/// The last verdict of gossip's failure detector.
+/// The last verdict from the cell's reachability reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Gossip {
     Nothing,
@@ -48,7 +49,6 @@ impl MemberState {
             id,
             admitted,
             linked: false,
-            linked_at: now,
             unlinked: None,
             gossip: Gossip::Nothing,
             found: None,
@@ -57,6 +57,7 @@ impl MemberState {
             round_trip: None,
             statements: BTreeMap::new(),
             report: None,
+            has_reported_change: false,
             heard: now,
             status: NodeStatus::Unreachable,
             since: now,
@@ -101,9 +102,22 @@ impl MemberState {
         !self.linked && !self.left && self.unfinished_handshake.is_some_and(lately)
     }
 
-    /// Whether relayed probes are its only sign of life. Unlike gossip, they cross cells.
-    pub fn is_only_relayed(&self) -> bool {
-        !self.linked && self.gossip != Gossip::Live && matches!(self.found, Some(Probed::Via(_)))
+    /// Whether some node of the cell reaches it; `None` if that has not been judged since it connected or left.
+    pub fn is_live_by_gossip(&self) -> Option<bool> {
+        (self.gossip != Gossip::Nothing).then_some(self.gossip == Gossip::Live)
+    }
+
+    /// An upper bound on the time of its last statement, where this node's clocks show `now` and `wall`.
+    pub fn last_statement_at(&self, now: Time, wall: UnixMillis) -> UnixMillis {
+        let age = u64::try_from(now.since(self.heard).as_millis()).unwrap_or(u64::MAX);
+        // A sequence number is never behind its author's clock.
+        let signed = self.statements.values().map(|statement| statement.sequence).max();
+        UnixMillis(wall.0.saturating_sub(age).min(signed.unwrap_or(0)))
+    }
+
+    /// Whether its last report differed from the previous one in more than round trips.
+    pub fn has_reported_change(&self) -> bool {
+        self.has_reported_change
     }
 
     /// Its reachability report, if it has sent one.
@@ -157,9 +171,6 @@ impl MemberState {
 
     pub(super) fn link(&mut self, now: Time) {
         self.admitted = true;
-        if !self.linked {
-            self.linked_at = now;
-        }
         self.linked = true;
         self.left = false;
         self.unlinked = None;
@@ -178,7 +189,7 @@ impl MemberState {
 
     /// Gossip may call a node alive for a while after it has left, so that verdict only counts
     /// after a verdict of dead. A node that signed a goodbye is back only when it says so itself,
-    /// since gossip may deliver its heartbeats late.
+    /// since reports may arrive late.
     pub(super) fn gossip(&mut self, word: Gossip) {
         let signed = self.statements.contains_key(LEFT);
         if self.left && !signed && self.gossip == Gossip::Dead && word == Gossip::Live {
@@ -211,7 +222,10 @@ impl MemberState {
     pub(super) fn take_statement(&mut self, now: Time, statement: SignedStatement) {
         self.heard = now;
         if statement.topic == reach::TOPIC {
-            self.report = statement.decode().ok().map(Arc::new);
+            let report = statement.decode::<ReachReport>().ok().map(Arc::new);
+            let both = self.report.as_ref().zip(report.as_ref());
+            self.has_reported_change = !both.is_some_and(|(old, new)| old.is_like(new));
+            self.report = report;
         }
         // All statements of a node share one sequence. A connected node sends its goodbye over the
         // connection.
@@ -244,13 +258,7 @@ impl MemberState {
             _ if matches!(self.found, Some(Probed::Via(_))) => NodeStatus::Alive,
             // The connection is still open, but nothing arrives on it.
             (true, _) if self.found.is_some() => NodeStatus::Suspect,
-            (true, Gossip::Nothing | Gossip::Live) => NodeStatus::Alive,
-            // Gossip calls a node dead until it has seen a few heartbeats.
-            (true, Gossip::Dead) if now.since(self.linked_at) < config.gossip_lags => {
-                NodeStatus::Alive
-            }
-            // The connection is open, but the heartbeats have stopped.
-            (true, Gossip::Dead) => NodeStatus::Suspect,
+            (true, _) => NodeStatus::Alive,
             (false, Gossip::Live) => match since_link {
                 Some(time) if time < config.gossip_lags => NodeStatus::Suspect,
                 _ => NodeStatus::Alive,
@@ -265,9 +273,6 @@ impl MemberState {
 
     /// The time at which the status changes without new evidence.
     pub(super) fn changes_at(&self, config: Config) -> Time {
-        if self.linked && self.gossip == Gossip::Dead && self.status == NodeStatus::Alive {
-            return self.linked_at.plus(config.gossip_lags);
-        }
         let wait = match self.gossip {
             Gossip::Live => config.gossip_lags,
             Gossip::Nothing => config.suspect_for,

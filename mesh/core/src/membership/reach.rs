@@ -109,6 +109,16 @@ impl ReachReport {
             })
     }
 
+    /// Whether no round trip is more than twice that in `other`, which is like this one, or the reverse.
+    fn has_similar_round_trips(&self, other: &ReachReport) -> bool {
+        self.seen.values().zip(other.seen.values()).all(|both| match both {
+            (Seen::Direct { rtt_millis: one }, Seen::Direct { rtt_millis: other }) => {
+                one.abs_diff(*other) <= one.min(other).saturating_add(JITTER_MILLIS)
+            }
+            _ => true,
+        })
+    }
+
     /// Whether it is no larger than an honest one.
     pub fn is_bounded(&self) -> bool {
         self.seen.len() <= MAX_REPORTED
@@ -121,11 +131,18 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum interval between two reports that differ only in round trips.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
+/// The same if no round trip has halved or doubled.
+const DRIFT_INTERVAL: Duration = Duration::from_secs(10 * 60);
+
+/// Part of a round trip that a busy machine adds or saves by itself, in milliseconds.
+const JITTER_MILLIS: u16 = 20;
+
 /// A node's last reachability report, and the time at which the next is due.
 #[derive(Debug, Default)]
 pub struct Reporter {
     told: ReachReport,
     told_at: Time,
+    checked_at: Time,
 }
 
 impl Reporter {
@@ -137,16 +154,23 @@ impl Reporter {
     /// The earliest time of the next report. `moved` is whether anything but round trips has
     /// changed since the last check.
     pub fn due_at(&self, moved: bool) -> Time {
-        self.told_at.plus(if moved { REPORT_INTERVAL } else { REFRESH_INTERVAL })
+        if moved {
+            self.told_at.plus(REPORT_INTERVAL)
+        } else {
+            self.checked_at.plus(REFRESH_INTERVAL)
+        }
     }
 
     /// Whether `report` should be published: soon after a real change, and rarely for changed round
     /// trips.
-    pub fn is_news(&self, now: Time, report: &ReachReport) -> bool {
-        let wait = now.since(self.told_at);
-        wait >= REPORT_INTERVAL
-            && *report != self.told
-            && (wait >= REFRESH_INTERVAL || !report.is_like(&self.told))
+    pub fn is_news(&mut self, now: Time, report: &ReachReport) -> bool {
+        self.checked_at = now;
+        let interval = match () {
+            () if !report.is_like(&self.told) => REPORT_INTERVAL,
+            () if !report.has_similar_round_trips(&self.told) => REFRESH_INTERVAL,
+            () => DRIFT_INTERVAL,
+        };
+        now.since(self.told_at) >= interval && *report != self.told
     }
 
     /// Records that `report` was published.
@@ -192,9 +216,10 @@ mod tests {
         reporter.told(at(500), direct(1));
         assert_eq!((reporter.due_at(true), reporter.due_at(false)), (at(1_000), at(30_500)));
         assert!(!reporter.is_news(at(60_000), &direct(1)));
-        assert!(
-            !reporter.is_news(at(30_499), &direct(2)) && reporter.is_news(at(30_500), &direct(2))
-        );
+        assert!(!reporter.is_news(at(30_499), &direct(50)));
+        assert!(reporter.is_news(at(30_500), &direct(50)));
+        assert!(!reporter.is_news(at(600_499), &direct(2)));
+        assert!(reporter.is_news(at(600_500), &direct(2)));
         let relayed = ReachReport::new([(node(1), Seen::Relayed)]);
         assert!(reporter.is_news(at(1_000), &relayed));
     }

@@ -265,19 +265,23 @@ impl<C: Copy + Ord> MeshNode<C> {
     }
 
     /// Assigns the neighbours that were restarted in another cell to that cell. They may never connect to announce it,
-    /// but respond to relayed probes. Returns whether there were any.
+    /// but other nodes reach them. Returns whether there were any.
     fn release_moved_neighbours(&mut self, now: Time) -> bool {
-        let relayed = self.membership.nodes().filter(|node| node.is_only_relayed());
-        let near = relayed.map(membership::MemberState::id).filter(|node| self.is_near(*node));
-        let new_cell = |node: NodeId| {
-            let member = self.cells.members.get(node).filter(|member| member.is_current())?;
-            Some((node, member.cell().clone()))
+        let indirect = self.membership.nodes().filter(|node| {
+            !node.is_linked() && node.status() == NodeStatus::Alive && self.is_near(node.id())
+        });
+        let new_cell = |node: &membership::MemberState| {
+            let member = self.cells.members.get(node.id()).filter(|member| member.is_current())?;
+            // The cell that a node has moved here from may never write again.
+            let is_later = member.sighting().at > Some(node.last_statement_at(now, self.wall));
+            is_later.then(|| (node.id(), member.cell().clone()))
         };
-        let moved: Vec<(NodeId, CellName)> = near.filter_map(new_cell).collect();
+        let moved: Vec<(NodeId, CellName)> = indirect.filter_map(new_cell).collect();
         for (node, cell) in &moved {
             self.cells.announced(*node, cell);
             // It is no longer probed, so its relay would stay its route.
             self.evidence(now, Evidence::Probed(*node, Probed::Silent));
+            self.handle_verdicts(now, BTreeSet::new(), [*node].into());
         }
         !moved.is_empty()
     }

@@ -300,7 +300,6 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.choose_connection(now, peer, host);
         if !was_connected && self.is_connected(peer) && is_near {
             self.send_all_hints(peer);
-            self.out.push_back(Output::Greet(peer));
         } else if !was_connected && self.is_connected(peer) {
             self.introduce_neighbours(peer);
         }
@@ -479,6 +478,9 @@ impl<C: Copy + Ord> MeshNode<C> {
         }
         let connection = best.map(|used| used.connection);
         self.out.push_back(Output::Use { peer, connection });
+        if best.is_some_and(|used| used.is_near) {
+            self.greet(peer);
+        }
         if before.is_some() != best.is_some() {
             self.has_changed = true;
             self.unobserved.insert(peer);

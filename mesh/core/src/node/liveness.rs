@@ -1,6 +1,6 @@
 //! The liveness of other nodes: their statements, the probes, and this node's reachability report.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::Rng;
@@ -61,21 +61,6 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// A node's statements about itself, if it has made any.
     pub fn statements(&self, node: NodeId) -> Option<&Statements> {
         self.liveness.statements.get(&node)
-    }
-
-    /// Handles a new verdict of gossip's failure detector, and gossiped statements.
-    pub fn handle_gossip(
-        &mut self,
-        now: Time,
-        (mut live, mut dead): (BTreeSet<NodeId>, BTreeSet<NodeId>),
-        statements: impl IntoIterator<Item = SignedStatement>,
-        rng: &mut impl Rng,
-    ) {
-        // A node that has moved to another cell sends no more heartbeats here, even if it is connected.
-        live.retain(|node| self.is_near(*node));
-        dead.retain(|node| self.is_near(*node));
-        self.evidence(now, Evidence::Gossip { live, dead });
-        self.handle_statements(now, statements, rng);
     }
 
     /// Handles statements, whichever node relayed them. The addresses in them become dial hints.
@@ -277,6 +262,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             {
                 self.liveness.statements.entry(*node).or_default().take(statement);
             }
+            self.note_for_gossip(&change);
             self.out.push_back(Output::Member(change));
         }
     }

@@ -8,9 +8,8 @@ use std::time::Duration;
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{CellMember, Record, RecordBody, Summary};
 use wattle_contracts::trust::UnixMillis;
-use wattle_contracts::wire::{RELEASE_0_3, VERSION};
 
-use super::{Host, MeshNode, Output};
+use super::{Host, MeshNode, Output, Statements};
 use crate::cells::author::{self, Author, CellMate, Current};
 use crate::cells::listing::{self, ListedNode, Presence, Sighting};
 use crate::cells::metered;
@@ -18,7 +17,6 @@ use crate::cells::role::CellRole;
 use crate::membership::MemberState;
 use crate::statement::Topic;
 use crate::time::Time;
-use crate::versions::Versions;
 
 /// Maximum size of the failures, and of the absent nodes, that a node adds to its own labels.
 const MAX_OWN_LABEL_BYTES: usize = 4096;
@@ -191,10 +189,7 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     fn details_for_older_author(&self, now: Time, wall: UnixMillis, host: &impl Host<C>) -> Labels {
         let writer = self.own_summary.current().and_then(|current| self.statements(current.writer));
-        let is_older = writer.map(|said| &said.about.about).is_some_and(|about| {
-            !about.version.is_empty()
-                && Versions::take(&mut about.labels.clone()).unwrap_or(VERSION) < RELEASE_0_3
-        });
+        let is_older = writer.is_some_and(Statements::is_before_0_3);
         let mut labels = Labels::new();
         if let Some(said) = self.statements(self.config.id).filter(|_| is_older) {
             listing::add_details(&mut labels, &said.about.about, &said.runs);

@@ -2,8 +2,10 @@
 
 use wattle_contracts::audit::Head;
 use wattle_contracts::signed_statement::SignedStatement;
+use wattle_contracts::wire::{RELEASE_0_3, VERSION};
 
 use crate::statement::{AboutStatement, Load, Runs, Topic};
+use crate::versions;
 
 /// A node's statements about itself. Each has its default value until a readable one arrives.
 #[derive(Debug, Clone, Default)]
@@ -19,6 +21,13 @@ pub struct Statements {
 }
 
 impl Statements {
+    /// Whether the node runs a release before 0.3.
+    pub(super) fn is_before_0_3(&self) -> bool {
+        let about = &self.about.about;
+        let reads = about.labels.get(versions::LABEL).and_then(|text| text.parse().ok());
+        !about.version.is_empty() && reads.unwrap_or(VERSION) < RELEASE_0_3
+    }
+
     /// Decodes a new statement.
     pub(super) fn take(&mut self, statement: &SignedStatement) {
         match &*statement.topic {

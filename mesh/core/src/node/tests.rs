@@ -144,6 +144,7 @@ proptest! {
         steps in prop::collection::vec((input(), 1u64..5_000_000), 1..40),
     ) {
         let (mut node, mut rng) = (node(1), SmallRng::seed_from_u64(7));
+        node.start_gossip(Time::ZERO, Duration::from_millis(500));
         let wall = |now: Time| UnixMillis(u64::try_from(now.elapsed().as_millis()).unwrap());
         let (mut now, mut next_connection) = (Time::ZERO, 0);
         for (input, micros) in steps {
@@ -172,7 +173,7 @@ proptest! {
                 }
                 Input::Gossip(live, dead) => {
                     let ids = |set: BTreeSet<u8>| set.into_iter().map(id).collect();
-                    node.handle_gossip(now, (ids(live), ids(dead)), [], &mut rng);
+                    node.handle_verdicts(now, ids(live), ids(dead));
                 }
                 Input::Ping(peer) => {
                     node.handle_probe(now, id(peer), Probe::Ping { nonce: 1 }, &mut rng);

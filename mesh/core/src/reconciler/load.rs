@@ -17,7 +17,7 @@ pub const LOAD_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Interval at which an unchanged load is announced again.
-const LOAD_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+const LOAD_REPORT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 
 /// Smallest change of memory that is announced, in bytes: every allocation changes it, and each
 /// announcement is a signature that every node of the cell verifies.

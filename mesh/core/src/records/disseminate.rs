@@ -46,6 +46,9 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
+        if !news.is_empty() {
+            self.changed = now;
+        }
         self.offer_to_leaves(now, news, out);
         self.offer_to_metered(news, from, out);
         let (summaries, news): (Vec<ElementId>, Vec<ElementId>) =

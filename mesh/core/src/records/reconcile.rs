@@ -58,6 +58,9 @@ impl Records {
             return;
         }
         self.comparing = Some((from, now));
+        if differs {
+            self.changed = now;
+        }
         if differs && self.unproductive_rounds < MAX_UNPRODUCTIVE_ROUNDS && self.is_settled() {
             self.unproductive_rounds += 1;
             self.next_round = self.next_round.min(now.plus(FAST_ROUND_DELAY));

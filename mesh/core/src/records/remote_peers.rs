@@ -22,6 +22,10 @@ use crate::time::Time;
 /// Interval at which a node compares its records with a random remote peer.
 const REMOTE_CELL_ROUND: Duration = Duration::from_secs(4);
 
+/// Time without a change after which a node compares its records within its cell only once per [`IDLE_ROUND`].
+const IDLE_AFTER: Duration = Duration::from_secs(15);
+const IDLE_ROUND: Duration = Duration::from_secs(5);
+
 /// Number of local peers, and of remote peers, to which a summary is offered.
 const SUMMARY_OFFER_FANOUT: usize = 3;
 
@@ -65,6 +69,10 @@ impl Records {
                 now.plus(REMOTE_CELL_ROUND.mul_f64(rng.random_range(0.9..1.1)));
             return sample(&self.remote_peers, None, 1, rng).pop();
         }
+        if now.since(self.changed) >= IDLE_AFTER && now < self.next_idle_round {
+            return None;
+        }
+        self.next_idle_round = now.plus(IDLE_ROUND);
         sample(&self.peers, None, 1, rng).pop()
     }
 

@@ -97,19 +97,9 @@ fn a_departed_node_is_revived_by_rejoining_but_not_by_stale_gossip() {
 }
 
 #[test]
-fn a_connection_without_a_heartbeat_is_suspect() {
-    let seen = story(&[(1, Linked(node(9))), (2, live(9)), (25, dead(9)), (30, live(9))]);
-    assert_eq!(seen, [Alive, Alive, Suspect, Alive]);
-}
-
-/// Gossip's failure detector calls a newcomer dead until it has heard a few heartbeats. A node
-/// that was suspect for that would lose its share of the components just after it came.
-#[test]
-fn a_new_node_is_not_suspect_while_its_heartbeat_is_starting() {
-    let seen = story(&[(1, Linked(node(9))), (2, dead(9)), (3, live(9)), (4, dead(9))]);
-    assert_eq!(seen, [Alive, Alive, Alive, Alive]);
-    let seen = story(&[(1, Linked(node(9))), (2, dead(9)), (25, dead(9))]);
-    assert_eq!(seen, [Alive, Alive, Suspect]);
+fn a_node_that_responds_is_alive_whatever_others_report() {
+    let seen = story(&[(1, Linked(node(9))), (2, dead(9)), (25, dead(9)), (300, dead(9))]);
+    assert_eq!(seen, [Alive; 4]);
 }
 
 #[test]

@@ -10,7 +10,6 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{RecordBody, RecordKey};
 
 use super::Driver;
-use crate::gossip::GossipUpdate;
 use crate::member_registry::MembershipEnded;
 use crate::records::Put;
 use crate::view::NodeView;
@@ -81,15 +80,6 @@ impl Driver {
         for id in self.machine.connections_to(node) {
             self.swarm.close_connection(id);
         }
-    }
-
-    /// Removes revoked nodes from a gossip update, whichever node relayed it.
-    pub(super) fn without_revoked(&self, mut heard: GossipUpdate) -> GossipUpdate {
-        let stays = |node: &NodeId| !self.registry.is_revoked(*node);
-        heard.live.retain(stays);
-        heard.dead.retain(stays);
-        heard.statements.retain(|statement| stays(&statement.node));
-        heard
     }
 
     /// Overrides a member's own labels with those of its invitation.

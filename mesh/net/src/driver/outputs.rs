@@ -71,8 +71,8 @@ impl Driver {
                 self.send_time(peer);
                 self.is_view_stale = true;
             }
-            Output::Greet(peer) => {
-                let _ = self.says.try_send(GossipCommand::Greet(peer));
+            Output::Gossip(peer) => {
+                let _ = self.says.try_send(GossipCommand::Exchange(peer));
             }
             Output::Publish(report) => match self.publisher.sign(Topic::Reach, &report) {
                 Ok(said) => self.publish(said),

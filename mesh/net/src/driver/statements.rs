@@ -1,7 +1,8 @@
 //! Publishes this node's statements, and renumbers them if peers hold higher numbers from before a restore.
 
-use wattle_contracts::control::Control;
+use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
+use wattle_mesh_core::node::MAX_PUSHED;
 
 use super::Driver;
 use crate::gossip::{GossipCommand, PublishedStatement};
@@ -20,17 +21,16 @@ impl Driver {
         self.machine.handle_statement(now, said.statement.clone());
         if self.says.try_send(GossipCommand::SignedStatement(said)).is_err() {
             // The statement is published again at its next change.
-            tracing::warn!("gossip is busy; this node's statement will be published later");
+            tracing::warn!("gossip is busy; only connected nodes get this statement");
         }
     }
 
-    /// Tells the authors of gossiped statements which of them are ignored as outdated.
-    pub(super) fn return_superseding(&self, statements: &[SignedStatement]) {
-        for statement in statements {
-            if let Some(held) = self.machine.membership().superseding(statement) {
-                self.peers.tell(held.node, Control::Goodbye(Box::new(held.clone())));
-            }
-        }
+    /// Handles the statements that a peer has pushed, as far as members made them.
+    pub(super) fn on_pushed(&mut self, from: NodeId, mut statements: Vec<SignedStatement>) {
+        let (now, wall) = (self.now(), self.config.clock.now());
+        statements.truncate(MAX_PUSHED);
+        statements.retain(|statement| self.registry.is_member(statement.node, wall));
+        self.machine.handle_pushed(now, from, statements, &mut self.rng);
     }
 
     /// Handles a statement of this node that a peer holds instead of the current one.
@@ -39,7 +39,7 @@ impl Driver {
         if self.duplicates.contains(self.node) {
             return;
         }
-        let topic = Topic::GOSSIPED.into_iter().find(|topic| topic.name() == returned.topic);
+        let topic = Topic::gossiped(&returned.topic);
         let current = self.machine.membership().superseded_by(returned);
         if let (Some(topic), Some(current)) = (topic, current)
             && let Some(renumbered) = self.publisher.renumber(topic, current, returned)

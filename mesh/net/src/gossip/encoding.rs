@@ -10,8 +10,7 @@ use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
-
-use crate::statement::Topic;
+use wattle_mesh_core::gossip::IDLE_ROUNDS;
 
 /// Maximum length of an encoded statement. chitchat limits both values and messages to 64 KiB.
 pub(super) const MAX_STATEMENT_BYTES: usize = 24 * 1024;
@@ -19,44 +18,41 @@ pub(super) const MAX_STATEMENT_BYTES: usize = 24 * 1024;
 /// Samples of the failure detector per node. Its default of 1,000 costs 8 KB each.
 const PHI_SAMPLES: usize = 50;
 
-/// The failure detector's threshold: a node that is silent for this many usual intervals is dead.
+/// The failure detector's threshold, in usual intervals of silence. It only decides when chitchat
+/// forgets an id.
 const PHI: f64 = 8.0;
 
-/// A dead node stays in the digest for half of this time. Our own state keeps it longer.
-const DEAD_NODE_GRACE_PERIOD: Duration = Duration::from_secs(4 * 60);
+/// Number of idle intervals after which a dead id is forgotten. It stays in the digest for half of them.
+const DEAD_INTERVALS: u32 = 24;
 
-/// The chitchat configuration of a node that starts at the wall-clock time `start`, and gossips
-/// once per `round`.
+/// The chitchat configuration of a node that starts at the wall-clock time `start`, and whose busy
+/// rounds take `round`. chitchat's own rounds only update its failure detector.
 pub fn chitchat_config(
     node: NodeId,
     mesh: &str,
     start: UnixMillis,
     round: Duration,
 ) -> ChitchatConfig {
-    let address = synthetic(node);
+    let (address, idle) = (synthetic(node), round * IDLE_ROUNDS);
+    let grace_period = idle * DEAD_INTERVALS;
     ChitchatConfig {
         // A restarted node must have a new generation in chitchat.
         chitchat_id: ChitchatId::new(node.to_string(), start.0, address),
         cluster_id: mesh.to_owned(),
-        gossip_interval: round,
+        gossip_interval: idle,
         listen_addr: address,
         seed_nodes: Vec::new(),
         failure_detector_config: FailureDetectorConfig::new(
             PHI,
             PHI_SAMPLES,
-            round * 20,
-            round * 2,
-            DEAD_NODE_GRACE_PERIOD,
+            grace_period / 2,
+            idle,
+            grace_period,
         ),
-        marked_for_deletion_grace_period: DEAD_NODE_GRACE_PERIOD,
+        marked_for_deletion_grace_period: grace_period,
         catchup_callback: None,
         extra_liveness_predicate: None,
     }
-}
-
-/// Whether statements on a topic must spread quickly, because calls and their routes depend on them.
-pub fn is_urgent(topic: &str) -> bool {
-    [Topic::About, Topic::Runs, Topic::Reach].iter().any(|urgent| urgent.name() == topic)
 }
 
 /// A node's address in chitchat. It is derived from the node id, lies in the unique local range

@@ -1,6 +1,6 @@
 //! Reads the changes in chitchat's state since the previous read.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use chitchat::{Chitchat, ChitchatId, NodeState, Version};
 use wattle_contracts::id::NodeId;
@@ -14,10 +14,6 @@ use crate::statement::Topic;
 /// The changes since the previous read.
 #[derive(Debug, Default)]
 pub struct GossipChanges {
-    /// Nodes whose heartbeat advances.
-    pub live: BTreeSet<NodeId>,
-    /// Nodes whose heartbeat has stopped.
-    pub dead: BTreeSet<NodeId>,
     /// New statements of nodes. The signatures are not checked yet.
     pub statements: Vec<SignedStatement>,
     /// The nodes and topics whose values are unreadable or belong to another node.
@@ -28,8 +24,6 @@ pub struct GossipChanges {
 #[derive(Debug, Default)]
 pub struct GossipReader {
     seen: HashMap<ChitchatId, Seen>,
-    live: BTreeSet<NodeId>,
-    dead: BTreeSet<NodeId>,
 }
 
 /// The read position of one id.
@@ -43,7 +37,7 @@ struct Seen {
 
 impl GossipReader {
     /// The node of a chitchat id.
-    pub fn node(&self, id: &ChitchatId) -> Option<NodeId> {
+    fn node(&self, id: &ChitchatId) -> Option<NodeId> {
         self.seen.get(id).map_or_else(|| node_of(id), |seen| seen.node)
     }
 
@@ -91,15 +85,7 @@ impl GossipReader {
         let version = |id: &ChitchatId| Some((id.clone(), states.get(id)?.max_version()));
         let reached = states.get(own).map(|me| (own, me.heartbeat().into(), me.max_version()));
         filter.refresh(states.keys().cloned(), chitchat.dead_nodes().filter_map(version), reached);
-        // A restarted node is alive under a new id while its old id is dead.
-        let live: BTreeSet<NodeId> =
-            chitchat.live_nodes().filter(|id| *id != own).filter_map(|id| self.node(id)).collect();
-        let dead = chitchat.dead_nodes().filter_map(|id| self.node(id));
-        let dead: BTreeSet<NodeId> = dead.filter(|node| !live.contains(node)).collect();
-        if statements.is_empty() && refused.is_empty() && self.live == live && self.dead == dead {
-            return None;
-        }
-        (self.live, self.dead) = (live.clone(), dead.clone());
-        Some(GossipChanges { live, dead, statements, refused })
+        (!statements.is_empty() || !refused.is_empty())
+            .then_some(GossipChanges { statements, refused })
     }
 }

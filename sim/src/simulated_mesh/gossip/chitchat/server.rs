@@ -27,12 +27,10 @@ pub(super) struct Server {
 pub(super) struct Stopped;
 
 impl Server {
-    /// Starts chitchat with the node's own values, as if its first round was `ahead` ago. `ahead` is less than
-    /// a round.
+    /// Starts chitchat with the node's own values.
     pub(super) fn start(
         config: ChitchatConfig,
         own: Vec<(String, String)>,
-        ahead: Duration,
     ) -> anyhow::Result<Self> {
         let round = config.gossip_interval;
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
@@ -41,10 +39,9 @@ impl Server {
             let handle = chitchat::spawn_chitchat(config, own, &wire).await?;
             // Before its first round, which comes at once, and after it.
             wire.until(2).await;
-            tokio::time::advance(ahead).await;
             anyhow::Ok(handle)
         })?;
-        Ok(Self { handle, wire, runtime, clock: ahead, round, next_round: round })
+        Ok(Self { handle, wire, runtime, clock: Duration::ZERO, round, next_round: round })
     }
 
     /// The time of the next round, on its own clock.
@@ -115,6 +112,7 @@ impl fmt::Debug for Server {
 mod tests {
     use wattle_contracts::id::NodeId;
     use wattle_contracts::trust::UnixMillis;
+    use wattle_mesh_core::gossip::IDLE_ROUNDS;
     use wattle_mesh_net::gossip::{chitchat_config, synthetic};
 
     use super::*;
@@ -126,9 +124,9 @@ mod tests {
     }
 
     fn server(number: u8) -> Server {
-        let config = chitchat_config(node(number), "sim", UnixMillis(1), ROUND);
+        let config = chitchat_config(node(number), "sim", UnixMillis(1), ROUND / IDLE_ROUNDS);
         let own = vec![("about".into(), format!("node {number}"))];
-        Server::start(config, own, Duration::from_millis(u64::from(number))).unwrap()
+        Server::start(config, own).unwrap()
     }
 
     fn read(bytes: &[u8]) -> ChitchatMessage {
@@ -169,7 +167,7 @@ mod tests {
             })
         };
         assert_eq!(value(&a).unwrap(), value(&b).unwrap());
-        // Death takes eight times the usual interval, which is initially assumed to be two rounds.
+        // Death takes eight times the usual interval, which is initially assumed to be one round.
         for rounds in 0..20 {
             a.round().unwrap();
             if live(&a) == 1 {

@@ -19,7 +19,7 @@ fn node(number: u8) -> NodeId {
 
 fn server(number: u8) -> Server {
     let config = chitchat_config(node(number), "sim", UnixMillis(1), ROUND);
-    Server::start(config, vec![("about".into(), "x".into())], Duration::ZERO).unwrap()
+    Server::start(config, vec![("about".into(), "x".into())]).unwrap()
 }
 
 /// A server that knows `nodes` nodes, each with an incompressible value of `bytes` bytes.
