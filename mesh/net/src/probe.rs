@@ -41,7 +41,7 @@ impl Mesh {
             return probed(&secured.peer, Transport::Tcp, round_trip, secured.through_proxy);
         }
         let target = address.parse::<JoinTarget>().map_err(|_| DialFailure::Address)?;
-        let found = target.resolve().await;
+        let found = target.resolve(Transport::Quic).await;
         let found = found.map_err(|why| DialFailure::Name { why: why.to_string() })?;
         let attempts: Vec<_> = found.into_iter().map(|to| Box::pin(self.probe_quic(to))).collect();
         if attempts.is_empty() {
