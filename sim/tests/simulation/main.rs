@@ -10,6 +10,7 @@ mod found;
 mod golden;
 mod gossip;
 mod library;
+mod metered;
 mod mutants;
 mod quic;
 mod records;

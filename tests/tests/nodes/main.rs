@@ -62,6 +62,7 @@ mod machine;
 mod manifests;
 mod messages;
 mod messages_at_sites;
+mod metered;
 mod migrations;
 mod nat;
 mod neighbours;

@@ -1,0 +1,86 @@
+//! Sites on metered links: quiet while idle, and as quick as others with changes.
+
+use std::time::Duration;
+
+use wattle_mesh_core::cells::metered;
+use wattle_mesh_core::membership::NodeStatus;
+use wattle_sim::simulated_mesh::NodePlan;
+use wattle_sim::simulated_mesh::fabric::Quality;
+use wattle_sim::simulated_mesh::nodes::NodeSet;
+use wattle_sim::{Settings, SimulatedMesh};
+
+use crate::common::*;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const STEP: Duration = Duration::from_millis(100);
+
+/// The nodes of an office, and those of two metered sites.
+const CELLS: [&str; 4] = ["hq", "hq", "north", "south"];
+const NORTH: usize = 2;
+const SOUTH: usize = 3;
+
+/// The mesh, some minutes after its start.
+fn office_and_sites(hidden: &[usize]) -> SimulatedMesh {
+    let plan = |(number, cell): (usize, &str)| {
+        let mut labels = [("cell".to_owned(), cell.to_owned())].into();
+        if number >= NORTH {
+            metered::announce(&mut labels);
+        }
+        NodePlan { name: format!("n{number}"), labels, join: vec![0], ..NodePlan::default() }
+    };
+    let plans: Vec<NodePlan> = CELLS.into_iter().enumerate().map(plan).collect();
+    let links = Quality { latency: 40 * MILLI, ..Quality::default() };
+    let mut mesh = SimulatedMesh::new(1, &plans, links, Settings::default());
+    hidden.iter().for_each(|number| mesh.hide(NodeSet::of([*number])));
+    (0..mesh.len()).for_each(|number| mesh.start(number));
+    mesh.run_for(300 * SECOND);
+    mesh
+}
+
+fn all_see_each_other(mesh: &SimulatedMesh) -> bool {
+    let sees_all = |by| (0..mesh.len()).all(|of| mesh.status(by, of) == Some(NodeStatus::Alive));
+    (0..mesh.len()).all(sees_all)
+}
+
+#[test]
+fn idle_sites_exchange_few_records_stay_alive_and_get_changes_at_once() {
+    let mut mesh = office_and_sites(&[]);
+    assert_eq!(mesh.links_between_cells(), 3, "one for each pair of cells");
+    let before = mesh.traffic().records_between_cells;
+    // Longer than the lifetime of an ordinary summary, and long enough for one rewrite.
+    assert_eq!(mesh.wait_for(10 * SECOND, HOUR, |mesh| !all_see_each_other(mesh)), None);
+    let bytes = mesh.traffic().records_between_cells - before;
+    assert!((1..15_000).contains(&bytes), "{bytes} bytes in an hour");
+
+    for from in 0..mesh.len() {
+        let keys: Vec<_> =
+            (0..20).map(|nth| put(&mut mesh, from, &format!("{from}-{nth}"))).collect();
+        let is_spread = |mesh: &mut SimulatedMesh| keys.iter().all(|key| holders(mesh, key) == 4);
+        assert!(mesh.wait_for(STEP, 3 * SECOND, is_spread).is_some(), "from {from}");
+        mesh.run_for(120 * SECOND);
+    }
+
+    mesh.set_record_loss(1_000_000);
+    let key = put(&mut mesh, NORTH, "lost");
+    mesh.run_for(2 * SECOND);
+    mesh.set_record_loss(0);
+    assert!(mesh.wait_for(STEP, 8 * SECOND, |mesh| holders(mesh, &key) == 4).is_some());
+}
+
+#[test]
+fn sites_behind_nats_soon_stop_dialling_each_other_but_return_after_an_outage() {
+    let mut mesh = office_and_sites(&[NORTH, SOUTH]);
+    mesh.run_for(HOUR / 4);
+    let before = mesh.traffic().dials;
+    mesh.run_for(HOUR / 4);
+    let packets = mesh.traffic().dials - before;
+    assert!(packets <= 16, "{packets} handshake packets");
+
+    let (site, rest) = (NodeSet::of([NORTH]), NodeSet::of([0, 1, SOUTH]));
+    let blocks = [mesh.block(site.clone(), rest.clone()), mesh.block(rest, site)];
+    mesh.run_for(HOUR / 4);
+    assert_eq!(mesh.status(0, NORTH), Some(NodeStatus::Unreachable));
+    blocks.into_iter().for_each(|block| mesh.undo(block));
+    let is_back = |mesh: &mut SimulatedMesh| mesh.status(0, NORTH) == Some(NodeStatus::Alive);
+    assert!(mesh.wait_for(SECOND, HOUR / 4 / 8 + 20 * SECOND, is_back).is_some());
+}
