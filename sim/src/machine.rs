@@ -95,6 +95,11 @@ pub(crate) enum Effect {
         connection: u64,
         payload: Payload,
     },
+    /// Sends a keep-alive, or the response to a probe.
+    Probe {
+        connection: u64,
+        probe: wattle_contracts::control::Probe,
+    },
     Dial {
         target: DialTarget,
         addresses: Vec<String>,
@@ -264,7 +269,7 @@ impl Machine {
             Config {
                 id,
                 cell: cell.clone(),
-                ping_interval: settings.timing.ping,
+                keep_alive: settings.timing.of_keep_alives(),
                 settle_time: settings.timing.settle,
                 peer_exchange_interval: settings.timing.peers,
                 punches_holes: true,
@@ -374,7 +379,7 @@ impl Machine {
         match payload {
             Payload::Control(Control::Records(message)) => self.records_from(from, message, cx),
             Payload::Control(Control::Probe(probe)) => {
-                self.node.handle_probe(cx.now, from, probe, cx.rng);
+                self.node.handle_probe(cx.now, connection, probe, cx.rng);
             }
             Payload::Control(Control::Peers(hints)) => {
                 self.node.handle_peer_hints(cx.now, from, hints, cx.rng);

@@ -223,7 +223,6 @@ impl<'a> Run<'a> {
         for interval in [
             &mut timing.gossip,
             &mut timing.tick,
-            &mut timing.ping,
             &mut timing.peers,
             &mut timing.idle_timeout,
             &mut timing.keep_alive,

@@ -92,11 +92,11 @@ pub struct SimulatedMesh {
 /// The traffic of all nodes so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Traffic {
-    /// Number of messages, except pings and handshakes.
+    /// Number of messages, except handshakes and keep-alives without a response.
     pub messages: u64,
     /// Number of those messages that were about records.
     pub record_messages: u64,
-    /// Number of pings and their responses.
+    /// Number of keep-alives and their acknowledgements.
     pub pings: u64,
     /// Number of handshake packets: four from each side that takes part.
     pub dials: u64,
@@ -150,8 +150,6 @@ enum Event {
     Node { to: usize, life: u64, what: ForNode },
     Arrive { pipe: u64, side: Side, payload: Payload },
     Resume { pipe: u64, side: Side },
-    Beat { pipe: u64 },
-    Idle { pipe: u64, side: Side },
     Closed { pipe: u64, side: Side },
     Quic(quic::Due),
     Established { from: (usize, u64), to: (usize, u64), target: DialTarget },
@@ -216,7 +214,7 @@ impl SimulatedMesh {
             }
         };
         let quic = (settings.fidelity == Fidelity::Quic)
-            .then(|| quic::Net::new(keys.iter().map(|key| &**key), &settings.timing));
+            .then(|| quic::Net::new(keys.iter().map(|key| &**key)));
         Self {
             now: Time::ZERO,
             rng: Seeded::new(seed),
@@ -346,8 +344,6 @@ impl SimulatedMesh {
             }
             Event::Arrive { pipe, side, payload } => self.arrive(pipe, side, payload),
             Event::Resume { pipe, side } => self.resume(pipe, side),
-            Event::Beat { pipe } => self.beat(pipe),
-            Event::Idle { pipe, side } => self.idle(pipe, side),
             Event::Closed { pipe, side } => self.close_side(pipe, side),
             Event::Quic(due) => self.quic_due(due),
             Event::Established { from, to, target } => self.established(from, to, &target),
@@ -422,6 +418,7 @@ impl SimulatedMesh {
                         self.send(number, connection, payload);
                     }
                 }
+                Effect::Probe { connection, probe } => self.probe(number, connection, probe),
                 Effect::Dial { target, addresses } => self.dial(number, target, &addresses),
                 Effect::DialTogether { node } => self.dial_together(number, node),
                 Effect::Close { connection } => self.close(number, connection),

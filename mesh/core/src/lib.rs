@@ -26,6 +26,7 @@ pub mod health;
 pub mod hole_punching;
 pub mod homes;
 pub mod invoke;
+pub mod keepalive;
 pub mod line;
 pub mod links;
 pub mod live_nodes;

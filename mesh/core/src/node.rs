@@ -15,6 +15,7 @@ mod dialling;
 mod fallback;
 mod gossip;
 mod hole_punching;
+mod keepalive;
 mod liveness;
 mod metered;
 mod offline;
@@ -31,11 +32,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::Rng;
-use wattle_contracts::control::Control;
+use wattle_contracts::control::{Control, Probe};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::Summary;
 use wattle_contracts::trust::UnixMillis;
 
+use super::keepalive::{Config as KeepAliveConfig, KeepAlive};
 use super::line::Transport;
 use super::membership::contacts::Contacts;
 use super::membership::reach::ReachReport;
@@ -65,8 +67,8 @@ pub struct Config {
     pub id: NodeId,
     /// The cell that it is in.
     pub cell: CellName,
-    /// Interval between two pings of a connection.
-    pub ping_interval: Duration,
+    /// The timing of keep-alives.
+    pub keep_alive: KeepAliveConfig,
     /// Time after which it is decided which of several connections to a peer stays.
     pub settle_time: Duration,
     /// Interval at which peers are sent the nodes that this one knows.
@@ -86,6 +88,13 @@ pub enum Output<C> {
         /// The message.
         message: Control,
     },
+    /// Send a keep-alive, or the response to a probe, on this connection.
+    Probe {
+        /// The connection.
+        connection: C,
+        /// The message.
+        probe: Probe,
+    },
     /// Try to connect over QUIC, and report how that ends.
     Dial(Dial),
     /// Try to connect over this transport, even if there is a connection. Report a failure with
@@ -100,6 +109,8 @@ pub enum Output<C> {
     },
     /// Close a connection.
     Close(C),
+    /// Close a connection that no longer responds, and report it as disconnected at once.
+    TimedOut(C),
     /// Use this connection for new traffic to the peer; `None` if no connection is left.
     Use {
         /// The peer.
@@ -149,6 +160,7 @@ pub struct MeshNode<C> {
     outages: Outages,
     fallback: Fallback,
     membership: Membership,
+    keepalive: KeepAlive<C>,
     liveness: Liveness,
     /// `None` until [`MeshNode::start_gossip`].
     gossip: Option<Gossip>,
@@ -180,8 +192,9 @@ impl<C: Copy + Ord> MeshNode<C> {
             fallback: Fallback::default(),
             outages: Outages::default(),
             membership,
-            liveness: Liveness::new(config.ping_interval),
             gossip: None,
+            keepalive: KeepAlive::new(config.keep_alive),
+            liveness: Liveness::new(),
             cells: RemoteCells::new(config.id, config.cell.clone()),
             own_summary: OwnSummary::new(config.id, now),
             contacts: Contacts::default(),
@@ -225,6 +238,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.update_cells(now, wall, host);
         self.dial_due(now, rng);
         self.exchange_peers(now);
+        self.keep_alive(now, rng, host);
         self.check_liveness(now, rng);
         self.dial_fallbacks(now, rng);
         self.check_gossip(now, rng);
@@ -241,7 +255,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let gossip = self.gossip.as_ref().map_or(Time::NEVER, Gossip::wake_at);
         let others = self.cells.wake_at().min(self.hole_punching.wake_at()).min(gossip);
         let own = self.dialling.wake_at().min(self.fallback.wake_at()).min(self.liveness.wake_at());
-        self.connections.wake_at().min(own).min(others)
+        self.connections.wake_at().min(self.keepalive.wake_at()).min(own).min(others)
     }
 
     /// Everything that is known of the members of this node's cell, and of connected ones.

@@ -24,6 +24,13 @@ const MAX_PER_PEER: u32 = 6;
 /// a few addresses.
 const MAX_DIALS: u32 = 192;
 
+/// Interval of libp2p's pings, which exist only because versions 0.1 and 0.2 need the responses to
+/// theirs. It can't be turned off.
+const PING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// Interval between identify requests. Changed addresses are pushed.
+const IDENTIFY_INTERVAL: Duration = Duration::from_secs(6 * 3600);
+
 /// Interval between mDNS queries. Gossip discovers the remaining nodes.
 const MDNS_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -59,8 +66,9 @@ impl Behaviour {
             .with_hide_listen_addrs(advertises)
             .with_push_listen_addr_updates(!advertises)
             .with_interval(IDENTIFY_INTERVAL)
+            .with_interval(IDENTIFY_INTERVAL)
             .with_cache_size(0);
-        let ping = ping::Config::new().with_interval(config.timing.ping);
+        let ping = ping::Config::new().with_interval(PING_INTERVAL);
         Self {
             rate_limiter: rate_limiter::Behaviour::new(metrics.clone()),
             limits: connection_limits::Behaviour::new(limits),

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
+use wattle_mesh_core::keepalive;
 
 use super::audit::{AuditSink, NoAudit};
 use super::discovery::JoinTarget;
@@ -119,7 +120,7 @@ pub enum HostDirectory {
     Off,
 }
 
-/// Intervals and timeouts.
+/// Intervals and timeouts on a local network. Those that wait for a peer grow with its round trip.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
     /// Interval between gossip rounds while the cell is busy.
@@ -128,21 +129,30 @@ pub struct Timing {
     pub host_directory: Duration,
     /// Interval between ticks of the mesh's state machines.
     pub tick: Duration,
-    /// Interval between round-trip measurements to each peer.
-    pub ping: Duration,
+    /// Silence after which a keep-alive is sent, unless the line is metered.
+    pub keep_alive: Duration,
     /// Interval at which the addresses of known nodes are sent to peers.
     pub peers: Duration,
     /// A connection that receives nothing for this long is closed.
     pub idle_timeout: Duration,
-    /// Interval between keep-alive packets on an idle connection.
-    pub keep_alive: Duration,
     /// Timeout of the admission handshake.
     pub admission: Duration,
     /// Delay before choosing which of several connections to a peer to keep. More than twice
-    /// [`Timing::ping`], so that a dead connection is detected first.
+    /// [`Timing::keep_alive`], so that a dead connection is detected first.
     pub settle: Duration,
     /// Maximum time that a call waits for a pending dial.
     pub dial_wait: Duration,
+}
+
+impl Timing {
+    /// QUIC's own idle timeout. It is fixed at the handshake, so it only backs up the keep-alives.
+    /// A peer of version 0.1 or 0.2 negotiates 5 s, and sends QUIC's keep-alives itself.
+    pub const QUIC_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+
+    /// The timing of keep-alives.
+    pub fn of_keep_alives(&self) -> keepalive::Config {
+        keepalive::Config { interval: self.keep_alive, idle_timeout: self.idle_timeout }
+    }
 }
 
 impl Default for Timing {
@@ -151,7 +161,6 @@ impl Default for Timing {
             gossip: Duration::from_millis(500),
             host_directory: Duration::from_secs(1),
             tick: Duration::from_millis(200),
-            ping: Duration::from_secs(2),
             peers: Duration::from_secs(30),
             idle_timeout: Duration::from_secs(5),
             keep_alive: Duration::from_millis(1500),

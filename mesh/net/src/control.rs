@@ -52,7 +52,7 @@ pub(super) enum PeerMessage {
     Peers(Vec<PeerHint>),
     Goodbye(Box<SignedStatement>),
     Statements(Vec<SignedStatement>),
-    Probe(Probe),
+    Probe(ConnectionId, Probe),
     HolePunch(HolePunch),
     Clock(UnixMillis),
     Metered(ConnectionId),
@@ -126,7 +126,7 @@ async fn read(
                 inbound.driver.send((peer, PeerMessage::Statements(statements))).await.is_err()
             }
             Control::Probe(probe) => {
-                inbound.driver.try_send((peer, PeerMessage::Probe(probe))).is_err()
+                inbound.driver.try_send((peer, PeerMessage::Probe(connection, probe))).is_err()
             }
             Control::HolePunch(message) => {
                 inbound.driver.try_send((peer, PeerMessage::HolePunch(message))).is_err()

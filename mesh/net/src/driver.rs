@@ -220,6 +220,9 @@ impl Driver {
         let (now, wall) = (self.now(), self.config.clock.now());
         let since = now.since(std::mem::replace(&mut self.ticked, now));
         self.machine.handle_late(since.saturating_sub(self.config.timing.tick));
+        for (id, connection) in &mut self.connections {
+            connection.report_received(now, *id, &mut self.machine);
+        }
         self.update_members();
         self.renew_certificates(now);
         self.read_summaries();
@@ -266,7 +269,11 @@ impl Driver {
             }
             PeerMessage::Goodbye(statement) => self.on_goodbye(now, from, *statement),
             PeerMessage::Statements(statements) => self.on_pushed(from, statements),
-            PeerMessage::Probe(probe) => self.machine.handle_probe(now, from, probe, rng),
+            PeerMessage::Probe(connection, probe) => {
+                self.machine.handle_probe(now, connection, probe, rng);
+                let measured = self.machine.membership().node(from).and_then(|n| n.round_trip());
+                self.is_view_stale |= self.shown.is_other_round_trip(from, measured);
+            }
             PeerMessage::HolePunch(message) => {
                 self.machine.handle_hole_punch(now, from, message, rng);
             }

@@ -67,16 +67,22 @@ impl Machine {
         self.settle(cx);
     }
 
-    /// Handles the response to a ping.
-    pub(crate) fn pinged(&mut self, connection: u64, round_trip: Duration, cx: &mut Cx<'_>) {
-        self.node.handle_pong(cx.now, connection, round_trip);
+    /// Handles the arrival of a packet.
+    pub(crate) fn heard(
+        &mut self,
+        connection: u64,
+        bytes: u64,
+        round_trip: Duration,
+        cx: &mut Cx<'_>,
+    ) {
+        self.node.handle_received(cx.now, connection, bytes, round_trip);
         // This is the most frequent event, and usually changes nothing.
         if self.node.has_output() {
             self.settle(cx);
         }
     }
 
-    /// Handles a lost ping. A correct node waits for the next one.
+    /// Handles a lost keep-alive. A correct node waits for its retransmission.
     pub(crate) fn unanswered(&mut self, connection: u64, cx: &mut Cx<'_>) {
         if !self.is_broken(Mutant::SilenceIsDeath) {
             return;

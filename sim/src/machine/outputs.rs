@@ -34,6 +34,8 @@ impl Machine {
             }
             Output::DialTogether { node, .. } => cx.out.push(Effect::DialTogether { node }),
             Output::Close(connection) => self.close(connection, cx),
+            Output::TimedOut(connection) => cx.out.push(Effect::Close { connection }),
+            Output::Probe { connection, probe } => cx.out.push(Effect::Probe { connection, probe }),
             Output::Use { .. } | Output::SummaryRefused { .. } => {}
             Output::Gossip(peer) => self.gossip.exchange(peer, &mut self.node, cx),
             Output::Publish(report) if self.settings.gossip => {

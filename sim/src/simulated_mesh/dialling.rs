@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use rand::Rng as _;
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
-use super::pipes::{Pipe, micros};
+use super::pipes::Pipe;
 use super::{Event, ForNode, SimulatedMesh, address};
 
 /// Timeout of a handshake that gets no response.
@@ -92,17 +91,17 @@ impl SimulatedMesh {
         let (Some(from_cell), Some(to_cell)) = cells else { return };
         self.next_pipe += 1;
         let (id, now) = (self.next_pipe, self.now);
-        let pipe = Pipe::new(from, to, now);
+        let round_trip = self.fabric.quality(from, to).latency * 2;
+        let pipe = Pipe::new(from, to, now, round_trip);
         self.pipes.insert(id, pipe);
         self.with(to, |machine, cx| {
             machine.connected((id, from_id, &from_cell), None, cx);
+            machine.heard(id, 0, round_trip, cx);
         });
         self.with(from, |machine, cx| {
             machine.connected((id, to_id, &to_cell), Some(target), cx);
+            machine.heard(id, 0, round_trip, cx);
         });
-        let ping = self.settings.timing.ping;
-        let first = Duration::from_micros(self.rng.random_range(0..=micros(ping)));
-        self.queue.put(now.plus(first), Event::Beat { pipe: id });
     }
 
     /// Whether the records of one of the two need a version that the other one does not read.

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use rand::Rng as _;
 use wattle_contracts::call::CallHeader;
+use wattle_contracts::control::{Control, Probe};
 use wattle_contracts::wire;
+use wattle_mesh_core::keepalive::ONE_WAY;
 use wattle_mesh_core::time::Time;
 
 use super::{Event, SimulatedMesh};
@@ -16,8 +18,8 @@ use crate::machine::{Payload, SimFrame};
 const MAX_STALLED_MESSAGES: usize = 4096;
 /// Maximum interval between retransmissions without a response.
 const PROBE: Duration = Duration::from_secs(1);
-/// Number of packets in each direction between two pings.
-const PACKETS: usize = 3;
+/// Number of transmissions of one keep-alive.
+const PACKETS: usize = 4;
 
 /// An end of a connection: the dialler or the dialled node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,14 +42,13 @@ impl Side {
 pub(super) struct Pipe {
     dialler: End,
     dialled: End,
+    round_trip: Duration,
 }
 
 #[derive(Debug)]
 struct End {
     node: usize,
     is_open: bool,
-    /// The time of the last received packet.
-    heard: Time,
     /// The arrival time of the last message from this end.
     last: Time,
     /// The messages from this end that a partition holds up.
@@ -59,14 +60,14 @@ struct End {
 impl End {
     fn new(node: usize, now: Time) -> Self {
         let stalled = VecDeque::new();
-        Self { node, is_open: true, heard: now, last: now, stalled, resumes: false }
+        Self { node, is_open: true, last: now, stalled, resumes: false }
     }
 }
 
 impl Pipe {
     /// Creates a connection between these two nodes.
-    pub(super) fn new(dialler: usize, dialled: usize, now: Time) -> Self {
-        Self { dialler: End::new(dialler, now), dialled: End::new(dialled, now) }
+    pub(super) fn new(dialler: usize, dialled: usize, now: Time, round_trip: Duration) -> Self {
+        Self { dialler: End::new(dialler, now), dialled: End::new(dialled, now), round_trip }
     }
 
     fn end(&self, side: Side) -> &End {
@@ -153,9 +154,12 @@ impl SimulatedMesh {
             }
             return;
         }
-        pipe.end_mut(side.other()).heard = self.now;
+        let round_trip = pipe.round_trip;
         self.trace.note_message(self.now, id, to, &[]);
-        self.with(to, |machine, cx| machine.receive(id, payload, cx));
+        self.with(to, |machine, cx| {
+            machine.heard(id, 0, round_trip, cx);
+            machine.receive(id, payload, cx);
+        });
     }
 
     /// Retries stalled connections, since a partition may have ended.
@@ -189,71 +193,38 @@ impl SimulatedMesh {
         }
     }
 
-    /// Checks in each direction whether packets still pass, once per ping interval.
-    pub(super) fn beat(&mut self, id: u64) {
-        let idle = self.settings.timing.idle_timeout;
-        let Some(pipe) = self.pipes.get(&id) else { return };
-        let mut passed = [None, None];
-        for (slot, side) in passed.iter_mut().zip([Side::Dialler, Side::Dialled]) {
-            let (from, to) = pipe.way(side);
-            if pipe.end(side).is_open {
-                let mut packets = (0..PACKETS).map(|_| self.fabric.packet(from, to, &mut self.rng));
-                *slot = packets.find_map(|packet| packet);
-            }
+    /// Sends a keep-alive or the response to a probe. Its packets and their acknowledgements are signs
+    /// of life even while messages wait for a retransmission. They take no time here.
+    pub(super) fn probe(&mut self, number: usize, id: u64, probe: Probe) {
+        if probe != ONE_WAY || self.quic.is_some() {
+            self.send(number, id, Payload::Control(Control::Probe(probe)));
         }
-        let mut idles = Vec::new();
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
-        for (packet, side) in passed.iter().zip([Side::Dialler, Side::Dialled]) {
-            let end = pipe.end_mut(side.other());
-            match packet {
-                Some(_) => end.heard = self.now,
-                None if end.is_open => idles.push((side.other(), end.heard.plus(idle))),
-                None => {}
+        let Some(side) = pipe.side_of(number).filter(|side| pipe.end(*side).is_open) else {
+            return;
+        };
+        let ((from, to), is_open) = (pipe.way(side), pipe.end(side.other()).is_open);
+        let (mut has_arrived, mut is_acknowledged, mut is_lost) = (false, false, false);
+        for _ in 0..PACKETS {
+            let there = self.fabric.packet(from, to, &mut self.rng).filter(|_| is_open);
+            has_arrived |= there.is_some();
+            let back = there.and_then(|_| self.fabric.packet(to, from, &mut self.rng));
+            if let Some((there, back)) = there.zip(back) {
+                (pipe.round_trip, is_acknowledged) = (there + back, true);
+                break;
+            }
+            is_lost = true;
+        }
+        let round_trip = pipe.round_trip;
+        self.traffic.pings += 1 + u64::from(has_arrived);
+        for (node, has_heard) in [(to, has_arrived), (from, is_acknowledged)] {
+            if has_heard {
+                self.with(node, |machine, cx| machine.heard(id, 0, round_trip, cx));
             }
         }
-        let nodes = [pipe.dialler.node, pipe.dialled.node];
-        if !pipe.dialler.is_open && !pipe.dialled.is_open {
-            self.pipes.remove(&id);
-            return;
+        if is_lost {
+            self.with(from, |machine, cx| machine.unanswered(id, cx));
         }
-        // Both ends ping, and respond to the pings that they receive.
-        let asked = [pipe.dialler.is_open, pipe.dialled.is_open].map(u64::from);
-        let answered = passed.map(|packet| u64::from(packet.is_some()));
-        self.traffic.pings += asked.iter().sum::<u64>() + answered.iter().sum::<u64>();
-        for (side, at) in idles {
-            self.queue.put(at.max(self.now), Event::Idle { pipe: id, side });
-        }
-        match passed {
-            [Some(there), Some(back)] => {
-                for number in nodes {
-                    self.with(number, |machine, cx| machine.pinged(id, there + back, cx));
-                }
-            }
-            _ => {
-                for number in nodes {
-                    self.with(number, |machine, cx| machine.unanswered(id, cx));
-                }
-            }
-        }
-        let ping = self.settings.timing.ping;
-        self.queue.put(self.now.plus(ping), Event::Beat { pipe: id });
-    }
-
-    /// Closes a connection after its idle timeout, unless packets pass again.
-    pub(super) fn idle(&mut self, id: u64, side: Side) {
-        let idle = self.settings.timing.idle_timeout;
-        let Some(pipe) = self.pipes.get_mut(&id) else { return };
-        let end = pipe.end(side);
-        if !end.is_open || self.now.since(end.heard) < idle {
-            return;
-        }
-        let (from, to) = pipe.way(side.other());
-        let passes = pipe.end(side.other()).is_open && self.fabric.passes(from, to);
-        if passes && self.fabric.packet(from, to, &mut self.rng).is_some() {
-            pipe.end_mut(side).heard = self.now;
-            return;
-        }
-        self.close_side(id, side);
     }
 
     /// Closes a connection, and notifies the other side.
@@ -281,6 +252,9 @@ impl SimulatedMesh {
         }
         end.stalled.clear();
         let number = end.node;
+        if !pipe.end(side.other()).is_open {
+            self.pipes.remove(&id);
+        }
         self.with(number, |machine, cx| machine.disconnected(id, cx));
     }
 
@@ -295,18 +269,20 @@ impl SimulatedMesh {
 
     /// Drops the connections of a crashed node without notifying its peers.
     pub(super) fn drop_pipes(&mut self, number: usize) {
-        for (_, pipe) in self.pipes.iter_mut() {
+        let mut closed = Vec::new();
+        for (id, pipe) in self.pipes.iter_mut() {
             if let Some(side) = pipe.side_of(number) {
                 let end = pipe.end_mut(side);
                 end.is_open = false;
                 end.stalled.clear();
+                closed.extend((!pipe.end(side.other()).is_open).then_some(id));
             }
         }
+        closed.iter().for_each(|id| self.pipes.remove(id));
     }
 
     /// Counts and traces a sent payload.
     pub(super) fn account(&mut self, number: usize, pipe: u64, payload: &Payload) -> usize {
-        use wattle_contracts::control::Control;
         let encoded = payload.bytes();
         self.trace.note_message(self.now, pipe, number, &encoded);
         let bytes = encoded.len() + payload.inside();

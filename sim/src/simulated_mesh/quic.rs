@@ -1,5 +1,5 @@
 //! Real QUIC connections: quinn's state machines (`quinn-proto`) in virtual time, over simulated datagrams.
-//! QUIC handles handshakes, retransmission, congestion, idle timeouts and closes; the
+//! QUIC handles handshakes, retransmission, congestion and closes; the
 //! [`fabric`](super::fabric) adds loss, delay, duplication and partitions.
 //!
 //! Each running node has an endpoint and its own clock. The trace records the sizes and times of datagrams but
@@ -15,12 +15,11 @@ use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use rand::{Rng as _, RngCore as _};
+use rand::RngCore as _;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
-use wattle_mesh_net::Timing;
 
 use self::credentials::QuicCredentials;
 use self::end::{Lane, News};
@@ -58,7 +57,6 @@ pub(super) enum Due {
     Datagram { from: usize, to: usize, bytes: Vec<u8> },
     Timer { node: usize, life: u64, end: u64, at: Time },
     Patience { node: usize, life: u64, end: u64 },
-    Ping { node: usize, life: u64, end: u64 },
 }
 
 impl fmt::Debug for Net {
@@ -69,8 +67,8 @@ impl fmt::Debug for Net {
 
 impl Net {
     /// A network of nodes with these keys.
-    pub(super) fn new<'a>(keys: impl Iterator<Item = &'a SigningKey>, timing: &Timing) -> Self {
-        let certificates: Vec<_> = keys.map(|key| QuicCredentials::new(key, timing).ok()).collect();
+    pub(super) fn new<'a>(keys: impl Iterator<Item = &'a SigningKey>) -> Self {
+        let certificates: Vec<_> = keys.map(|key| QuicCredentials::new(key).ok()).collect();
         Self {
             base: Instant::now(),
             hosts: certificates.iter().map(|_| None).collect(),
@@ -196,9 +194,9 @@ impl SimulatedMesh {
     pub(super) fn quic_due(&mut self, due: Due) {
         let (node, life, id) = match due {
             Due::Datagram { from, to, bytes } => return self.datagram(from, to, &bytes),
-            Due::Timer { node, life, end, .. }
-            | Due::Patience { node, life, end }
-            | Due::Ping { node, life, end } => (node, life, end),
+            Due::Timer { node, life, end, .. } | Due::Patience { node, life, end } => {
+                (node, life, end)
+            }
         };
         if self.life_of(node) != life || !self.is_up(node) {
             return;
@@ -212,7 +210,6 @@ impl SimulatedMesh {
                 }
             }
             Due::Patience { .. } => self.patience_ends(node, id),
-            Due::Ping { .. } => self.ping(node, id),
             Due::Datagram { .. } => {}
         }
     }
@@ -255,6 +252,7 @@ impl SimulatedMesh {
                     self.schedule_timeout(to, id);
                 }
                 self.pump(to, id);
+                self.heard(to, id, bytes.len());
             }
             Err(Some(answer)) => self.emit(to, from, answer),
             Err(None) => {}
@@ -336,58 +334,18 @@ impl SimulatedMesh {
         let (other, peer) = end.peer;
         let Some(cell) = self.cell_of(other) else { return };
         self.with(number, |machine, cx| machine.connected((id, peer, &cell), target, cx));
-        let ping = u64::try_from(self.settings.timing.ping.as_micros()).unwrap_or(u64::MAX);
-        let first = Duration::from_micros(self.rng.random_range(0..=ping));
-        self.plan_ping(number, id, first);
     }
 
-    fn plan_ping(&mut self, node: usize, end: u64, after: Duration) {
-        let (at, life) = (self.now.plus(after), self.life_of(node));
-        self.queue.put(at, Event::Quic(Due::Ping { node, life, end }));
-    }
-
-    /// Pings the other end, unless a ping is still unanswered.
-    fn ping(&mut self, number: usize, id: u64) {
-        let Some(local) = self.nodes.get(number).map(|node| node.clocks.local(self.now)) else {
-            return;
-        };
-        let nonce = self.rng.next_u64();
+    /// Tells a node that a datagram has arrived on one of its connections.
+    fn heard(&mut self, number: usize, id: u64, bytes: usize) {
         let Some(end) = self.host(number).and_then(|host| host.end(id)) else { return };
-        if !end.is_up() {
-            return;
-        }
-        if end.pinged.is_none() {
-            end.pinged = Some((nonce, local));
-            end.say(Lane::Control, &Frame::Ping(nonce));
-            self.pump(number, id);
-        } else {
-            self.with(number, |machine, cx| machine.unanswered(id, cx));
-        }
-        self.plan_ping(number, id, self.settings.timing.ping);
+        let round_trip = end.round_trip();
+        self.with(number, |machine, cx| machine.heard(id, bytes as u64, round_trip, cx));
     }
 
     /// Handles a frame on an established connection.
     fn came(&mut self, number: usize, id: u64, frame: Frame) {
-        let Some(local) = self.nodes.get(number).map(|node| node.clocks.local(self.now)) else {
-            return;
-        };
         let payload = match frame {
-            Frame::Ping(nonce) => {
-                if let Some(end) = self.host(number).and_then(|host| host.end(id)) {
-                    end.say(Lane::Control, &Frame::Pong(nonce));
-                    self.pump(number, id);
-                }
-                None
-            }
-            Frame::Pong(nonce) => {
-                let end = self.host(number).and_then(|host| host.end(id));
-                let asked = end.and_then(|end| end.pinged.take_if(|(asked, _)| *asked == nonce));
-                if let Some((_, at)) = asked {
-                    let took = local.since(at);
-                    self.with(number, |machine, cx| machine.pinged(id, took, cx));
-                }
-                None
-            }
             Frame::Control(bytes) => wire::decode(&bytes).ok().map(Payload::Control),
             Frame::Aside { key, .. } => {
                 let kept = self.quic.as_mut().and_then(|net| net.aside.remove(&key));

@@ -16,9 +16,9 @@ pub(crate) fn mesh_without_gossip(seed: u64, nodes: usize, links: Quality) -> Si
     let mut settings = Settings { gossip: false, ..Settings::default() };
     // No superseded write is evicted from the history.
     settings.records.history_per_key = 1000;
-    // Pings grow with the square of the nodes, and would be most of the work.
+    // Keep-alives grow with the square of the nodes, and would be most of the work.
     let pace = u32::try_from(nodes.div_ceil(10)).unwrap();
-    settings.timing.ping *= pace;
+    settings.timing.keep_alive *= pace;
     settings.timing.idle_timeout *= pace;
     let plan = |number| NodePlan { name: format!("n{number}"), ..NodePlan::default() };
     let plans: Vec<NodePlan> = (0..nodes).map(plan).collect();

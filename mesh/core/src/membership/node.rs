@@ -26,7 +26,8 @@ pub struct MemberState {
     found: Option<Probed>,
     unfinished_handshake: Option<Time>,
     left: bool,
-    round_trip: Option<Duration>,
+    /// The last three round trips, the newest first.
+    round_trips: Option<[Duration; 3]>,
     statements: BTreeMap<String, SignedStatement>,
     report: Option<Arc<ReachReport>>,
     has_reported_change: bool,
@@ -54,7 +55,7 @@ impl MemberState {
             found: None,
             unfinished_handshake: None,
             left: false,
-            round_trip: None,
+            round_trips: None,
             statements: BTreeMap::new(),
             report: None,
             has_reported_change: false,
@@ -130,7 +131,7 @@ impl MemberState {
         match (self.status, self.found) {
             (NodeStatus::Left, _) => Seen::Left,
             (NodeStatus::Alive, None) if self.linked => {
-                let millis = self.round_trip.unwrap_or_default().as_millis();
+                let millis = self.round_trip().unwrap_or_default().as_millis();
                 Seen::Direct { rtt_millis: u16::try_from(millis).unwrap_or(u16::MAX) }
             }
             _ if self.is_one_way(now, config) => Seen::OneWay,
@@ -146,9 +147,10 @@ impl MemberState {
         self.admitted
     }
 
-    /// The round trip to it, smoothed; `None` until one was measured.
+    /// The round trip to it; `None` until one was measured. Measurements are rare, so it is the
+    /// shortest of the last three: in an average, a single delay would linger for minutes.
     pub fn round_trip(&self) -> Option<Duration> {
-        self.round_trip
+        self.round_trips?.into_iter().min()
     }
 
     /// Its newest signed statement on `topic`.
@@ -211,12 +213,9 @@ impl MemberState {
         self.unfinished_handshake = Some(now);
     }
 
-    /// Smooths as TCP does (RFC 6298, section 2): the new sample has a weight of one eighth.
     pub(super) fn measured(&mut self, time: Duration) {
-        self.round_trip = Some(match self.round_trip {
-            Some(smooth) => (smooth * 7 + time) / 8,
-            None => time,
-        });
+        let [last, before, _] = self.round_trips.unwrap_or([time; 3]);
+        self.round_trips = Some([time, last, before]);
     }
 
     pub(super) fn take_statement(&mut self, now: Time, statement: SignedStatement) {

@@ -1,8 +1,8 @@
 //! Probes nodes: directly, and through other nodes if there is no response.
 //!
-//! The scheme is SWIM's (Das, Gupta, Motivala, 2002, section 3), with one difference: the transport
-//! pings every peer continuously, so only a peer that has been silent for longer than that is
-//! probed. A node that responds through a third node is alive, whatever happened to the direct
+//! The scheme is SWIM's (Das, Gupta, Motivala, 2002, section 3), with one difference: every connection
+//! has keep-alives ([`crate::keepalive`]), so a peer is probed only when their response is
+//! overdue. A node that responds through a third node is alive, whatever happened to the direct
 //! path. That distinguishes a partial partition from a dead node within a second or two, long
 //! before a connection times out.
 //!
@@ -19,17 +19,15 @@ use rand::seq::IteratorRandom as _;
 use wattle_contracts::control::Probe;
 use wattle_contracts::id::NodeId;
 
+use crate::line;
 use crate::time::Time;
 
 /// Maximum number of probes that this node relays for others at once.
 pub const MAX_RELAYED: usize = 1024;
 
-/// Timing and limits of probes.
+/// Timing and limits of probes. The timeouts grow with the round trip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Config {
-    /// Silence after which a connected node is probed. It is longer than the transport's ping
-    /// interval.
-    pub silent_after: Duration,
     /// Timeout of a direct probe, after which the node is probed through others.
     pub patience: Duration,
     /// Total timeout of a probe.
@@ -47,7 +45,6 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         Self {
-            silent_after: Duration::from_millis(2500),
             patience: Duration::from_millis(400),
             give_up: Duration::from_millis(1500),
             again: Duration::from_secs(1),
@@ -76,6 +73,10 @@ pub struct ProbedMember {
     pub node: NodeId,
     /// Whether there is a connection to it.
     pub linked: bool,
+    /// Whether the response to a keep-alive is overdue.
+    pub is_overdue: bool,
+    /// The round trip to it, as far as that is known.
+    pub round_trip: Duration,
 }
 
 /// An action for the driver.
@@ -101,7 +102,9 @@ pub struct Prober {
 #[derive(Debug)]
 struct Watch {
     linked: bool,
-    heard: Time,
+    /// Whether it has no connection, or one whose response is overdue.
+    is_in_doubt: bool,
+    round_trip: Duration,
     /// The earliest time of its next probe.
     next: Time,
     wait: Duration,
@@ -144,11 +147,15 @@ impl Prober {
         self.excluded = peers;
     }
 
-    /// Records a direct response from `node`. Merely receiving something from it is not enough,
-    /// since that also happens in a one-way partition.
-    pub fn heard(&mut self, now: Time, node: NodeId, out: &mut Vec<Action>) {
+    /// Extends the running probes by a time in which this process did not run.
+    pub fn postpone(&mut self, by: Duration) {
+        self.asked.values_mut().for_each(|asked| asked.until = asked.until.plus(by));
+    }
+
+    /// Records a sign of life on a connection to `node`.
+    pub fn heard(&mut self, node: NodeId, out: &mut Vec<Action>) {
         let Some(watch) = self.watched.get_mut(&node) else { return };
-        watch.heard = now;
+        watch.is_in_doubt = !watch.linked;
         watch.wait = self.config.again;
         if watch.linked && watch.found != Probed::Direct {
             watch.found = Probed::Direct;
@@ -168,19 +175,21 @@ impl Prober {
         match probe {
             Probe::Ping { nonce } => out.push(Action::Send(from, Probe::Ack { nonce })),
             Probe::PingFor { nonce, target } => {
-                let linked = self.watched.get(&target).is_some_and(|watch| watch.linked);
-                if linked && target != from && self.relayed.len() < MAX_RELAYED {
-                    let until = now.plus(self.config.give_up);
+                if let Some(watch) = self.watched.get(&target).filter(|watch| watch.linked)
+                    && target != from
+                    && self.relayed.len() < MAX_RELAYED
+                {
+                    let until = now.plus(line::timeout(self.config.give_up, watch.round_trip));
                     let own = rng.random();
                     self.relayed.insert(own, Relayed { asker: from, nonce, target, until });
                     out.push(Action::Send(target, Probe::Ping { nonce: own }));
                 }
             }
-            Probe::Ack { nonce } => self.answered(now, from, nonce, out),
+            Probe::Ack { nonce } => self.answered(from, nonce, out),
         }
     }
 
-    fn answered(&mut self, now: Time, from: NodeId, nonce: u64, out: &mut Vec<Action>) {
+    fn answered(&mut self, from: NodeId, nonce: u64, out: &mut Vec<Action>) {
         // Accept the ack only from the probed node: nobody may answer for another.
         if self.relayed.get(&nonce).is_some_and(|relayed| relayed.target == from)
             && let Some(Relayed { asker, nonce, .. }) = self.relayed.remove(&nonce)
@@ -188,7 +197,7 @@ impl Prober {
             out.push(Action::Send(asker, Probe::Ack { nonce }));
         }
         let Some(asked) = self.asked.get(&nonce) else { return };
-        let (target, until) = (asked.target, asked.until);
+        let target = asked.target;
         let found = match () {
             () if target == from => Probed::Direct,
             () if asked.relays.contains(&from) => Probed::Via(from),
@@ -199,13 +208,12 @@ impl Prober {
             watch.asking = false;
             watch.wait = self.config.again;
             // It has responded directly since, so the indirect result is outdated.
-            let heard = watch.linked && watch.heard.plus(self.config.give_up) > until;
-            if heard && found != Probed::Direct {
+            if !watch.is_in_doubt && found != Probed::Direct {
                 return;
             }
             watch.found = found;
             if found == Probed::Direct {
-                watch.heard = now;
+                watch.is_in_doubt = !watch.linked;
             }
             out.push(Action::Found(target, found));
         }
@@ -224,24 +232,22 @@ impl Prober {
         self.relayed.retain(|_, relayed| now < relayed.until);
         self.expire(now, out);
         self.probe_indirectly(now, rng, out);
-        let silent_after = self.config.silent_after;
-        let mut due: Vec<(Time, NodeId, bool)> = self
+        let mut due: Vec<(Time, NodeId, bool, Duration)> = self
             .watched
             .iter()
-            .filter(|(_, watch)| !watch.asking && watch.next <= now)
-            .filter(|(_, watch)| !watch.linked || watch.heard.plus(silent_after) <= now)
-            .map(|(node, watch)| (watch.next, *node, watch.linked))
+            .filter(|(_, watch)| watch.is_in_doubt && !watch.asking && watch.next <= now)
+            .map(|(node, watch)| (watch.next, *node, watch.linked, watch.round_trip))
             .collect();
         due.sort_unstable();
         due.truncate(self.config.at_once.saturating_sub(self.asked.len()));
-        for (_, target, linked) in due {
+        for (_, target, linked, round_trip) in due {
             if let Some(watch) = self.watched.get_mut(&target) {
                 watch.asking = true;
                 watch.next = now.plus(watch.wait);
             }
             let nonce = rng.random();
-            let indirect = if linked { now.plus(self.config.patience) } else { now };
-            let until = now.plus(self.config.give_up);
+            let indirect = if linked { now.plus(self.config.patience + round_trip) } else { now };
+            let until = now.plus(line::timeout(self.config.give_up, round_trip));
             let asked = Asked { target, indirect: Some(indirect), relays: Vec::new(), until };
             self.asked.insert(nonce, asked);
             if linked {
@@ -254,11 +260,8 @@ impl Prober {
     /// The next time at which [`Prober::tick`] has work, unless the members change or something is
     /// received.
     pub fn wake_at(&self) -> Time {
-        let silent_after = self.config.silent_after;
-        let watched = self.watched.values().filter(|watch| !watch.asking);
-        let watched = watched.map(|watch| {
-            if watch.linked { watch.next.max(watch.heard.plus(silent_after)) } else { watch.next }
-        });
+        let watched = self.watched.values().filter(|watch| watch.is_in_doubt && !watch.asking);
+        let watched = watched.map(|watch| watch.next);
         let asked = self.asked.values().map(|asked| asked.indirect.unwrap_or(asked.until));
         let asked = asked.chain(self.asked.values().map(|asked| asked.until));
         let relayed = self.relayed.values().map(|relayed| relayed.until);
@@ -267,21 +270,23 @@ impl Prober {
 
     fn update_members(&mut self, now: Time, members: &[ProbedMember], out: &mut Vec<Action>) {
         let again = self.config.again;
-        let known: BTreeMap<NodeId, bool> =
-            members.iter().map(|member| (member.node, member.linked)).collect();
+        let known: BTreeMap<NodeId, &ProbedMember> =
+            members.iter().map(|member| (member.node, member)).collect();
         self.watched.retain(|node, _| known.contains_key(node));
         self.asked.retain(|_, asked| known.contains_key(&asked.target));
-        for (node, linked) in known {
+        for (node, &ProbedMember { linked, is_overdue, round_trip, .. }) in known {
             let watch = self.watched.entry(node).or_insert_with(|| Watch {
                 linked,
-                heard: now,
+                is_in_doubt: false,
+                round_trip,
                 next: now,
                 wait: again,
                 found: Probed::Direct,
                 asking: false,
             });
+            (watch.is_in_doubt, watch.round_trip) = (!linked || is_overdue, round_trip);
             if watch.linked != linked {
-                (watch.linked, watch.heard, watch.next, watch.wait) = (linked, now, now, again);
+                (watch.linked, watch.next, watch.wait) = (linked, now, again);
                 if linked && watch.found != Probed::Direct {
                     watch.found = Probed::Direct;
                     // An indirect response may have arrived after the connection came up.
@@ -297,8 +302,7 @@ impl Prober {
             let Some(watch) = self.watched.get_mut(&target) else { continue };
             watch.asking = false;
             // It may have responded directly in the meantime.
-            let heard = watch.linked && now < watch.heard.plus(self.config.silent_after);
-            if !heard {
+            if watch.is_in_doubt {
                 watch.wait = (watch.wait * 2).min(self.config.slowest);
                 watch.next = now.plus(watch.wait);
                 watch.found = Probed::Silent;

@@ -15,6 +15,10 @@ fn id(number: usize) -> NodeId {
     NodeId::from_bytes([number as u8; 32])
 }
 
+fn member(node: NodeId, linked: bool) -> ProbedMember {
+    ProbedMember { node, linked, is_overdue: false, round_trip: Duration::ZERO }
+}
+
 fn number(id: NodeId) -> usize {
     id.as_bytes()[0].into()
 }
@@ -35,6 +39,8 @@ struct World {
     passes: Vec<Vec<bool>>,
     /// Whether the two have a connection, as far as both know.
     linked: Vec<Vec<bool>>,
+    /// The time at which the first last had a response to a keep-alive from the second.
+    heard: Vec<Vec<Time>>,
     on_the_way: Vec<(Time, usize, usize, Probe)>,
     found: BTreeMap<(usize, usize), Probed>,
     sent: usize,
@@ -48,6 +54,7 @@ impl World {
             probers: (0..nodes).map(|_| Prober::new(Config::default())).collect(),
             passes: vec![vec![true; nodes]; nodes],
             linked: vec![vec![true; nodes]; nodes],
+            heard: vec![vec![Time::ZERO; nodes]; nodes],
             on_the_way: Vec::new(),
             found: BTreeMap::new(),
             sent: 0,
@@ -81,16 +88,18 @@ impl World {
 
     fn step(&mut self, node: usize, weather: Weather) {
         let others = (0..self.probers.len()).filter(|other| *other != node);
-        let members: Vec<ProbedMember> =
-            others.map(|o| ProbedMember { node: id(o), linked: self.linked[node][o] }).collect();
-        let mut out = Vec::new();
-        // The transport's own pings.
-        if self.now.elapsed().as_millis().is_multiple_of(2000) {
-            for member in &members {
-                if member.linked && self.both_ways(node, number(member.node)) {
-                    self.probers[node].heard(self.now, member.node, &mut out);
-                }
+        let (mut members, mut out) = (Vec::new(), Vec::new());
+        for other in others {
+            let linked = self.linked[node][other];
+            let is_due = self.now.elapsed().as_millis().is_multiple_of(1500);
+            if !linked || (is_due && self.both_ways(node, other)) {
+                self.heard[node][other] = self.now;
             }
+            if linked && self.heard[node][other] == self.now {
+                self.probers[node].heard(id(other), &mut out);
+            }
+            let is_overdue = self.now.since(self.heard[node][other]) >= Duration::from_millis(1800);
+            members.push(ProbedMember { is_overdue, ..member(id(other), linked) });
         }
         self.probers[node].tick(self.now, &members, &mut self.rng, &mut out);
         self.act(node, out, weather);
@@ -235,8 +244,7 @@ fn a_partition_into_halves_causes_no_probe_storm() {
 fn a_node_cannot_respond_for_another() {
     let mut prober = Prober::new(Config::default());
     let mut rng = SmallRng::seed_from_u64(1);
-    let (mut out, members) =
-        (Vec::new(), [1, 2, 3].map(|n| ProbedMember { node: id(n), linked: n > 1 }));
+    let (mut out, members) = (Vec::new(), [1, 2, 3].map(|n| member(id(n), n > 1)));
     prober.tick(Time::ZERO, &members, &mut rng, &mut out);
     let Some(Action::Send(_, Probe::PingFor { nonce, target })) = out.first().cloned() else {
         panic!("{out:?}")
@@ -257,9 +265,7 @@ fn a_relayed_response_does_not_override_a_new_direct_connection() {
         let (near, far) = (id(1), id(2));
         let mut prober = Prober::new(Config::default());
         let mut rng = SmallRng::seed_from_u64(1);
-        let members = |linked| {
-            [ProbedMember { node: near, linked: true }, ProbedMember { node: far, linked }]
-        };
+        let members = |linked| [member(near, true), member(far, linked)];
         let mut at = |millis, linked, answer: Option<u64>| {
             let now = Time::since_start(Duration::from_millis(millis));
             let mut out = Vec::new();

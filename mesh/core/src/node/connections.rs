@@ -147,9 +147,16 @@ impl<C: Copy + Ord> Connections<C> {
         self.of(peer).all(|(_, one)| one.transport == Transport::Quic && is_stalled(one))
     }
 
-    /// Whether the line to a peer is metered.
-    pub(super) fn is_metered(&self, _peer: NodeId) -> bool {
-        false
+    /// The connections to a peer, usable or not.
+    pub(super) fn ids(&self, peer: NodeId) -> impl Iterator<Item = C> + '_ {
+        self.by_peer.get(&peer).into_iter().flatten().copied()
+    }
+
+    /// Records a sign of life on a connection, and returns its peer.
+    pub(super) fn heard(&mut self, now: Time, id: C) -> Option<NodeId> {
+        let one = self.all.get_mut(&id)?;
+        (one.heard, one.is_stalled) = (now, false);
+        Some(one.peer)
     }
 
     fn best_transport(&self, peer: NodeId) -> Option<Transport> {
@@ -214,12 +221,17 @@ impl<C: Copy + Ord> Connections<C> {
     }
 
     /// The closing connections whose peer has sent its last responses, or has timed out.
-    fn finished_closing(&self, now: Time, host: &impl Host<C>) -> Vec<C> {
+    fn finished_closing(
+        &self,
+        now: Time,
+        host: &impl Host<C>,
+        timeout: impl Fn(NodeId, Duration) -> Duration,
+    ) -> Vec<C> {
         if !self.has_closing {
             return Vec::new();
         }
         let is_over = |(id, one): &(&C, &Connection)| {
-            let is_late = |since: Time| now >= since.plus(LAST_ANSWERS_TIMEOUT);
+            let is_late = |since: Time| now >= since.plus(timeout(one.peer, LAST_ANSWERS_TIMEOUT));
             one.closing.is_some_and(|since| host.is_idle(**id) || is_late(since))
         };
         self.all.iter().filter(is_over).map(|(id, _)| *id).collect()
@@ -236,7 +248,12 @@ impl<C: Copy + Ord> Connections<C> {
     /// The connections that have finished draining: the peer has had time to read the request, and
     /// no call is in flight. This includes the last connection to a peer if the preferred one was
     /// lost, since the peer would never call on it again. A new one is then dialled.
-    fn drained(&self, now: Time, host: &impl Host<C>) -> Vec<C> {
+    fn drained(
+        &self,
+        now: Time,
+        host: &impl Host<C>,
+        timeout: impl Fn(NodeId, Duration) -> Duration,
+    ) -> Vec<C> {
         let is_over = |(id, since): &(&C, &Time)| {
             let one = self.all.get(id);
             let used = one.and_then(|one| self.used.get(&one.peer));
@@ -245,8 +262,9 @@ impl<C: Copy + Ord> Connections<C> {
                 host.stop_calls(**id);
             }
             let is_replaced = !is_used && one.is_some_and(|one| one.transport == Transport::Tcp);
-            now >= since.plus(if is_replaced { MAX_TCP_DRAIN_TIME } else { MAX_DRAIN_TIME })
-                || (now >= since.plus(DRAIN_DELAY) && host.close_if_idle(**id))
+            let is_past = |base| now >= since.plus(one.map_or(base, |one| timeout(one.peer, base)));
+            is_past(if is_replaced { MAX_TCP_DRAIN_TIME } else { MAX_DRAIN_TIME })
+                || (is_past(DRAIN_DELAY) && host.close_if_idle(**id))
         };
         self.draining.iter().filter(is_over).map(|(id, _)| *id).collect()
     }
@@ -280,6 +298,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.connections.by_peer.entry(peer).or_default().insert(connection);
         self.outages.end(&DialTarget::Node(peer));
         dialled.and_then(|one| one.target).into_iter().for_each(|target| self.outages.end(target));
+        self.keepalive.watch(now, connection, transport, dialled.is_some());
         self.dialling.connected(now, peer, dialled);
         if let Some(Dialled { target, .. }) = dialled {
             self.fallback.end(transport, target.cloned().unwrap_or(DialTarget::Node(peer)));
@@ -296,6 +315,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         let Some(one) = self.connections.all.get_mut(&connection) else { return };
         (one.is_usable, one.heard) = (true, now);
         let (peer, is_near) = (one.peer, one.is_near);
+        // The choice among several connections depends on which ones respond.
+        self.connections.ids(peer).for_each(|id| self.keepalive.check(now, id));
         let was_connected = self.is_connected(peer);
         self.choose_connection(now, peer, host);
         if !was_connected && self.is_connected(peer) && is_near {
@@ -332,6 +353,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         host: &impl Host<C>,
     ) {
         let Some(one) = self.connections.remove(connection) else { return };
+        self.keepalive.forget(connection);
+        self.liveness.probe_soon();
         self.connections.draining.remove(&connection);
         let is_closing = |one: &Connection| one.closing.is_some();
         self.connections.has_closing = self.connections.all.values().any(is_closing);
@@ -342,15 +365,6 @@ impl<C: Copy + Ord> MeshNode<C> {
             self.evidence(now, Evidence::Unlinked(one.peer));
         }
         self.has_changed = true;
-    }
-
-    /// Handles the response to a ping.
-    pub fn handle_pong(&mut self, now: Time, connection: C, round_trip: Duration) {
-        let Some(one) = self.connections.all.get_mut(&connection) else { return };
-        (one.heard, one.is_stalled) = (now, false);
-        let peer = one.peer;
-        self.evidence(now, Evidence::RoundTrip(peer, round_trip));
-        self.heard_from(now, peer);
     }
 
     /// Handles an overdue response on the connection that is used for a peer.
@@ -375,7 +389,7 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// The connections to a peer, usable or not.
     pub fn connections_to(&self, peer: NodeId) -> Vec<C> {
-        self.connections.of(peer).map(|(id, _)| id).collect()
+        self.connections.ids(peer).collect()
     }
 
     /// The peer of a connection.
@@ -435,12 +449,15 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Closes the connections that are no longer needed once they are idle, and selects the best
     /// connection to each peer that has several.
     pub(super) fn close_superfluous(&mut self, now: Time, host: &impl Host<C>) {
-        let grace = self.config.settle_time;
-        let mut close = self.connections.finished_closing(now, host);
+        let timeout = |peer, base| self.timeout(peer, base);
+        let mut close = self.connections.finished_closing(now, host, timeout);
         for peer in self.connections.peers_with_several() {
             self.choose_connection(now, peer, host);
             let candidates = self.connections.candidates(peer, host);
-            let grace = if self.config.id > peer { grace + FOLLOW_DELAY } else { grace };
+            let mut grace = self.timeout(peer, self.config.settle_time);
+            if self.config.id > peer {
+                grace += self.timeout(peer, FOLLOW_DELAY);
+            }
             for id in superfluous(&candidates, now, grace) {
                 if self.connections.all.get(&id).is_some_and(|one| one.is_usable) {
                     self.connections.drain(id, now, host)
@@ -449,7 +466,7 @@ impl<C: Copy + Ord> MeshNode<C> {
                 }
             }
         }
-        close.extend(self.connections.drained(now, host));
+        close.extend(self.connections.drained(now, host, |peer, base| self.timeout(peer, base)));
         self.out.extend(close.into_iter().map(Output::Close));
     }
 
@@ -468,7 +485,8 @@ impl<C: Copy + Ord> MeshNode<C> {
     }
 
     fn choose_connection(&mut self, now: Time, peer: NodeId, host: &impl Host<C>) {
-        let best = self.connections.best(peer, now, self.config.settle_time, host);
+        let grace = self.timeout(peer, self.config.settle_time);
+        let best = self.connections.best(peer, now, grace, host);
         let before = match best {
             Some(best) => self.connections.used.insert(peer, best),
             None => self.connections.used.remove(&peer),

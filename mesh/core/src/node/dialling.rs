@@ -175,6 +175,8 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Reports the delay with which this node handles its timeouts.
     pub fn handle_late(&mut self, by: Duration) {
         self.dialling.redial.late(by);
+        self.keepalive.postpone(by);
+        self.liveness.postpone(by);
     }
 
     /// Never dials these nodes.

@@ -208,7 +208,7 @@ impl<C: Copy + Ord> MeshNode<C> {
             if self.fallback.count_running(Transport::Quic) >= MAX_ATTEMPTS {
                 return;
             }
-            let is_metered = self.connections.is_metered(peer);
+            let is_metered = self.is_metered(peer);
             let slowest = if is_metered { MAX_METERED_RETRY } else { MAX_RETRY };
             if let Some(retry) = self.fallback.retries.get_mut(&peer) {
                 let growth = if is_metered { 4 } else { 2 };

@@ -9,14 +9,12 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
 
 use super::{MeshNode, Output, Statements};
+use crate::keepalive::ONE_WAY;
 use crate::membership::probe::{Action, Config, ProbedMember, Prober};
 use crate::membership::reach::{ReachReport, Reporter};
-use crate::membership::{self, Evidence, LEFT, MembershipChange, NodeStatus};
+use crate::membership::{self, Evidence, LEFT, MemberState, MembershipChange, NodeStatus};
 use crate::redial::{DialTarget, HintSource};
 use crate::time::Time;
-
-/// Time by which a ping must be overdue before its peer is probed.
-const PING_GRACE: Duration = Duration::from_millis(500);
 
 /// The probes in flight, and the nodes' statements.
 #[derive(Debug)]
@@ -35,11 +33,10 @@ pub(super) struct Liveness {
 }
 
 impl Liveness {
-    pub(super) fn new(ping_interval: Duration) -> Self {
-        let silent_after = ping_interval + PING_GRACE;
+    pub(super) fn new() -> Self {
         Self {
             statements: BTreeMap::new(),
-            prober: Prober::new(Config { silent_after, ..Config::default() }),
+            prober: Prober::new(Config::default()),
             reporter: Reporter::default(),
             has_moved: true,
             unfinished_handshakes: Time::ZERO,
@@ -50,6 +47,16 @@ impl Liveness {
 
     pub(super) fn wake_at(&self) -> Time {
         self.settles.min(self.probes).min(self.report_at())
+    }
+
+    /// Has the prober look at the members again.
+    pub(super) fn probe_soon(&mut self) {
+        self.probes = Time::ZERO;
+    }
+
+    /// Extends the running probes by a time in which this process did not run.
+    pub(super) fn postpone(&mut self, by: Duration) {
+        self.prober.postpone(by);
     }
 
     fn report_at(&self) -> Time {
@@ -104,8 +111,20 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.has_changed = true;
     }
 
-    /// Handles a probe or its response from a peer.
-    pub fn handle_probe(&mut self, now: Time, from: NodeId, probe: Probe, rng: &mut impl Rng) {
+    /// Handles a keep-alive, a probe or its response.
+    pub fn handle_probe(&mut self, now: Time, connection: C, probe: Probe, rng: &mut impl Rng) {
+        let Some(from) = self.peer_of(connection) else { return };
+        if let Probe::Ping { nonce } = probe {
+            return self.out.push_back(Output::Probe { connection, probe: Probe::Ack { nonce } });
+        }
+        if let Probe::Ack { nonce } = probe
+            && let Some(took) = self.keepalive.acknowledged(now, connection, nonce)
+        {
+            return self.evidence(now, Evidence::RoundTrip(from, took));
+        }
+        if probe == ONE_WAY {
+            return;
+        }
         // A leaf reads no other leaf's summary, so it would keep a node that has moved there as its own.
         if let Probe::PingFor { target, .. } = &probe
             && self.are_in_different_leaves(from, *target)
@@ -169,10 +188,10 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.note(changes);
     }
 
-    /// Records a direct response from a peer.
+    /// Records a sign of life from a peer.
     pub(super) fn heard_from(&mut self, now: Time, peer: NodeId) {
         let mut actions = Vec::new();
-        self.liveness.prober.heard(now, peer, &mut actions);
+        self.liveness.prober.heard(peer, &mut actions);
         self.execute_probe_actions(now, actions);
     }
 
@@ -198,18 +217,24 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.publish_report(now);
     }
 
-    /// Probes the nodes that have been silent for too long.
+    /// Probes the nodes whose connections are overdue, and those without one.
     fn probe(&mut self, now: Time, rng: &mut impl Rng) {
         let others = self.membership.nodes().filter(|node| node.id() != self.config.id);
         let others = others.filter(|node| node.is_linked() || self.is_near(node.id()));
         let here = others.filter(|node| node.status() != NodeStatus::Left);
-        let members: Vec<ProbedMember> =
-            here.map(|node| ProbedMember { node: node.id(), linked: node.is_linked() }).collect();
-        // A leaf reaches only a few of a hub's peers.
+        let member = |node: &MemberState| ProbedMember {
+            node: node.id(),
+            linked: node.is_linked(),
+            is_overdue: self.is_overdue(node.id()),
+            round_trip: self.longest_round_trip(node.id()),
+        };
+        let members: Vec<ProbedMember> = here.map(member).collect();
+        // A leaf reaches only a few of a hub's peers, and a metered peer would pay for the probes.
         let leaves = &self.cell_plan().leaves;
-        let in_leaves = self.remote_peers().filter(|peer| leaves.contains(self.cell_of(*peer)));
-        let in_leaves = in_leaves.collect();
-        self.liveness.prober.exclude_relays(in_leaves);
+        let is_spared =
+            |peer: &NodeId| leaves.contains(self.cell_of(*peer)) || self.is_metered(*peer);
+        let spared = self.remote_peers().filter(is_spared).collect();
+        self.liveness.prober.exclude_relays(spared);
         let mut actions = Vec::new();
         self.liveness.prober.tick(now, &members, rng, &mut actions);
         self.execute_probe_actions(now, actions);

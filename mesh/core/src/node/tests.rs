@@ -52,7 +52,10 @@ fn node(byte: u8) -> MeshNode<u64> {
     let config = Config {
         id: id(byte),
         cell: CellName::default(),
-        ping_interval: Duration::from_secs(2),
+        keep_alive: KeepAliveConfig {
+            interval: Duration::from_millis(1500),
+            idle_timeout: Duration::from_secs(5),
+        },
         settle_time: Duration::from_secs(5),
         peer_exchange_interval: Duration::from_secs(30),
         punches_holes: true,
@@ -168,7 +171,7 @@ proptest! {
                 }
                 Input::Pong(peer) => {
                     for connection in node.connections_to(id(peer)) {
-                        node.handle_pong(now, connection, Duration::from_millis(1));
+                        node.handle_received(now, connection, 60, Duration::from_millis(1));
                     }
                 }
                 Input::Gossip(live, dead) => {
@@ -176,7 +179,9 @@ proptest! {
                     node.handle_verdicts(now, ids(live), ids(dead));
                 }
                 Input::Ping(peer) => {
-                    node.handle_probe(now, id(peer), Probe::Ping { nonce: 1 }, &mut rng);
+                    for connection in node.connections_to(id(peer)) {
+node.handle_probe(now, connection, Probe::Ping { nonce: 1 }, &mut rng);
+}
                 }
                 Input::HolePunch(by, other) => {
                     let ask = HolePunch::Ask { node: id(other) };

@@ -145,14 +145,14 @@ fn only_newer_genuine_statements_are_taken() {
 }
 
 #[test]
-fn a_round_trip_is_smoothed() {
+fn a_round_trip_ignores_single_delays_and_follows_a_lasting_change() {
     let mut members = Membership::new(ME, Config::default(), at(0), [node(9)]);
-    let mut out = Vec::new();
-    for millis in [8, 16] {
+    for (millis, expected) in [(8, 8), (500, 8), (9, 8), (40, 9), (41, 9), (42, 40), (3, 3)] {
         let trip = Evidence::RoundTrip(node(9), Duration::from_millis(millis));
-        members.handle(at(1), trip, &mut out);
+        members.handle(at(1), trip, &mut Vec::new());
+        let known = members.node(node(9)).unwrap().round_trip();
+        assert_eq!(known, Some(Duration::from_millis(expected)));
     }
-    assert_eq!(members.node(node(9)).unwrap().round_trip(), Some(Duration::from_millis(9)));
 }
 
 fn live_one(node: NodeId) -> Evidence {

@@ -17,10 +17,10 @@ const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(3600);
 /// A step of the wall clock by more than this is sent to the peers at once.
 const MAX_UNREPORTED_STEP: Duration = Duration::from_secs(5);
 
-/// Number of ping intervals for which the clock must be wrong before that is logged. After a
+/// Number of keep-alive intervals for which the clock must be wrong before that is logged. After a
 /// suspend, a machine needs a few to notice which peers it has lost, and until then its clock
 /// appears to have jumped.
-const PINGS_UNTIL_LOGGED: u32 = 10;
+const INTERVALS_UNTIL_LOGGED: u32 = 13;
 
 /// The state of the comparison of clocks.
 #[derive(Debug, Default)]
@@ -79,7 +79,8 @@ impl Driver {
             return;
         };
         let lasted = now.since(*self.clocks.wrong_since.get_or_insert(now));
-        let is_certain = before.is_some() || lasted >= self.config.timing.ping * PINGS_UNTIL_LOGGED;
+        let is_certain =
+            before.is_some() || lasted >= self.config.timing.keep_alive * INTERVALS_UNTIL_LOGGED;
         if is_certain && !std::mem::replace(&mut self.clocks.is_logged, true) {
             tracing::warn!(
                 "{wrong}: correct it (timedatectl). Until then, this node and the others may hold \

@@ -10,7 +10,8 @@ use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::RELEASE_0_3;
-use wattle_mesh_core::node::Host;
+use wattle_mesh_core::node::{Host, MeshNode};
+use wattle_mesh_core::time::Time;
 
 use crate::calls::{Ended as CallsEnded, PeerLink};
 use crate::control::Ended as ControlEnded;
@@ -34,6 +35,8 @@ pub(super) struct OpenConnection {
     /// Whether the peer is in this node's cell.
     pub(super) near: bool,
     pub(super) line: Arc<Line>,
+    /// The received bytes that the state machine knows of.
+    pub(super) received_bytes: u64,
     pub(super) control: Option<mpsc::Sender<Control>>,
     pub(super) link: Option<Arc<PeerLink>>,
     pub(super) artifacts: Arc<Semaphore>,
@@ -41,6 +44,20 @@ pub(super) struct OpenConnection {
 }
 
 impl OpenConnection {
+    /// Tells the state machine of the bytes that have arrived since the last call.
+    pub(super) fn report_received(
+        &mut self,
+        now: Time,
+        id: ConnectionId,
+        machine: &mut MeshNode<ConnectionId>,
+    ) {
+        let reading = self.line.read();
+        let before = std::mem::replace(&mut self.received_bytes, reading.received_bytes);
+        if reading.received_bytes > before {
+            machine.handle_received(now, id, reading.received_bytes - before, reading.round_trip);
+        }
+    }
+
     /// The handles for talking to the peer, once all streams are open.
     pub(super) fn usable(&self) -> Option<Peer> {
         Some(Peer {

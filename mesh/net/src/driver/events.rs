@@ -5,7 +5,7 @@ use std::sync::Arc;
 use libp2p::core::ConnectedPoint;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
-use libp2p::{PeerId, Stream, identify, mdns, ping};
+use libp2p::{PeerId, Stream, identify, mdns};
 use tokio::sync::{Semaphore, mpsc};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::control::Control;
@@ -84,14 +84,6 @@ impl Driver {
         let now = self.now();
         match event {
             BehaviourEvent::Streams(event) => self.on_stream(event),
-            BehaviourEvent::Ping(ping::Event { peer, connection, result }) => {
-                if let (Ok(time), Some(node)) = (result, admitted(&peer)) {
-                    self.machine.handle_pong(now, connection, time);
-                    let measured =
-                        self.machine.membership().node(node).and_then(|n| n.round_trip());
-                    self.is_view_stale |= self.shown.is_other_round_trip(node, measured);
-                }
-            }
             BehaviourEvent::Identify(identify::Event::Received { peer_id, info, .. }) => {
                 if let Some(node) = admitted(&peer_id) {
                     // The source port of a TCP connection leads nowhere.
@@ -134,6 +126,7 @@ impl Driver {
             peer,
             near: self.cell_directory.is_near(node),
             line,
+            received_bytes: 0,
             control: None,
             link: None,
             artifacts: Arc::new(Semaphore::new(self.config.limits.artifacts_out)),
@@ -151,6 +144,9 @@ impl Driver {
         let is_tcp = transport_of(remote) == Transport::Tcp;
         let observed = if is_tcp { remote.to_string() } else { address.clone() };
         self.machine.handle_connected(now, id, (node, &cell, observed), dialled);
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.report_received(now, id, &mut self.machine);
+        }
         if is_first {
             let is_dialler = endpoint.is_dialer();
             tracing::info!(%node, address = %remote, is_dialler, "connected");
@@ -159,7 +155,7 @@ impl Driver {
         }
     }
 
-    fn on_disconnected(&mut self, id: ConnectionId, cause: &str) {
+    pub(super) fn on_disconnected(&mut self, id: ConnectionId, cause: &str) {
         let Some(connection) = self.connections.remove(&id) else { return };
         let (now, wall, node) = (self.now(), self.config.clock.now(), connection.node);
         self.metrics.connections_closed.one();
@@ -233,6 +229,7 @@ impl Driver {
     pub(super) fn on_metered(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get(&id).filter(|one| !one.near) else { return };
         connection.line.set_metered();
+        self.machine.handle_metered(id);
         self.is_view_stale = true;
     }
 

@@ -62,6 +62,15 @@ impl Driver {
             }
             Output::DialTogether { node, addresses } => self.dial_together(node, &addresses),
             Output::Close(connection) => _ = self.swarm.close_connection(connection),
+            Output::TimedOut(connection) => {
+                self.swarm.close_connection(connection);
+                self.on_disconnected(connection, "the connection timed out");
+            }
+            Output::Probe { connection, probe } => {
+                // A full queue keeps the connection alive by itself.
+                let queue = self.connections.get(&connection).and_then(|one| one.control.as_ref());
+                let _ = queue.map(|queue| queue.try_send(Control::Probe(probe)).is_ok());
+            }
             Output::Use { peer, connection } => {
                 let used = connection.and_then(|id| self.connections.get(&id)?.usable());
                 if used.is_some() {

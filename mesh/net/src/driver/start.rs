@@ -113,7 +113,7 @@ pub(crate) async fn start(
     let machine = NodeConfig {
         id: node,
         cell: cell_directory.own().clone(),
-        ping_interval: config.timing.ping,
+        keep_alive: config.timing.of_keep_alives(),
         settle_time: config.timing.settle,
         peer_exchange_interval: config.timing.peers,
         punches_holes: config.advertise.is_empty(),

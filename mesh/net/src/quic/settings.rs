@@ -61,7 +61,7 @@ impl Settings {
         server.migration(false);
         let sides = |discovery| {
             let (mut client, mut server) = (client.clone(), server.clone());
-            let transport = Arc::new(transport(timing, discovery));
+            let transport = Arc::new(transport(discovery));
             client.transport_config(transport.clone());
             server.transport_config(transport);
             Sides { client, server: Arc::new(server) }
@@ -91,9 +91,9 @@ impl Settings {
     }
 }
 
-fn transport(timing: &Timing, mut discovery: MtuDiscoveryConfig) -> TransportConfig {
+fn transport(mut discovery: MtuDiscoveryConfig) -> TransportConfig {
     discovery.interval(MTU_SEARCH_INTERVAL);
-    let idle_millis = u32::try_from(timing.idle_timeout.as_millis()).unwrap_or(u32::MAX);
+    let idle_millis = u32::try_from(Timing::QUIC_IDLE_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     let mut transport = TransportConfig::default();
     transport
         .max_concurrent_bidi_streams(MAX_STREAMS.into())
@@ -101,7 +101,6 @@ fn transport(timing: &Timing, mut discovery: MtuDiscoveryConfig) -> TransportCon
         .datagram_receive_buffer_size(None)
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into())
-        .keep_alive_interval(Some(timing.keep_alive))
         .max_idle_timeout(Some(VarInt::from_u32(idle_millis).into()))
         .allow_spin(false)
         .mtu_discovery_config(Some(discovery));

@@ -52,7 +52,7 @@ impl fmt::Debug for QuicCredentials {
 }
 
 impl QuicCredentials {
-    pub(super) fn new(key: &SigningKey, timing: &Timing) -> anyhow::Result<Self> {
+    pub(super) fn new(key: &SigningKey) -> anyhow::Result<Self> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let secret = PrivatePkcs8KeyDer::from([PKCS8.as_slice(), key.seed()].concat());
         let pair = KeyPair::from_pkcs8_der_and_sign_algo(&secret, &PKCS_ED25519)?;
@@ -74,7 +74,7 @@ impl QuicCredentials {
         Ok(Self {
             client: Arc::new(client.try_into()?),
             server: Arc::new(server.try_into()?),
-            transport: Arc::new(transport(timing)?),
+            transport: Arc::new(transport()?),
             secret: *key.seed(),
         })
     }
@@ -110,14 +110,13 @@ impl QuicCredentials {
     }
 }
 
-fn transport(timing: &Timing) -> anyhow::Result<TransportConfig> {
+fn transport() -> anyhow::Result<TransportConfig> {
     let mut config = TransportConfig::default();
     config
         .max_concurrent_uni_streams(0u32.into())
         .max_concurrent_bidi_streams(MAX_STREAMS.into())
         .datagram_receive_buffer_size(None)
-        .keep_alive_interval(Some(timing.keep_alive))
-        .max_idle_timeout(Some(millis(timing.idle_timeout)?.into()))
+        .max_idle_timeout(Some(millis(Timing::QUIC_IDLE_TIMEOUT)?.into()))
         .allow_spin(false)
         .stream_receive_window(STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into());

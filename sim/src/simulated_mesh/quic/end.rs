@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use quinn_proto::{
     Connection, ConnectionEvent, ConnectionHandle, Dir, Endpoint, Event, StreamEvent, StreamId,
@@ -61,8 +61,6 @@ pub(super) struct End {
     early: Vec<Frame>,
     /// The time of its scheduled wake-up.
     pub(super) armed: Option<Time>,
-    /// The ping that is not answered yet, and when it was sent.
-    pub(super) pinged: Option<(u64, Time)>,
 }
 
 #[derive(Debug, Default)]
@@ -93,12 +91,15 @@ impl End {
             came: BTreeMap::new(),
             early: Vec::new(),
             armed: None,
-            pinged: None,
         }
     }
 
     pub(super) fn handle(&self) -> ConnectionHandle {
         self.handle
+    }
+
+    pub(super) fn round_trip(&self) -> Duration {
+        self.connection.rtt()
     }
 
     pub(super) fn is_up(&self) -> bool {

@@ -6,8 +6,6 @@ use std::collections::VecDeque;
 const MESH_ID_PROOF_BYTES: usize = 36;
 /// The approximate size of a real hello (certificate and cell), in bytes.
 const HELLO: usize = 300;
-/// The size of a libp2p ping, in bytes.
-const PING: usize = 32;
 /// Maximum size of a frame, in bytes. Larger than any call.
 const MAX_FRAME: usize = 64 * 1024 * 1024;
 
@@ -20,15 +18,10 @@ pub(super) enum Frame {
     Hello,
     /// The confirmation of the admission.
     Admitted,
-    Ping(u64),
-    Pong(u64),
     /// A control message, as `wire` encodes it.
     Control(Vec<u8>),
     /// Filler of the given size for a payload that is stored separately under this key.
-    Aside {
-        key: u64,
-        bytes: usize,
-    },
+    Aside { key: u64, bytes: usize },
 }
 
 /// The received bytes are not a valid frame.
@@ -46,8 +39,6 @@ impl Frame {
             Frame::MeshIdProof => (6, vec![0; MESH_ID_PROOF_BYTES]),
             Frame::Hello => (0, vec![0; HELLO]),
             Frame::Admitted => (1, vec![0; 1]),
-            Frame::Ping(nonce) => (2, number(*nonce, PING)),
-            Frame::Pong(nonce) => (3, number(*nonce, PING)),
             Frame::Control(bytes) => (4, bytes.clone()),
             Frame::Aside { key, bytes } => (5, number(*key, *bytes)),
         };
@@ -78,8 +69,6 @@ impl Frame {
         Ok(Some(match kind {
             0 => Frame::Hello,
             1 => Frame::Admitted,
-            2 => Frame::Ping(number()?),
-            3 => Frame::Pong(number()?),
             4 => Frame::Control(body),
             6 => Frame::MeshIdProof,
             5 => Frame::Aside { key: number()?, bytes: body.len() },
@@ -99,8 +88,6 @@ mod tests {
             Just(Frame::MeshIdProof),
             Just(Frame::Hello),
             Just(Frame::Admitted),
-            any::<u64>().prop_map(Frame::Ping),
-            any::<u64>().prop_map(Frame::Pong),
             prop::collection::vec(any::<u8>(), 0..50).prop_map(Frame::Control),
             (any::<u64>(), 8usize..100).prop_map(|(key, bytes)| Frame::Aside { key, bytes }),
         ]

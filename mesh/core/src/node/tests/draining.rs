@@ -96,7 +96,7 @@ fn left(
         let mut closed: Vec<u64> =
             lost.filter(|(_, when)| *when == millis).map(|(id, _)| id).into_iter().collect();
         for (node, side) in nodes.iter_mut().zip(&sides) {
-            open.iter().for_each(|one| node.handle_pong(at(millis), *one, Duration::ZERO));
+            open.iter().for_each(|one| node.handle_received(at(millis), *one, 60, Duration::ZERO));
             node.close_superfluous(at(millis), side);
             closed.extend(outputs(node).into_iter().filter_map(|output| match output {
                 Output::Close(connection) => Some(connection),

@@ -60,7 +60,7 @@ impl World {
             gossip: Duration::from_millis(100),
             host_directory: Duration::from_millis(100),
             tick: Duration::from_millis(50),
-            ping: Duration::from_millis(200),
+            keep_alive: Duration::from_millis(200),
             peers: Duration::from_secs(1),
             settle: Duration::from_millis(600),
             ..Timing::default()
