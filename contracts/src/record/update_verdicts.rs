@@ -45,6 +45,9 @@ pub struct UpdateVerdict {
     /// Whether the node has seen the version proven on all [pilots](super::Update::pilots).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_piloted: bool,
+    /// Whether files of the new version are arriving at the node. The deadline does not run meanwhile.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_receiving: bool,
     /// The findings about the node's site, if the update goes site by site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<Box<SiteVerdict>>,
@@ -62,6 +65,7 @@ impl UpdateVerdict {
             held: BTreeSet::new(),
             rejected: BTreeSet::new(),
             is_piloted: false,
+            is_receiving: false,
             site: None,
         }
     }

@@ -39,7 +39,7 @@ mod verdicts;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wattle_contracts::id::{AppName, ComponentId, Labels, LocalName, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName, NodeId};
 use wattle_contracts::record::{
     App, ComponentSpec, Hlc, PilotVerdicts, Record, Update, UpdateVerdict, UpdateVerdicts,
 };
@@ -124,6 +124,8 @@ pub struct Surroundings<'a, P, H> {
     pub health: H,
     /// Returns the labels of a node that is alive.
     pub labels: &'a dyn Fn(NodeId) -> Option<&'a Labels>,
+    /// Whether bytes of a file are arriving at this node.
+    pub is_arriving: &'a dyn Fn(Digest) -> bool,
     /// Whether this node has had the time to find the others: one that has just started sees nobody.
     pub has_joined: bool,
 }

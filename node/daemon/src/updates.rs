@@ -4,21 +4,25 @@
 mod sites;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
-use wattle_contracts::id::{AppName, ComponentId, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::{App, ComponentSpec, RecordBody, RecordKey};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::reconciler::{RolloutInputs, placed_on_trial};
 use wattle_mesh_core::rollout::{Outcome, Output, RolloutProgress};
 use wattle_mesh_core::time::Time;
-use wattle_mesh_net::{Mesh, View, WallClock};
+use wattle_mesh_net::{Mesh, TransferKey, View, WallClock};
 
 pub(crate) use self::sites::{NodeNamer, describe_sites, nodes_of_update, site_findings};
 use crate::apps::{Replicas, Running, Updates};
 use crate::artifacts::ArtifactLoader;
 use crate::refresh::StateRefresher;
 use crate::state::NodeState;
+
+/// Interval between two checks of the transfers during an update. One that ends sooner is ignored.
+const TRANSFER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The handles of the task that drives updates.
 pub(crate) struct UpdateDriver {
@@ -34,7 +38,13 @@ pub(crate) struct UpdateDriver {
 pub(crate) async fn run(driver: UpdateDriver, mesh: Mesh, stop: CancellationToken) {
     let mut view = mesh.watch_view();
     loop {
+        let before = arriving(&mesh);
         let due = step(&driver, &mesh).await;
+        let transfers_changed = async {
+            while arriving(&mesh) == before {
+                tokio::time::sleep(TRANSFER_CHECK_INTERVAL).await;
+            }
+        };
         let woken = async {
             if due == Time::NEVER {
                 std::future::pending().await
@@ -49,6 +59,7 @@ pub(crate) async fn run(driver: UpdateDriver, mesh: Mesh, stop: CancellationToke
             () = stop.cancelled() => return,
             () = driver.updates.woken() => {}
             changed = view.changed(), if is_under_way => if changed.is_err() { return },
+            () = transfers_changed, if is_under_way => {}
             () = woken => {}
         }
     }
@@ -91,6 +102,7 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
         return (Time::NEVER, Vec::new());
     }
     let (view, wall) = (mesh.view(), WallClock::default().now());
+    let arriving = arriving(mesh);
     let inputs = RolloutInputs {
         desired,
         nodes: &view.live_nodes(driver.state.id()),
@@ -101,6 +113,7 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
             (stats.calls, stats.failures)
         },
         has_files: &|spec| spec.artifacts().all(|(digest, _)| driver.loader.holds(digest)),
+        is_arriving: &|digest| arriving.contains(&digest),
         is_only_member: &|| driver.state.is_only_member(),
     };
     let has_joined = inputs.has_joined(driver.state.now());
@@ -108,6 +121,19 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
         let out = inputs.advance(rollouts, driver.state.now(), wall, has_joined);
         (rollouts.next_deadline(), out)
     })
+}
+
+/// The files of which bytes are arriving.
+fn arriving(mesh: &Mesh) -> Vec<Digest> {
+    let slow = mesh.transfers().into_iter().filter(|transfer| {
+        transfer.is_arriving()
+            && transfer.time_left().is_none_or(|left| left > TRANSFER_CHECK_INTERVAL)
+    });
+    slow.filter_map(|transfer| match transfer.what {
+        TransferKey::Artifact(digest) => Some(digest),
+        TransferKey::Store(_) => None,
+    })
+    .collect()
 }
 
 fn log(app: &AppName, outcome: &Outcome) {

@@ -39,6 +39,8 @@ pub(super) struct SimStart {
     pub(super) schemas: SchemaWait,
     /// The call that asks for a schema.
     pub(super) asked: Option<(u64, SchemaNeed)>,
+    /// The time at which its files have arrived.
+    fetched: Time,
 }
 
 impl Machine {
@@ -62,6 +64,12 @@ impl Machine {
     pub(crate) fn is_left_behind(&self, id: &ComponentId) -> bool {
         self.desired.update(&id.app).is_none_or(|update| !update.outcome.is_mixed())
             && self.desired.digest(id).is_some_and(|version| self.refuses(&version))
+    }
+
+    /// The files that are arriving.
+    pub(super) fn downloads(&self, now: Time) -> Vec<Digest> {
+        let starts = self.scheduler.starts.values().filter(|start| now < start.fetched);
+        starts.map(|start| start.request.spec.digest).collect()
     }
 
     fn refuses(&self, version: &Digest) -> bool {
@@ -126,6 +134,8 @@ impl Machine {
             replicas.apply(&action);
             let mut begin = |id, request, is_fallback| {
                 *last_start += 1;
+                let download = self.settings.downloads.get(&self.me).copied();
+                let fetched = cx.now.plus(download.unwrap_or_default());
                 starts.insert(
                     *last_start,
                     SimStart {
@@ -134,9 +144,10 @@ impl Machine {
                         is_fallback,
                         schemas: SchemaWait::default(),
                         asked: None,
+                        fetched,
                     },
                 );
-                cx.wake(cx.now.plus(self.settings.start), Wake::Compiled(*last_start));
+                cx.wake(fetched.plus(self.settings.start), Wake::Compiled(*last_start));
             };
             match action {
                 ReconcileAction::Start { id, request } => begin(id, request, false),

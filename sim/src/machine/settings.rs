@@ -28,6 +28,8 @@ pub struct Settings {
     pub outbox: outbox::Config,
     /// The time to fetch, compile and start a component.
     pub start: Duration,
+    /// The nodes on thin lines, each with the further time for which the files of a start arrive.
+    pub downloads: BTreeMap<NodeId, Duration>,
     /// The behaviour of stub components.
     pub behaviours: BTreeMap<ComponentId, Behaviour>,
     /// The nodes on which versions of components can't be started.
@@ -52,6 +54,7 @@ impl Default for Settings {
             start: Duration::from_millis(500),
             behaviours: BTreeMap::new(),
             refused: BTreeMap::new(),
+            downloads: BTreeMap::new(),
             outside: BTreeMap::new(),
             code: None,
             broken: None,

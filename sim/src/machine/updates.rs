@@ -100,6 +100,7 @@ impl Machine {
             return;
         }
         let is_only_member = self.is_only_member(cx.now);
+        let downloads = self.downloads(cx.now);
         let inputs = RolloutInputs {
             desired: &self.desired,
             nodes: &self.node.live_nodes(),
@@ -113,6 +114,7 @@ impl Machine {
             },
             // Fetching is only the time that it takes.
             has_files: &|_| true,
+            is_arriving: &|digest| downloads.contains(&digest),
             is_only_member: &|| is_only_member,
         };
         let rollouts = &mut self.updates.rollouts;

@@ -13,10 +13,10 @@ use wattle_contracts::id::NodeId;
 use super::{Meta, Replica, Standing, convert};
 use crate::time::Time;
 
-/// The size of a piece, in bytes. It doubles while pieces arrive quickly.
+/// The size of a piece, in bytes. It doubles while pieces arrive quickly, so that a long round trip matters little.
 const MIN_PIECE: u32 = 32 << 10;
 const MAX_PIECE: u32 = 4 << 20;
-const QUICK: Duration = Duration::from_millis(250);
+const QUICK: Duration = Duration::from_secs(4);
 
 /// The timeout of a request for a piece. It doubles with each that is not answered.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -151,6 +151,15 @@ impl<T: Table> Replica<'_, T> {
         Ok(self.incoming()?.and_then(|known| Some((known.difference.id, known.next?))))
     }
 
+    /// Like [`Self::receiving`], with the whole difference, unless this replica has seen all its writes meanwhile.
+    pub fn resumable(&self) -> Result<Option<(Difference, String)>, T::Error> {
+        let has_news = |known: &Incoming| !self.head.vector.includes(&known.difference.vector);
+        Ok(self
+            .incoming()?
+            .filter(has_news)
+            .and_then(|known| Some((known.difference, known.next?))))
+    }
+
     /// Accepts a part. Afterwards, call [`Self::merge`] in further steps while the head says that it is merging.
     ///
     /// A first part abandons the difference that was being received, unless it is also the last of a partial one.

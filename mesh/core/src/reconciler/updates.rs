@@ -1,6 +1,6 @@
 //! Gives the rollouts the placement and the health of the components on trial.
 
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::record::ComponentSpec;
 use wattle_contracts::trust::UnixMillis;
 
@@ -27,6 +27,8 @@ pub struct RolloutInputs<'a> {
     pub call_counts: &'a dyn Fn(&ComponentId) -> (u64, u64),
     /// Whether this node holds the files of a component.
     pub has_files: &'a dyn Fn(&ComponentSpec) -> bool,
+    /// Whether bytes of a file are arriving at this node.
+    pub is_arriving: &'a dyn Fn(Digest) -> bool,
     /// Whether this node is the only member of the mesh.
     pub is_only_member: &'a dyn Fn() -> bool,
 }
@@ -53,6 +55,7 @@ impl RolloutInputs<'_> {
             },
             health: |id: &ComponentId| self.health(id),
             labels: &|node| self.nodes.get(node).map(|node| node.labels),
+            is_arriving: self.is_arriving,
             has_joined,
         };
         let (apps, mut out) = (self.desired.updates().map(|update| &update.declared), Vec::new());
@@ -74,10 +77,10 @@ impl RolloutInputs<'_> {
         let spec = desired.app(&id.app).and_then(|app| app.components.get(&id.name));
         let has_sites =
             desired.update(&id.app).is_some_and(|one| site_label(&one.declared).is_some());
+        let lacks_files = || spec.is_some_and(|spec| !(self.has_files)(spec));
         match replicas.statuses.get(id) {
-            Some(ReplicaStatus::Failed(why) | ReplicaStatus::Retrying(why))
-                if has_sites && spec.is_some_and(|spec| !(self.has_files)(spec)) =>
-            {
+            Some(ReplicaStatus::Failed(why)) if lacks_files() => Health::Unfetched(why.clone()),
+            Some(ReplicaStatus::Retrying(why)) if has_sites && lacks_files() => {
                 Health::Unfetched(why.clone())
             }
             Some(ReplicaStatus::Failed(why)) => Health::Failing(why.clone()),

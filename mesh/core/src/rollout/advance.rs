@@ -11,6 +11,7 @@ use super::{
     CHECK_INTERVAL, Declared, Health, Outcome, Output, Rollouts, Surroundings, is_idle,
     needs_trial, on_trial,
 };
+use crate::desired_state::artifacts_of;
 use crate::sites::confine;
 use crate::time::Time;
 
@@ -35,7 +36,14 @@ impl Rollouts {
         };
         let before = in_force(trial);
         let mut has_news = false;
+        verdict.is_receiving = false;
         if self.outcome(&app.name, update) == Outcome::UnderWay {
+            verdict.is_receiving = artifacts_of(app).any(mesh.is_arriving);
+            // Any node counts, since one node of a cell fetches a file for the others.
+            let is_awaited = self.verdicts.on(&app.name, &update.id).any(|(node, one)| {
+                one.is_receiving && (node == self.me || (mesh.labels)(node).is_some())
+            });
+            trial.note_arrival(now, verdict.is_receiving || is_awaited);
             trial.is_watched = true;
             if mesh.has_joined || (site.is_some() && !needs_trial(app, update)) {
                 self.take_part((now, wall), declared, trial, mesh, &mut verdict);
@@ -195,6 +203,9 @@ impl Rollouts {
             if !is_running || !trial.obstacles.contains_key(name) {
                 trial.obstacles.insert(name.clone(), failure.why);
             }
+            trial.forgive(name);
+        } else if matches!(health, Health::Unfetched(_)) && trial.has_seen_arrival() {
+            // The transfer may resume until the deadline.
             trial.forgive(name);
         } else {
             verdict.failure = Some(failure);

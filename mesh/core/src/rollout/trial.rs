@@ -49,6 +49,8 @@ pub(super) struct Trial {
     pub(super) ended: Option<Outcome>,
     /// Its local expiry time, and the deadline from which that was computed.
     expires: Option<(Time, UnixMillis)>,
+    /// The last time at which files were arriving at a node, and whether they still are.
+    arrival: Option<(Time, bool)>,
     running: BTreeMap<LocalName, Running>,
     failing: BTreeMap<LocalName, Time>,
 }
@@ -83,15 +85,33 @@ impl Trial {
             is_watched: false,
             ended: None,
             expires: None,
+            arrival: None,
             running: BTreeMap::new(),
             failing: BTreeMap::new(),
         }
     }
 
-    /// The time by which the update must finish. A node that was unreachable or stopped until after
+    /// Notes whether files of the new version are arriving at any node.
+    pub(super) fn note_arrival(&mut self, now: Time, is_arriving: bool) {
+        if is_arriving || self.arrival.is_some_and(|(_, was_arriving)| was_arriving) {
+            self.arrival = Some((now, is_arriving));
+        }
+    }
+
+    pub(super) fn has_seen_arrival(&self) -> bool {
+        self.arrival.is_some()
+    }
+
+    /// The time by which the update must finish. It gets its whole time once its files have arrived, or have stalled.
+    pub(super) fn expires(&mut self, now: Time, wall: UnixMillis, update: &Update) -> Time {
+        let extended = self.arrival.map_or(Time::ZERO, |(at, _)| at.plus(update.policy.time()));
+        self.deadline(now, wall, update).max(extended)
+    }
+
+    /// The deadline on this node's clock. A node that was unreachable or stopped until after
     /// the deadline grants the full time again, since it can't know yet what the others have seen.
     /// So does one that has waited for pilots or for an operator.
-    pub(super) fn expires(&mut self, now: Time, wall: UnixMillis, update: &Update) -> Time {
+    fn deadline(&mut self, now: Time, wall: UnixMillis, update: &Update) -> Time {
         if let Some((at, deadline)) = self.expires
             && deadline == update.deadline
         {

@@ -203,6 +203,7 @@ impl World {
                 }
             },
             labels: &|_| None,
+            is_arriving: &|_| false,
             has_joined: seen.len() > 1 || now - machine.started > 5_000,
         };
         let local = Time::since_start(Duration::from_millis(now - machine.started));

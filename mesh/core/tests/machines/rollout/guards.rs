@@ -50,6 +50,7 @@ struct Node {
     /// The nodes of each component, by number; nodes 0 and 1 for one that is not listed.
     placed: BTreeMap<LocalName, Vec<usize>>,
     health: Health,
+    is_arriving: bool,
     seconds: u64,
     written: UpdateVerdicts,
 }
@@ -61,6 +62,7 @@ impl Node {
             rollouts: Rollouts::new(id(number)),
             placed: BTreeMap::new(),
             health: Health::Starting,
+            is_arriving: false,
             seconds: 0,
             written: UpdateVerdicts::default(),
         }
@@ -90,6 +92,7 @@ impl Node {
     fn step(&mut self, app: &App, seconds: u64) -> InForce {
         self.seconds += seconds;
         let mut rollouts = std::mem::replace(&mut self.rollouts, Rollouts::new(id(99)));
+        let labels = BTreeMap::new();
         let mesh = Surroundings {
             placed: |component: &ComponentId, spec: &ComponentSpec| {
                 // Each node is in the cell of its number.
@@ -101,7 +104,8 @@ impl Node {
                     .collect()
             },
             health: |_: &ComponentId| self.health.clone(),
-            labels: &|_| None,
+            labels: &|_| Some(&labels),
+            is_arriving: &|_| self.is_arriving,
             has_joined: true,
         };
         let now = Time::since_start(Duration::from_secs(self.seconds));
@@ -332,4 +336,28 @@ fn a_node_that_missed_an_update_never_takes_a_version_that_fails_there() {
     fresh.rollouts.handle_declared(&second, |_| false);
     let in_force = fresh.step(&second, 0);
     assert_eq!((in_force.pending, in_force.fallbacks), (web, BTreeSet::new()));
+}
+
+#[test]
+fn the_deadline_waits_on_every_node_while_files_arrive_and_runs_once_they_stall() {
+    let (mut first, mut second) = (Node::new(0), Node::new(1));
+    let app = first.update(shop(1, "carts"), shop(2, "carts"));
+    let update = app.update.as_deref().unwrap();
+    let time = update.policy.time().as_secs();
+    let mut step = |first: &mut Node, seconds| {
+        first.step(&app, seconds);
+        second.hear(first);
+        second.step(&app, seconds);
+        [&*first, &second].map(|node| node.rollouts.outcome(&app.name, update).is_mixed())
+    };
+    step(&mut first, 0);
+    for _ in 0..3 {
+        (first.health, first.is_arriving) = (Health::Starting, true);
+        step(&mut first, 1);
+        assert_eq!(step(&mut first, 2 * time), [true; 2]);
+        (first.health, first.is_arriving) = (Health::Unfetched("the line is down".into()), false);
+        step(&mut first, 1);
+        assert_eq!(step(&mut first, time - 1), [true; 2]);
+    }
+    assert_eq!(step(&mut first, 1), [false; 2]);
 }

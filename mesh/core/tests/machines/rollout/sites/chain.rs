@@ -271,6 +271,7 @@ impl Chain {
                 if of.name == name { health.clone() } else { Health::Starting }
             },
             labels: &|node| labels.get(usize::from(node.as_bytes()[0])),
+            is_arriving: &|_| false,
             has_joined: seen.len() > 1 || now - node.started > 5_000,
         };
         let mut out = Vec::new();
