@@ -34,9 +34,6 @@ const IDENTIFY_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// Interval between mDNS queries. Gossip discovers the remaining nodes.
 const MDNS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Interval at which a peer is asked for its addresses again. It reports changes by itself.
-const IDENTIFY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-
 /// The IPv4 group address of multicast DNS (RFC 6762, section 3).
 const MDNS_GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
 const MDNS_PORT: u16 = 5353;
@@ -65,7 +62,6 @@ impl Behaviour {
             .with_agent_version(format!("wattle/{}", env!("CARGO_PKG_VERSION")))
             .with_hide_listen_addrs(advertises)
             .with_push_listen_addr_updates(!advertises)
-            .with_interval(IDENTIFY_INTERVAL)
             .with_interval(IDENTIFY_INTERVAL)
             .with_cache_size(0);
         let ping = ping::Config::new().with_interval(PING_INTERVAL);
