@@ -150,7 +150,8 @@ impl Machine {
             Source::Gateway => {
                 ingress::check_gateway(desired, route, node.labels(origin))?;
                 let about = node.statements(origin).map(|said| &said.about.about);
-                ingress::check_gateway_node(origin, about, node.remote_member(origin).is_some())?;
+                let is_remote = node.remote_member(origin).is_some() || !node.is_near(origin);
+                ingress::check_gateway_node(origin, about, is_remote)?;
                 ingress::check_site(desired, &route.target, node.labels(origin))?;
                 ingress::check_side(desired, &route.target, origin)
             }

@@ -9,6 +9,7 @@ mod couriers;
 mod found;
 mod golden;
 mod gossip;
+mod idle_cell;
 mod library;
 mod metered;
 mod mutants;

@@ -116,13 +116,13 @@ pub fn check_gateway(
 }
 
 /// Checks that another node, `origin`, has an HTTP gateway. `about` is its statement, if it is
-/// known. The summary of another cell does not tell, so a node that is known `from_summary` passes.
+/// known. Statements don't cross cells, so a node that `is_remote` passes, even before its cell's summary lists it.
 pub fn check_gateway_node(
     origin: NodeId,
     about: Option<&About>,
-    from_summary: bool,
+    is_remote: bool,
 ) -> Result<(), Denial> {
-    if from_summary || about.is_some_and(|about| about.http.is_some()) {
+    if is_remote || about.is_some_and(|about| about.http.is_some()) {
         return Ok(());
     }
     Err(Denial::new(Rule::Route, format!("node {} has no HTTP gateway", origin.short())))

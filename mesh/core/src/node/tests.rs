@@ -1,4 +1,5 @@
 mod draining;
+mod gossip;
 mod offline;
 
 use std::collections::BTreeSet;

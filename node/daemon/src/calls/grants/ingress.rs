@@ -234,8 +234,9 @@ impl CallAuthorizer {
             return Ok(());
         }
         let node = view.node(origin);
-        let from_summary = node.is_some_and(|node| node.from_summary);
-        ingress::check_gateway_node(origin, node.map(|node| &node.about), from_summary)
+        let own = view.node(self.state.id()).map(|own| &own.cell);
+        let is_remote = node.is_some_and(|node| node.from_summary || Some(&node.cell) != own);
+        ingress::check_gateway_node(origin, node.map(|node| &node.about), is_remote)
     }
 
     /// Whether operators may call this node's components other than through its own socket.
