@@ -378,6 +378,7 @@ impl Machine {
         let Some(from) = self.node.peer_of(connection) else { return };
         match payload {
             Payload::Control(Control::Records(message)) => self.records_from(from, message, cx),
+            Payload::Control(Control::Metered) => self.node.handle_metered(connection),
             Payload::Control(Control::Probe(probe)) => {
                 self.node.handle_probe(cx.now, connection, probe, cx.rng);
             }

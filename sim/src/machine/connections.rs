@@ -5,6 +5,7 @@ use std::time::Duration;
 use wattle_contracts::control::Control;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::signed_statement::SignedStatement;
+use wattle_mesh_core::cells::metered;
 use wattle_mesh_core::node::{Dialled, Host as _};
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 
@@ -41,6 +42,10 @@ impl Machine {
         }
         self.node.handle_connected(cx.now, connection, (peer, cell, place.clone()), dialled);
         self.node.handle_usable(cx.now, connection, &self.streams);
+        if metered::is_announced(&self.labels) && *cell != self.cell {
+            self.node.handle_metered(connection);
+            cx.out.push(Effect::Send { connection, payload: Payload::Control(Control::Metered) });
+        }
         self.settle(cx);
     }
 

@@ -46,6 +46,8 @@ fn all_see_each_other(mesh: &SimulatedMesh) -> bool {
 fn idle_sites_exchange_few_records_stay_alive_and_get_changes_at_once() {
     let mut mesh = office_and_sites(&[]);
     assert_eq!(mesh.links_between_cells(), 3, "one for each pair of cells");
+    let north = mesh.id_of(NORTH).unwrap();
+    assert!((0..2).any(|office| mesh.mesh_state(office).unwrap().is_metered(north)));
     let before = mesh.traffic().records_between_cells;
     // Longer than the lifetime of an ordinary summary, and long enough for one rewrite.
     assert_eq!(mesh.wait_for(10 * SECOND, HOUR, |mesh| !all_see_each_other(mesh)), None);
