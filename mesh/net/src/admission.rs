@@ -72,7 +72,7 @@ pub(super) struct AdmissionHandler {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum AdmissionError {
     #[error("refused peer {peer}: {why}")]
-    Refused { peer: PeerId, why: PeerRejection },
+    Refused { peer: PeerId, why: Box<PeerRejection> },
     #[error("peer {peer} refused this node: {reason}")]
     RefusedByPeer {
         peer: PeerId,
@@ -208,7 +208,7 @@ impl AdmissionHandler {
         // The TLS handshake proves the peer id. Everything else must belong to exactly that key.
         let Some(them) = node_of(&peer) else {
             send_rejection(stream, &AdmissionMessage::unknown_mesh()).await;
-            return Err(AdmissionError::Refused { peer, why: PeerRejection::Key });
+            return Err(AdmissionError::Refused { peer, why: Box::new(PeerRejection::Key) });
         };
         let admission = Admission::new(role, self.mesh, self.registry.me(), them);
         let mut admission = admission.needing(self.registry.needs());
@@ -244,7 +244,7 @@ impl AdmissionHandler {
                         why => admission.refusal(&why.to_string()),
                     };
                     send_rejection(stream, &rejection).await;
-                    return Err(AdmissionError::Refused { peer, why });
+                    return Err(AdmissionError::Refused { peer, why: Box::new(why) });
                 }
             };
         }
