@@ -237,9 +237,9 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// The maximum number of relays for one call: the common neighbour of caller and callee, and
-    /// one more in case that neighbour has just lost its connection to the callee.
-    pub const MAX: usize = 2;
+    /// The maximum number of relays for one call: a bridge in the caller's cell and one in the callee's, and two
+    /// in a hub between them. Wattle 0.2 refuses more than two.
+    pub const MAX: usize = 4;
 }
 
 impl CallRoute {

@@ -45,6 +45,7 @@ use wattle_mesh_core::grants::Meters;
 use wattle_mesh_core::membership::sequence::Sequence;
 use wattle_mesh_core::node::{Config, MeshNode};
 use wattle_mesh_core::outbox;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::replicator::Replicator;
 use wattle_mesh_core::time::Time;
@@ -102,6 +103,7 @@ pub(crate) enum Effect {
     },
     Dial {
         target: DialTarget,
+        over: Option<Transport>,
         addresses: Vec<String>,
     },
     /// Dials a node that dials this one at the same moment.
@@ -321,13 +323,10 @@ impl Machine {
         };
         machine.load_records(cx);
         machine.load_groups(cx);
-        for address in hints {
-            machine.node.add_hint(
-                cx.now,
-                DialTarget::Address(address.clone()),
-                [],
-                HintSource::Flag,
-            );
+        for hint in hints {
+            for address in machine.with_tcp(hint.clone()) {
+                machine.node.add_hint(cx.now, DialTarget::Address(address), [], HintSource::Flag);
+            }
         }
         machine.publish_about(cx);
         cx.wake(first, Wake::Tick(0));

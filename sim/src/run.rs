@@ -212,6 +212,7 @@ impl<'a> Run<'a> {
             gossip: scenario.gossip,
             gossip_by: scenario.gossip_by,
             fidelity: options.fidelity,
+            tcp: scenario.faults.iter().any(Fault::blocks_udp),
             behaviours: scenario.behaviours.clone(),
             refused: refused(scenario),
             outside: scenario.outside.clone(),

@@ -35,6 +35,7 @@ use wattle_contracts::key::remembered::Remembered;
 use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy};
 use wattle_contracts::wire;
 use wattle_mesh_core::outbox::PublishedFrom;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
@@ -152,7 +153,7 @@ enum Event {
     Resume { pipe: u64, side: Side },
     Closed { pipe: u64, side: Side },
     Quic(quic::Due),
-    Established { from: (usize, u64), to: (usize, u64), target: DialTarget },
+    Established { from: (usize, u64), to: (usize, u64), target: DialTarget, over: Option<Transport> },
 }
 
 /// A scheduled event for one node. It is dropped if the node has restarted since.
@@ -165,7 +166,7 @@ enum ForNode {
         then: Then,
         is_done: bool,
     },
-    DialFailed(DialTarget),
+    DialFailed(DialTarget, Option<Transport>),
     InboundHandshake(NodeId),
     Hostile,
     Stop {
@@ -177,6 +178,11 @@ enum ForNode {
 pub(crate) fn address(node: NodeId) -> String {
     let bytes: [u8; 8] = node.as_bytes().first_chunk().copied().unwrap_or_default();
     format!("sim/{:016x}", u64::from_be_bytes(bytes))
+}
+
+/// The TCP address of the node at `address`.
+pub(crate) fn tcp_twin(address: &str) -> String {
+    format!("/{address}/tcp")
 }
 
 impl SimulatedMesh {
@@ -223,7 +229,7 @@ impl SimulatedMesh {
             nodes: plans.iter().zip(&keys).map(node).collect(),
             is_mixed: plans.iter().any(|plan| plan.reads.is_some()),
             numbers: Arc::new(ids.iter().enumerate().map(|(number, id)| (*id, number)).collect()),
-            by_address: ids.iter().enumerate().map(|(n, id)| (address(*id), n)).collect(),
+            by_address: ids.iter().enumerate().flat_map(|(n, id)| [(address(*id), n), (tcp_twin(&address(*id)), n)]).collect(),
             pipes: Slots::default(),
             quic,
             next_pipe: 0,
@@ -346,7 +352,7 @@ impl SimulatedMesh {
             Event::Resume { pipe, side } => self.resume(pipe, side),
             Event::Closed { pipe, side } => self.close_side(pipe, side),
             Event::Quic(due) => self.quic_due(due),
-            Event::Established { from, to, target } => self.established(from, to, &target),
+            Event::Established { from, to, target, over } => self.established(from, to, (&target, over)),
         }
     }
 
@@ -361,8 +367,8 @@ impl SimulatedMesh {
             ForNode::Written { then, is_done } => {
                 self.with(to, |machine, cx| machine.written(then, is_done, cx));
             }
-            ForNode::DialFailed(target) => {
-                self.with(to, |machine, cx| machine.dial_failed(&target, cx));
+            ForNode::DialFailed(target, over) => {
+                self.with(to, |machine, cx| machine.dial_failed(&target, over, cx));
             }
             ForNode::InboundHandshake(by) => {
                 _ = self.with(to, |machine, cx| machine.unfinished_handshake(by, cx))
@@ -419,7 +425,7 @@ impl SimulatedMesh {
                     }
                 }
                 Effect::Probe { connection, probe } => self.probe(number, connection, probe),
-                Effect::Dial { target, addresses } => self.dial(number, target, &addresses),
+                Effect::Dial { target, over, addresses } => self.dial(number, (target, over), &addresses),
                 Effect::DialTogether { node } => self.dial_together(number, node),
                 Effect::Close { connection } => self.close(number, connection),
                 Effect::Write { ops, then } => self.write(number, ops, then),

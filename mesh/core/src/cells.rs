@@ -17,8 +17,8 @@
 //!   after the last call. Without such a connection, calls go through the gate: a node that holds a
 //!   connection to that cell.
 //!
-//! If no member of this cell holds a connection to another cell, the nodes of that cell are
-//! reported as unreachable. A summary stops counting as evidence of liveness after
+//! If no member of this cell holds a connection to another cell, and no hub offers `transit` to it,
+//! the nodes of that cell are reported as unreachable. A summary stops counting as evidence of liveness after
 //! [`Config::lifetime`]; its nodes are dialled forever.
 //!
 //! That holds between hubs. A leaf ([`role`]) connects only to hubs, and knows no other leaf (`leaves`).
@@ -49,6 +49,7 @@ mod remote_cell;
 pub mod role;
 #[cfg(test)]
 mod tests;
+mod transit;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,6 +67,7 @@ pub use leaves::MAX_SOUGHT_LEAVES;
 use plan_inputs::PlanInputs;
 pub use rank::ranked;
 use role::CellRole;
+use transit::{Transit, TransitPlan};
 
 /// Maximum number of other cells whose summaries a node keeps.
 pub const MAX_CELLS: usize = 2048;
@@ -172,6 +174,9 @@ pub struct Cells {
     /// The inputs of the last plan.
     inputs: PlanInputs,
     plan: Arc<CellPlan>,
+    transit: TransitPlan,
+    /// The time of the last plan.
+    planned: Time,
 }
 
 /// The last trusted summary of another cell.
@@ -195,6 +200,7 @@ struct KnownCell {
     summary: Arc<Summary>,
     ranked: Vec<NodeId>,
     role: CellRole,
+    transit: Transit,
     is_metered: bool,
 }
 
@@ -214,6 +220,8 @@ impl Cells {
             called: BTreeMap::new(),
             inputs: PlanInputs::default(),
             plan: Arc::default(),
+            transit: TransitPlan::default(),
+            planned: Time::ZERO,
         }
     }
 
@@ -320,6 +328,7 @@ impl Cells {
         let remote_cells = self.inputs.remote_cells(self.me, &self.cell);
         let mut plan =
             CellPlan { is_first: self.inputs.own.first() == Some(&self.me), ..CellPlan::default() };
+        (self.transit, self.planned) = (self.plan_transit(&remote_cells), now);
         let mut until = Time::NEVER;
         self.unreached.retain(|cell, _| remote_cells.contains_key(cell));
         (plan.is_leaf, plan.is_stranded) = (self.is_leaf, self.is_leaf);
@@ -327,7 +336,8 @@ impl Cells {
         let mut uninvited = BTreeSet::<NodeId>::new();
         let has_several_hubs = self.hubs().nth(1).is_some();
         for (cell, remote) in &remote_cells {
-            let reached = !remote.linked.is_empty() || !remote.holders.is_empty();
+            let (reached, is_relayed) =
+                (remote.is_reached(), self.transit.through.contains_key(*cell));
             let is_leaf = remote.members.is_leaf || (self.is_leaf && !remote.members.has_summary);
             if self.offline_sites.separates(&self.cell, cell) {
                 plan.across_gap.insert((*cell).clone());
@@ -336,15 +346,16 @@ impl Cells {
                 continue;
             }
             if reached || !(is_leaf && self.is_leaf) {
-                plan.cells.insert((*cell).clone(), reached);
+                plan.cells.insert((*cell).clone(), reached || is_relayed);
             }
             plan.is_bridge |= !remote.linked.is_empty();
             let (step, next) = step(&mut self.unreached, self.config, now, cell, reached);
             until = until.min(next);
+            let rests = is_relayed && !transit::is_searched(step);
             if is_leaf {
                 plan.leaves.insert((*cell).clone());
-                leaves.push((*cell, remote, step));
-            } else {
+                leaves.push((*cell, remote, if rests { 0 } else { step }));
+            } else if !rests {
                 plan.is_stranded &= !reached;
                 hub_step = Some(hub_step.map_or(step, |lowest| lowest.min(step)));
                 let is_metered =

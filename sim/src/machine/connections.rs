@@ -6,21 +6,29 @@ use wattle_contracts::control::Control;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_mesh_core::cells::metered;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::node::{Dialled, Host as _};
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 
 use super::{Cx, Effect, Machine, Payload};
 use crate::mutant::Mutant;
-use crate::simulated_mesh::address;
 use crate::simulated_mesh::event::SimEvent;
+use crate::simulated_mesh::{address, tcp_twin};
 
 impl Machine {
     /// Handles the discovery of a node by multicast.
     pub(crate) fn discovered(&mut self, node: NodeId, cx: &mut Cx<'_>) {
         if self.may_know(node) {
-            self.node.add_hint(cx.now, DialTarget::Node(node), [address(node)], HintSource::Mdns);
+            let addresses = self.with_tcp(address(node));
+            self.node.add_hint(cx.now, DialTarget::Node(node), addresses, HintSource::Mdns);
             self.settle(cx);
         }
+    }
+
+    /// A node's address, and its TCP address if nodes have one.
+    pub(super) fn with_tcp(&self, address: String) -> Vec<String> {
+        let tcp = self.settings.tcp.then(|| tcp_twin(&address));
+        [address].into_iter().chain(tcp).collect()
     }
 
     /// Whether there is a connection to a node.
@@ -32,15 +40,21 @@ impl Machine {
     pub(crate) fn connected(
         &mut self,
         (connection, peer, cell): (u64, NodeId, &CellName),
+        over: Transport,
         dialled: Option<&DialTarget>,
         cx: &mut Cx<'_>,
     ) {
-        let place = address(peer);
+        let place = if over == Transport::Tcp { tcp_twin(&address(peer)) } else { address(peer) };
         let dialled = dialled.map(|target| Dialled { target: Some(target), address: &place });
         if self.node.connections_to(peer).is_empty() {
             cx.happens(SimEvent::Linked(peer));
         }
         self.node.handle_connected(cx.now, connection, (peer, cell, place.clone()), dialled);
+        // Stands in for libp2p's identify.
+        if self.settings.tcp {
+            let addresses = self.with_tcp(address(peer));
+            self.node.add_hint(cx.now, DialTarget::Node(peer), addresses, HintSource::Told);
+        }
         self.node.handle_usable(cx.now, connection, &self.streams);
         if metered::is_announced(&self.labels) && *cell != self.cell {
             self.node.handle_metered(connection);
@@ -61,9 +75,17 @@ impl Machine {
     }
 
     /// Handles a failed dial attempt.
-    pub(crate) fn dial_failed(&mut self, target: &DialTarget, cx: &mut Cx<'_>) {
-        self.node.handle_dial_failed(cx.now, target, cx.rng);
+    pub(crate) fn dial_failed(&mut self, target: &DialTarget, over: Option<Transport>, cx: &mut Cx<'_>) {
+        self.end_attempt(target, over, cx);
         self.settle(cx);
+    }
+
+    pub(super) fn end_attempt(&mut self, target: &DialTarget, over: Option<Transport>, cx: &mut Cx<'_>) {
+        // Real QUIC does not keep track of the kind of an attempt.
+        self.node.handle_dial_over_failed(over.unwrap_or(Transport::Quic), target);
+        if over.is_none() {
+            self.node.handle_dial_failed(cx.now, target, cx.rng);
+        }
     }
 
     /// Handles an inbound handshake that failed because this node's replies don't arrive.

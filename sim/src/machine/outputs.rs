@@ -3,6 +3,7 @@
 use wattle_contracts::control::Control;
 use wattle_contracts::record::{RecordBody, RecordKey};
 use wattle_contracts::signed_statement::SignedStatement;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::membership::{MembershipChange, reach};
 use wattle_mesh_core::node::Output;
 use wattle_mesh_core::redial::{Dial, DialTarget};
@@ -28,10 +29,8 @@ impl Machine {
             // Peer lists are not exchanged if each node is limited to some peers.
             Output::Send { message: Control::Peers(_), .. } if self.known_peers.is_some() => {}
             Output::Send { to, message } => self.tell(to, message, cx),
-            Output::Dial(dial) => self.dial(dial, cx),
-            Output::DialOver(transport, dial) => {
-                self.node.handle_dial_over_failed(transport, &dial.target);
-            }
+            Output::Dial(dial) => self.dial(dial, None, cx),
+            Output::DialOver(transport, dial) => self.dial(dial, Some(transport), cx),
             Output::DialTogether { node, .. } => cx.out.push(Effect::DialTogether { node }),
             Output::Close(connection) => self.close(connection, cx),
             Output::TimedOut(connection) => cx.out.push(Effect::Close { connection }),
@@ -54,16 +53,17 @@ impl Machine {
         }
     }
 
-    fn dial(&mut self, Dial { target, addresses }: Dial, cx: &mut Cx<'_>) {
-        if let DialTarget::Node(node) = target
-            && !self.may_know(node)
+    fn dial(&mut self, Dial { target, addresses }: Dial, over: Option<Transport>, cx: &mut Cx<'_>) {
+        let transport = over.unwrap_or(Transport::Quic);
+        if matches!(target, DialTarget::Node(node) if !self.may_know(node))
+            || !addresses.iter().any(|address| transport.is_offered_at(address))
         {
-            return self.node.handle_dial_failed(cx.now, &target, cx.rng);
+            return self.end_attempt(&target, over, cx);
         }
         if self.is_broken(Mutant::NoRedial) && !self.dialled.insert(target.clone()) {
             return;
         }
-        cx.out.push(Effect::Dial { target, addresses });
+        cx.out.push(Effect::Dial { target, over, addresses });
     }
 
     fn note_change(&mut self, change: MembershipChange, cx: &mut Cx<'_>) {
@@ -111,7 +111,7 @@ impl Machine {
         let mut labels = self.labels_to_say(&self.labels);
         labels.extend(self.backlog.labels.clone());
         let about = About { labels, http: Some(address(self.me)), ..About::default() };
-        let statement = AboutStatement { about, addresses: vec![address(self.me)] };
+        let statement = AboutStatement { about, addresses: self.with_tcp(address(self.me)) };
         self.publish_statement(Topic::About.name(), &statement, cx);
     }
 

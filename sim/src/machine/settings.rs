@@ -22,6 +22,8 @@ pub struct Settings {
     pub gossip_by: GossipBy,
     /// The connection model.
     pub fidelity: Fidelity,
+    /// Whether nodes have TCP addresses to fall back to.
+    pub tcp: bool,
     /// The limits of a node's records.
     pub records: records::Limits,
     /// The configuration of a node's outbox.
@@ -49,6 +51,7 @@ impl Default for Settings {
             gossip: true,
             gossip_by: GossipBy::Chitchat,
             fidelity: Fidelity::Pipes,
+            tcp: false,
             records: records::Limits::default(),
             outbox: outbox::Config::default(),
             start: Duration::from_millis(500),

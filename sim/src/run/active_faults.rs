@@ -31,6 +31,10 @@ impl ActiveFaults {
         mesh.note_fault(first, fault.text.clone(), true);
         let undo = match &fault.what {
             FaultKind::Cut { .. } => close(mesh, fault),
+            FaultKind::BlockUdp { others } => vec![
+                mesh.block_udp(fault.on.clone(), others.clone()),
+                mesh.block_udp(others.clone(), fault.on.clone()),
+            ],
             FaultKind::Degrade { others, quality } => {
                 let (one, other) = (fault.on.clone(), others.clone());
                 // Links among the affected nodes stay unchanged, unless there are no other nodes.
@@ -130,6 +134,7 @@ fn set(mesh: &mut SimulatedMesh, number: usize, what: &FaultKind, begins: bool) 
         }
         FaultKind::Hostile => mesh.set_hostile(number, begins),
         FaultKind::Cut { .. }
+        | FaultKind::BlockUdp { .. }
         | FaultKind::Degrade { .. }
         | FaultKind::Crash { .. }
         | FaultKind::Leave { .. }

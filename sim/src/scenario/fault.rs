@@ -41,6 +41,11 @@ pub enum FaultKind {
         /// For a flapping partition, the durations of the blocked phase and of the open phase.
         flap: Option<(Duration, Duration)>,
     },
+    /// A firewall drops UDP between the affected nodes and others. TCP passes.
+    BlockUdp {
+        /// The other side.
+        others: NodeSet,
+    },
     /// Links are degraded.
     Degrade {
         /// The other side.
@@ -86,7 +91,7 @@ impl FaultKind {
     pub fn is_hard(&self, loss_ppm: u32) -> bool {
         match self {
             FaultKind::Degrade { quality, .. } => quality.loss_ppm > loss_ppm,
-            FaultKind::SlowDisk(_) | FaultKind::FullDisk => false,
+            FaultKind::SlowDisk(_) | FaultKind::FullDisk | FaultKind::BlockUdp { .. } => false,
             FaultKind::Hostile | FaultKind::LoseStick => false,
             FaultKind::Clock { drift_ppm, .. } => drift_ppm.abs() > 10_000,
             _ => true,
@@ -100,6 +105,10 @@ impl FaultKind {
 }
 
 impl Fault {
+    pub(crate) fn blocks_udp(&self) -> bool {
+        matches!(self.what, FaultKind::BlockUdp { .. })
+    }
+
     /// The end time, including all steps.
     pub fn ends(&self) -> Option<Duration> {
         let steps = u32::try_from(self.on.len().saturating_sub(1)).unwrap_or(u32::MAX);
@@ -123,6 +132,7 @@ pub(super) fn read(
     let kinds = [
         ("cut", &raw.cut),
         ("degrade", &raw.degrade),
+        ("block-udp", &raw.block_udp),
         ("crash", &raw.crash),
         ("leave", &raw.leave),
         ("slow", &raw.slow),
@@ -159,6 +169,7 @@ pub(super) fn read(
     }
     let what = match *kind {
         "cut" => cut(at, raw, others)?,
+        "block-udp" => FaultKind::BlockUdp { others },
         "degrade" => FaultKind::Degrade { others, quality: quality(at, &raw.quality(), usual)? },
         "crash" => FaultKind::Crash { each, wipe: raw.wipe.unwrap_or(false) },
         "leave" => FaultKind::Leave { each, upgrade },
@@ -185,7 +196,7 @@ pub(super) fn read(
 /// Rejects settings that don't apply to the fault's kind.
 fn check_settings(at: Text<'_>, raw: &RawFault, kind: &str) -> Result<(), ScenarioError> {
     let settings = [
-        ("from", &raw.from, "cut degrade"),
+        ("from", &raw.from, "cut degrade block-udp"),
         ("one-way", &raw.one_way, "cut"),
         ("flap", &raw.flap, "cut"),
         ("open", &raw.open, "cut"),

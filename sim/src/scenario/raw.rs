@@ -211,6 +211,7 @@ pub(super) struct RawFault {
     #[serde(rename = "for")]
     pub(super) lasts: Option<Text>,
     pub(super) cut: Option<Text>,
+    pub(super) block_udp: Option<Text>,
     pub(super) degrade: Option<Text>,
     pub(super) crash: Option<Text>,
     pub(super) leave: Option<Text>,

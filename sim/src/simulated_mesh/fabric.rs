@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use rand::Rng;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::time::Time;
 
 use super::nodes::NodeSet;
@@ -65,6 +66,7 @@ struct Block {
     id: u64,
     from: NodeSet,
     to: NodeSet,
+    spares_tcp: bool,
 }
 
 /// The delivery of a sent message.
@@ -112,7 +114,14 @@ impl Fabric {
     /// Blocks all packets in one direction, until undone.
     pub fn block(&mut self, from: NodeSet, to: NodeSet) -> u64 {
         self.next += 1;
-        self.blocks.push(Block { id: self.next, from, to });
+        self.blocks.push(Block { id: self.next, from, to, spares_tcp: false });
+        self.next
+    }
+
+    /// Blocks UDP in one direction, until undone.
+    pub fn block_udp(&mut self, from: NodeSet, to: NodeSet) -> u64 {
+        self.next += 1;
+        self.blocks.push(Block { id: self.next, from, to, spares_tcp: true });
         self.next
     }
 
@@ -127,9 +136,15 @@ impl Fabric {
         self.blocks.retain(|block| block.id != id);
     }
 
-    /// Whether packets pass from one node to another.
+    /// Whether packets of any transport pass from one node to another.
     pub fn passes(&self, from: usize, to: usize) -> bool {
-        !self.blocks.iter().any(|block| block.from.has(from) && block.to.has(to))
+        self.carries(Transport::Tcp, from, to)
+    }
+
+    /// Whether the packets of one transport pass from one node to another.
+    pub fn carries(&self, over: Transport, from: usize, to: usize) -> bool {
+        let mut blocks = self.blocks.iter().filter(|one| over == Transport::Quic || !one.spares_tcp);
+        !blocks.any(|block| block.from.has(from) && block.to.has(to))
     }
 
     /// Whether `from` can dial `to`, ignoring partitions.
@@ -144,9 +159,9 @@ impl Fabric {
     }
 
     /// The delay of one packet, or `None` if it is lost.
-    pub fn packet(&self, from: usize, to: usize, rng: &mut impl Rng) -> Option<Duration> {
+    pub fn packet(&self, over: Transport, from: usize, to: usize, rng: &mut impl Rng) -> Option<Duration> {
         let quality = self.quality(from, to);
-        let lost = !self.passes(from, to) || draw(quality.loss_ppm, rng);
+        let lost = !self.carries(over, from, to) || draw(quality.loss_ppm, rng);
         (!lost).then(|| quality.delay(rng))
     }
 
@@ -158,7 +173,7 @@ impl Fabric {
         bytes: usize,
         rng: &mut impl Rng,
     ) -> Option<Transit> {
-        if !self.passes(from, to) {
+        if !self.carries(Transport::Quic, from, to) {
             return None;
         }
         let rule = self.rules.iter_mut().rev().find_map(|rule| {

@@ -105,6 +105,11 @@ impl SimulatedMesh {
         self.fabric.block(from, to)
     }
 
+    /// Blocks UDP from some nodes to others. They fall back to TCP if [`Settings::tcp`](crate::Settings::tcp) is set.
+    pub fn block_udp(&mut self, from: NodeSet, to: NodeSet) -> u64 {
+        self.fabric.block_udp(from, to)
+    }
+
     /// Overrides the quality of links, until undone.
     pub fn set_links(&mut self, link: NetworkLink) -> u64 {
         self.fabric.set(link)

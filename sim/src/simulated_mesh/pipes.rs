@@ -9,6 +9,7 @@ use wattle_contracts::call::CallHeader;
 use wattle_contracts::control::{Control, Probe};
 use wattle_contracts::wire;
 use wattle_mesh_core::keepalive::ONE_WAY;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::time::Time;
 
 use super::{Event, SimulatedMesh};
@@ -43,6 +44,7 @@ pub(super) struct Pipe {
     dialler: End,
     dialled: End,
     round_trip: Duration,
+    over: Transport,
 }
 
 #[derive(Debug)]
@@ -66,8 +68,8 @@ impl End {
 
 impl Pipe {
     /// Creates a connection between these two nodes.
-    pub(super) fn new(dialler: usize, dialled: usize, now: Time, round_trip: Duration) -> Self {
-        Self { dialler: End::new(dialler, now), dialled: End::new(dialled, now), round_trip }
+    pub(super) fn new(dialler: usize, dialled: usize, now: Time, round_trip: Duration, over: Transport) -> Self {
+        Self { dialler: End::new(dialler, now), dialled: End::new(dialled, now), round_trip, over }
     }
 
     fn end(&self, side: Side) -> &End {
@@ -99,21 +101,26 @@ impl Pipe {
 }
 
 impl SimulatedMesh {
+    /// Whether a connection is real QUIC. TCP is always a pipe.
+    fn is_real_quic(&self, id: u64) -> bool {
+        self.quic.is_some() && self.pipes.get(&id).is_none()
+    }
+
     /// Sends a message.
     pub(super) fn send(&mut self, number: usize, id: u64, payload: Payload) {
-        if self.quic.is_some() {
+        if self.is_real_quic(id) {
             return self.quic_send(number, id, payload);
         }
         let bytes = self.account(number, id, &payload);
         let Self { pipes, fabric, rng, now, queue, nodes, .. } = self;
         let Some(pipe) = pipes.get_mut(&id) else { return };
         let Some(side) = pipe.side_of(number) else { return };
-        let (from, to) = pipe.way(side);
+        let ((from, to), over) = (pipe.way(side), pipe.over);
         let end = pipe.end_mut(side);
         if !end.is_open {
             return;
         }
-        if !fabric.passes(from, to) || !end.stalled.is_empty() {
+        if !fabric.carries(over, from, to) || !end.stalled.is_empty() {
             if end.stalled.len() < MAX_STALLED_MESSAGES {
                 end.stalled.push_back(payload);
             }
@@ -142,12 +149,12 @@ impl SimulatedMesh {
     /// Delivers a message from `side`.
     pub(super) fn arrive(&mut self, id: u64, side: Side, payload: Payload) {
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
-        let (from, to) = pipe.way(side);
+        let ((from, to), over) = (pipe.way(side), pipe.over);
         if !pipe.end(side.other()).is_open {
             return;
         }
         // A message caught in flight by a partition is retransmitted when it ends.
-        if !self.fabric.passes(from, to) {
+        if !self.fabric.carries(over, from, to) {
             let end = pipe.end_mut(side);
             if end.is_open && end.stalled.len() < MAX_STALLED_MESSAGES {
                 end.stalled.push_back(payload);
@@ -167,9 +174,9 @@ impl SimulatedMesh {
         let Self { pipes, fabric, rng, now, queue, .. } = self;
         for (id, pipe) in pipes.iter_mut() {
             for side in [Side::Dialler, Side::Dialled] {
-                let (from, to) = pipe.way(side);
+                let ((from, to), over) = (pipe.way(side), pipe.over);
                 let end = pipe.end_mut(side);
-                if !end.stalled.is_empty() && !end.resumes && fabric.passes(from, to) {
+                if !end.stalled.is_empty() && !end.resumes && fabric.carries(over, from, to) {
                     end.resumes = true;
                     let wait = Duration::from_micros(rng.random_range(0..=micros(PROBE)));
                     queue.put(now.plus(wait), Event::Resume { pipe: id, side });
@@ -181,10 +188,10 @@ impl SimulatedMesh {
     /// Retransmits the stalled messages in order.
     pub(super) fn resume(&mut self, id: u64, side: Side) {
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
-        let (from, to) = pipe.way(side);
+        let ((from, to), over) = (pipe.way(side), pipe.over);
         let end = pipe.end_mut(side);
         end.resumes = false;
-        if !end.is_open || !self.fabric.passes(from, to) {
+        if !end.is_open || !self.fabric.carries(over, from, to) {
             return;
         }
         let stalled = std::mem::take(&mut end.stalled);
@@ -196,19 +203,20 @@ impl SimulatedMesh {
     /// Sends a keep-alive or the response to a probe. Its packets and their acknowledgements are signs
     /// of life even while messages wait for a retransmission. They take no time here.
     pub(super) fn probe(&mut self, number: usize, id: u64, probe: Probe) {
-        if probe != ONE_WAY || self.quic.is_some() {
+        if probe != ONE_WAY || self.is_real_quic(id) {
             self.send(number, id, Payload::Control(Control::Probe(probe)));
         }
         let Some(pipe) = self.pipes.get_mut(&id) else { return };
         let Some(side) = pipe.side_of(number).filter(|side| pipe.end(*side).is_open) else {
             return;
         };
+        let over = pipe.over;
         let ((from, to), is_open) = (pipe.way(side), pipe.end(side.other()).is_open);
         let (mut has_arrived, mut is_acknowledged, mut is_lost) = (false, false, false);
         for _ in 0..PACKETS {
-            let there = self.fabric.packet(from, to, &mut self.rng).filter(|_| is_open);
+            let there = self.fabric.packet(over, from, to, &mut self.rng).filter(|_| is_open);
             has_arrived |= there.is_some();
-            let back = there.and_then(|_| self.fabric.packet(to, from, &mut self.rng));
+            let back = there.and_then(|_| self.fabric.packet(over, to, from, &mut self.rng));
             if let Some((there, back)) = there.zip(back) {
                 (pipe.round_trip, is_acknowledged) = (there + back, true);
                 break;
@@ -229,15 +237,15 @@ impl SimulatedMesh {
 
     /// Closes a connection, and notifies the other side.
     pub(super) fn close(&mut self, number: usize, id: u64) {
-        if self.quic.is_some() {
+        if self.is_real_quic(id) {
             return self.quic_close(number, id);
         }
         let Some(pipe) = self.pipes.get(&id) else { return };
         let Some(side) = pipe.side_of(number) else { return };
-        let (from, to) = pipe.way(side);
+        let ((from, to), over) = (pipe.way(side), pipe.over);
         // The close arrives after earlier messages.
         let last = pipe.end(side).last.max(self.now);
-        if let Some(takes) = self.fabric.packet(from, to, &mut self.rng) {
+        if let Some(takes) = self.fabric.packet(over, from, to, &mut self.rng) {
             let at = last.max(self.now.plus(takes));
             self.queue.put(at, Event::Closed { pipe: id, side: side.other() });
         }
@@ -260,11 +268,9 @@ impl SimulatedMesh {
 
     /// The connections of a node that is down, or goes down.
     pub(super) fn pipes_of(&self, number: usize) -> Vec<u64> {
-        if self.quic.is_some() {
-            return self.quic_up(number);
-        }
         let of = |pipe: &Pipe| pipe.side_of(number).is_some_and(|side| pipe.end(side).is_open);
-        self.pipes.iter().filter(|(_, pipe)| of(pipe)).map(|(id, _)| id).collect()
+        let pipes = self.pipes.iter().filter(|(_, pipe)| of(pipe)).map(|(id, _)| id);
+        pipes.chain(self.quic_up(number)).collect()
     }
 
     /// Drops the connections of a crashed node without notifying its peers.

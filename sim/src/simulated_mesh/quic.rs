@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use rand::RngCore as _;
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::wire;
+use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
@@ -120,7 +121,7 @@ impl SimulatedMesh {
         let to = number.filter(|to| *to != from && known);
         let Some(peer) = to.and_then(|to| Some((to, self.id_of(to)?))) else {
             let fails = self.now.plus(patience);
-            return self.plan(fails, from, ForNode::DialFailed(target));
+            return self.plan(fails, from, ForNode::DialFailed(target, None));
         };
         self.next_pipe += 1;
         let (id, seed) = (self.next_pipe, self.rng.next_u64());
@@ -129,7 +130,7 @@ impl SimulatedMesh {
         let (Some(now), Some(config)) = (self.instant(from), config) else { return };
         let Some(host) = self.host(from) else { return };
         if !host.dial(id, now, config, peer, target.clone()) {
-            return self.plan(self.now, from, ForNode::DialFailed(target));
+            return self.plan(self.now, from, ForNode::DialFailed(target, None));
         }
         self.schedule_timeout(from, id);
         self.pump(from, id);
@@ -228,7 +229,7 @@ impl SimulatedMesh {
     fn came_to_nothing(&mut self, number: usize, target: Option<DialTarget>, peer: usize) {
         match (target, self.id_of(peer)) {
             (Some(target), _) => {
-                self.with(number, |machine, cx| machine.dial_failed(&target, cx));
+                self.with(number, |machine, cx| machine.dial_failed(&target, None, cx));
             }
             (None, Some(by)) => {
                 _ = self.with(number, |machine, cx| machine.unfinished_handshake(by, cx))
@@ -333,7 +334,7 @@ impl SimulatedMesh {
         let Some(end) = self.host(number).and_then(|host| host.end(id)) else { return };
         let (other, peer) = end.peer;
         let Some(cell) = self.cell_of(other) else { return };
-        self.with(number, |machine, cx| machine.connected((id, peer, &cell), target, cx));
+        self.with(number, |machine, cx| machine.connected((id, peer, &cell), Transport::Quic, target, cx));
     }
 
     /// Tells a node that a datagram has arrived on one of its connections.

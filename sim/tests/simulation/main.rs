@@ -6,6 +6,7 @@ mod bridges;
 mod common;
 mod corpus;
 mod couriers;
+mod fallback;
 mod found;
 mod golden;
 mod gossip;

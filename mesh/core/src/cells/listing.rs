@@ -17,6 +17,7 @@ use wattle_contracts::wire;
 
 use super::metered::QUIET_LABEL;
 use super::role::ROLE_LABEL;
+use super::transit;
 use crate::statement::{About, Runs, StartFailure};
 
 const RELEASE: &str = "wattle.release";
@@ -114,6 +115,7 @@ pub(super) fn remove_marks(labels: &mut Labels) {
     labels.remove(ABSENT);
     labels.remove(LEFT);
     labels.remove(ROLE_LABEL);
+    transit::remove_marks(labels);
     labels.remove(QUIET_LABEL);
 }
 
@@ -135,6 +137,7 @@ pub fn remove_details(labels: &mut Labels) {
     let is_reserved =
         |key: &str| [RELEASE, HTTP, ABSENT, LEFT, ROLE_LABEL, QUIET_LABEL].contains(&key);
     labels.retain(|key, _| !is_reserved(key) && !key.starts_with(FAILS));
+    transit::remove_marks(labels);
 }
 
 /// Shortens the failures in these sets of labels, so that they take about `max_chars` together.

@@ -20,6 +20,13 @@ pub(super) struct RemoteCell<'a> {
     pub(super) holders: BTreeMap<NodeId, bool>,
 }
 
+impl RemoteCell<'_> {
+    /// Whether a node of this cell is connected to it.
+    pub(super) fn is_reached(&self) -> bool {
+        !self.linked.is_empty() || !self.holders.is_empty()
+    }
+}
+
 impl PlanInputs {
     /// The view of each other cell from the node `me` in the cell `own`.
     pub(super) fn remote_cells(
@@ -110,8 +117,10 @@ impl Cells {
             let own = rank::nearest_by_hash(self.me, remote.linked.iter().copied());
             own.or_else(|| rank::nearest_by_hash(self.me, held))
         };
-        let gates =
-            remote_cells.iter().filter_map(|(cell, remote)| Some(((*cell).clone(), gate(remote)?)));
+        let gates = remote_cells.iter().filter_map(|(cell, remote)| {
+            let hub = self.transit.through.get(*cell).and_then(|hub| remote_cells.get(hub));
+            Some(((*cell).clone(), gate(hub.unwrap_or(remote))?))
+        });
         gates.collect()
     }
 

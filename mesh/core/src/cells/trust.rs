@@ -10,6 +10,7 @@ use std::sync::Arc;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{Summary, Version};
 
+use super::transit::Transit;
 use super::{CellRole, Cells, KnownCell, MAX_CELLS, at, metered, ranked, reach};
 
 impl Cells {
@@ -46,8 +47,9 @@ impl Cells {
                 let ranked = ranked(cell, nodes.filter(|node| *node != self.me));
                 let (role, summary) = (CellRole::of(summary), Arc::new(summary.clone()));
                 let is_metered = metered::nodes(&summary).next().is_some();
-                known
-                    .insert(cell.clone(), KnownCell { version, summary, ranked, role, is_metered });
+                let transit = Transit::of(&summary);
+                let new = KnownCell { version, summary, ranked, role, transit, is_metered };
+                known.insert(cell.clone(), new);
                 is_news = true;
             } else {
                 known.extend(old.map(|old| (cell.clone(), old.clone())));

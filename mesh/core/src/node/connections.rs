@@ -367,14 +367,12 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.has_changed = true;
     }
 
-    /// Handles an overdue response on the connection that is used for a peer.
-    pub(super) fn handle_stalled(&mut self, now: Time, peer: NodeId) {
-        let Some(id) = self.connection(peer) else { return };
-        if let Some(one) = self.connections.all.get_mut(&id)
-            && !std::mem::replace(&mut one.is_stalled, true)
-        {
-            self.fall_back(now, peer);
-        }
+    /// Handles an overdue response on a connection.
+    pub(super) fn handle_stalled(&mut self, now: Time, connection: C) {
+        let Some(one) = self.connections.all.get_mut(&connection) else { return };
+        one.is_stalled = true;
+        let peer = one.peer;
+        self.fall_back(now, peer);
     }
 
     /// Whether there is a usable connection to a peer.
@@ -385,6 +383,11 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// The connection to a peer that is used for new traffic.
     pub fn connection(&self, peer: NodeId) -> Option<C> {
         self.connections.used.get(&peer).map(|used| used.connection)
+    }
+
+    /// The transport of that connection.
+    pub fn transport(&self, peer: NodeId) -> Option<Transport> {
+        self.connections.all.get(&self.connection(peer)?).map(|one| one.transport)
     }
 
     /// The connections to a peer, usable or not.

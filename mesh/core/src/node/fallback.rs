@@ -157,9 +157,12 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.fallback.waiting.entry(dial.target.clone()).or_insert(at);
     }
 
-    /// Dials a peer over TCP at once, because its QUIC connection has stalled.
+    /// Dials a peer over TCP, if its QUIC connections have stalled. An overloaded node first waits for them to recover.
     pub(super) fn fall_back(&mut self, now: Time, peer: NodeId) {
-        self.fallback.waiting.insert(DialTarget::Node(peer), now);
+        let wait = if self.addresses().is_late() { HEAD_START } else { Duration::ZERO };
+        if self.addresses().addresses(peer).iter().any(|at| Transport::Tcp.is_offered_at(at)) {
+            self.fallback.waiting.insert(DialTarget::Node(peer), now.plus(wait));
+        }
     }
 
     /// Begins the attempts that are due.

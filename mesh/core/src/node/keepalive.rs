@@ -54,7 +54,10 @@ impl<C: Copy + Ord> MeshNode<C> {
                 Action::Send(connection, probe) => {
                     self.out.push_back(Output::Probe { connection, probe });
                 }
-                Action::Overdue(_) => self.liveness.probe_soon(),
+                Action::Overdue(connection) => {
+                    self.liveness.probe_soon();
+                    self.handle_stalled(now, connection);
+                }
                 Action::Dead(connection) => self.out.push_back(Output::TimedOut(connection)),
             }
         }

@@ -262,9 +262,6 @@ impl<C: Copy + Ord> MeshNode<C> {
             match action {
                 Action::Send(to, probe) => self.send(to, Control::Probe(probe)),
                 Action::Found(node, how) => {
-                    if how != crate::membership::probe::Probed::Direct {
-                        self.handle_stalled(now, node);
-                    }
                     let found = |this: &Self| this.membership.node(node).and_then(|n| n.found());
                     let before = found(self);
                     self.evidence(now, Evidence::Probed(node, how));

@@ -143,6 +143,8 @@ impl<C: Copy + Ord> MeshNode<C> {
         let nodes = self.list_cell(now, wall, host);
         let (mut mine, bytes) = author::draft(&self.config.cell, self.config.id, nodes);
         role.mark(&mut mine);
+        let previous = self.own_summary.current().map(|current| current.summary);
+        self.cells.cells.mark_transit(&mut mine, previous);
         if self.cells.cells.knows_metered() && !self.everybody().any(|node| host.is_older(node)) {
             metered::mark_quiet(&mut mine);
         }

@@ -152,7 +152,7 @@ mod tests {
         passing.begin(node(4), &mut call(1, &[])).unwrap();
         passing.end(id);
         passing.begin(node(3), &mut call(1, &[])).unwrap();
-        assert_eq!(passing.begin(node(5), &mut call(2, &[3, 4])), Err(RelayRefusal::TooFar));
+        assert_eq!(passing.begin(node(5), &mut call(2, &[3, 4, 6, 7])), Err(RelayRefusal::TooFar));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Forwards artifacts between two nodes that can't reach each other.
 //!
-//! A request is forwarded to the holder itself, or out of this cell to a bridge of the holder's. The
+//! A request is forwarded to the holder itself, or along the route between cells. The
 //! limits of both sides apply, and only one chunk is buffered here.
 
 use std::io;
@@ -74,7 +74,11 @@ impl ArtifactForwarder {
     fn next_hop(&self, peer: NodeId, holder: NodeId) -> NodeId {
         let is_near = |node| self.cell_directory.is_near(node);
         match self.peers.route(holder) {
-            Some(PeerRoute::Through(link)) if is_near(peer) && !is_near(link.peer()) => link.peer(),
+            Some(PeerRoute::Through(link))
+                if link.peer() != peer && !(is_near(peer) && is_near(link.peer())) =>
+            {
+                link.peer()
+            }
             _ => holder,
         }
     }
