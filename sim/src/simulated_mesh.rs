@@ -34,8 +34,8 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::key::remembered::Remembered;
 use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy};
 use wattle_contracts::wire;
-use wattle_mesh_core::outbox::PublishedFrom;
 use wattle_mesh_core::line::Transport;
+use wattle_mesh_core::outbox::PublishedFrom;
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 
@@ -148,12 +148,31 @@ struct SimulatedNode {
 /// A scheduled event.
 #[derive(Debug)]
 enum Event {
-    Node { to: usize, life: u64, what: ForNode },
-    Arrive { pipe: u64, side: Side, payload: Payload },
-    Resume { pipe: u64, side: Side },
-    Closed { pipe: u64, side: Side },
+    Node {
+        to: usize,
+        life: u64,
+        what: ForNode,
+    },
+    Arrive {
+        pipe: u64,
+        side: Side,
+        payload: Payload,
+    },
+    Resume {
+        pipe: u64,
+        side: Side,
+    },
+    Closed {
+        pipe: u64,
+        side: Side,
+    },
     Quic(quic::Due),
-    Established { from: (usize, u64), to: (usize, u64), target: DialTarget, over: Option<Transport> },
+    Established {
+        from: (usize, u64),
+        to: (usize, u64),
+        target: DialTarget,
+        over: Option<Transport>,
+    },
 }
 
 /// A scheduled event for one node. It is dropped if the node has restarted since.
@@ -229,7 +248,11 @@ impl SimulatedMesh {
             nodes: plans.iter().zip(&keys).map(node).collect(),
             is_mixed: plans.iter().any(|plan| plan.reads.is_some()),
             numbers: Arc::new(ids.iter().enumerate().map(|(number, id)| (*id, number)).collect()),
-            by_address: ids.iter().enumerate().flat_map(|(n, id)| [(address(*id), n), (tcp_twin(&address(*id)), n)]).collect(),
+            by_address: ids
+                .iter()
+                .enumerate()
+                .flat_map(|(n, id)| [(address(*id), n), (tcp_twin(&address(*id)), n)])
+                .collect(),
             pipes: Slots::default(),
             quic,
             next_pipe: 0,
@@ -352,7 +375,9 @@ impl SimulatedMesh {
             Event::Resume { pipe, side } => self.resume(pipe, side),
             Event::Closed { pipe, side } => self.close_side(pipe, side),
             Event::Quic(due) => self.quic_due(due),
-            Event::Established { from, to, target, over } => self.established(from, to, (&target, over)),
+            Event::Established { from, to, target, over } => {
+                self.established(from, to, (&target, over))
+            }
         }
     }
 
@@ -425,7 +450,9 @@ impl SimulatedMesh {
                     }
                 }
                 Effect::Probe { connection, probe } => self.probe(number, connection, probe),
-                Effect::Dial { target, over, addresses } => self.dial(number, (target, over), &addresses),
+                Effect::Dial { target, over, addresses } => {
+                    self.dial(number, (target, over), &addresses)
+                }
                 Effect::DialTogether { node } => self.dial_together(number, node),
                 Effect::Close { connection } => self.close(number, connection),
                 Effect::Write { ops, then } => self.write(number, ops, then),

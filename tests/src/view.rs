@@ -51,6 +51,8 @@ pub struct Node {
     pub last_contact: Option<u64>,
     /// Whether there is a connection to it.
     pub connected: bool,
+    /// The transport of that connection: `quic` or `tcp`.
+    pub transport: Option<String>,
     /// The node that relays calls to it.
     pub via: Option<String>,
     /// Whether its packets arrive here, but not the other way round.

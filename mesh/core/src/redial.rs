@@ -382,15 +382,14 @@ impl Redial {
         self.targets.get(target).is_some_and(|entry| self.is_allowed(target, entry))
     }
 
-    /// Whether `target` may be dialled, and there is no connection to it. An invitation names several addresses of one
+    /// Whether there is no connection to `target`. An invitation names several addresses of one
     /// node, so an address also counts as connected if a connected node announces it.
     pub fn is_missing(&self, target: &DialTarget) -> bool {
         let is_announced = |address: &str| {
             let entry = |node: &NodeId| self.targets.get(&DialTarget::Node(*node));
             self.linked.iter().filter_map(entry).any(|entry| entry.knows(address))
         };
-        self.may_dial(target)
-            && !self.targets.get(target).is_some_and(|entry| self.is_linked(target, entry))
+        self.targets.get(target).is_some_and(|entry| !self.is_linked(target, entry))
             && !matches!(target, DialTarget::Address(address) if is_announced(address))
     }
 

@@ -75,12 +75,22 @@ impl Machine {
     }
 
     /// Handles a failed dial attempt.
-    pub(crate) fn dial_failed(&mut self, target: &DialTarget, over: Option<Transport>, cx: &mut Cx<'_>) {
+    pub(crate) fn dial_failed(
+        &mut self,
+        target: &DialTarget,
+        over: Option<Transport>,
+        cx: &mut Cx<'_>,
+    ) {
         self.end_attempt(target, over, cx);
         self.settle(cx);
     }
 
-    pub(super) fn end_attempt(&mut self, target: &DialTarget, over: Option<Transport>, cx: &mut Cx<'_>) {
+    pub(super) fn end_attempt(
+        &mut self,
+        target: &DialTarget,
+        over: Option<Transport>,
+        cx: &mut Cx<'_>,
+    ) {
         // Real QUIC does not keep track of the kind of an attempt.
         self.node.handle_dial_over_failed(over.unwrap_or(Transport::Quic), target);
         if over.is_none() {

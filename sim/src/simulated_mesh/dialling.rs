@@ -18,7 +18,12 @@ const HANDSHAKE_PACKETS: u64 = 4;
 
 impl SimulatedMesh {
     /// `over` is the transport of a fallback or of a return from it, and `None` for the redial loop.
-    pub(super) fn dial(&mut self, from: usize, (target, over): (DialTarget, Option<Transport>), addresses: &[String]) {
+    pub(super) fn dial(
+        &mut self,
+        from: usize,
+        (target, over): (DialTarget, Option<Transport>),
+        addresses: &[String],
+    ) {
         let transport = over.unwrap_or(Transport::Quic);
         self.traffic.dials += HANDSHAKE_PACKETS;
         if self.quic.is_some() && transport == Transport::Quic {
@@ -33,7 +38,8 @@ impl SimulatedMesh {
         let Some(to) = number.filter(|to| *to != from && known) else {
             return self.plan(fails, from, ForNode::DialFailed(target, over));
         };
-        let is_open = self.fabric.may_dial(from, to) || (transport == Transport::Quic && self.was_contacted_by(from, to));
+        let is_open = self.fabric.may_dial(from, to)
+            || (transport == Transport::Quic && self.was_contacted_by(from, to));
         let is_there = self.is_up(to) && is_open;
         let there = self.fabric.packet(transport, from, to, &mut self.rng);
         let back = self.fabric.packet(transport, to, from, &mut self.rng);
@@ -81,7 +87,8 @@ impl SimulatedMesh {
         if life(from) != Some(from_life) {
             return;
         }
-        let passes = self.fabric.carries(transport, from, to) && self.fabric.carries(transport, to, from);
+        let passes =
+            self.fabric.carries(transport, from, to) && self.fabric.carries(transport, to, from);
         let is_refused = (self.is_mixed && self.is_too_old(from, to))
             || self.machine(to).is_some_and(|machine| machine.is_draining());
         if !passes || is_refused || life(to) != Some(to_life) || !self.is_up(to) {

@@ -143,7 +143,8 @@ impl Fabric {
 
     /// Whether the packets of one transport pass from one node to another.
     pub fn carries(&self, over: Transport, from: usize, to: usize) -> bool {
-        let mut blocks = self.blocks.iter().filter(|one| over == Transport::Quic || !one.spares_tcp);
+        let mut blocks =
+            self.blocks.iter().filter(|one| over == Transport::Quic || !one.spares_tcp);
         !blocks.any(|block| block.from.has(from) && block.to.has(to))
     }
 
@@ -159,7 +160,13 @@ impl Fabric {
     }
 
     /// The delay of one packet, or `None` if it is lost.
-    pub fn packet(&self, over: Transport, from: usize, to: usize, rng: &mut impl Rng) -> Option<Duration> {
+    pub fn packet(
+        &self,
+        over: Transport,
+        from: usize,
+        to: usize,
+        rng: &mut impl Rng,
+    ) -> Option<Duration> {
         let quality = self.quality(from, to);
         let lost = !self.carries(over, from, to) || draw(quality.loss_ppm, rng);
         (!lost).then(|| quality.delay(rng))

@@ -68,7 +68,13 @@ impl End {
 
 impl Pipe {
     /// Creates a connection between these two nodes.
-    pub(super) fn new(dialler: usize, dialled: usize, now: Time, round_trip: Duration, over: Transport) -> Self {
+    pub(super) fn new(
+        dialler: usize,
+        dialled: usize,
+        now: Time,
+        round_trip: Duration,
+        over: Transport,
+    ) -> Self {
         Self { dialler: End::new(dialler, now), dialled: End::new(dialled, now), round_trip, over }
     }
 

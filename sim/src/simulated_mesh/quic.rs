@@ -334,7 +334,9 @@ impl SimulatedMesh {
         let Some(end) = self.host(number).and_then(|host| host.end(id)) else { return };
         let (other, peer) = end.peer;
         let Some(cell) = self.cell_of(other) else { return };
-        self.with(number, |machine, cx| machine.connected((id, peer, &cell), Transport::Quic, target, cx));
+        self.with(number, |machine, cx| {
+            machine.connected((id, peer, &cell), Transport::Quic, target, cx)
+        });
     }
 
     /// Tells a node that a datagram has arrived on one of its connections.

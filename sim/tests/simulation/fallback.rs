@@ -116,7 +116,8 @@ fn a_firewall_that_ends_each_udp_flow_causes_ever_fewer_switches() {
 #[test]
 fn two_cells_behind_nats_reach_each_other_through_the_one_reachable_node() {
     for seed in 0..3 {
-        let mut mesh = mesh_of(seed, &["hq", "hq", "north", "north", "north", "south", "south", "south"]);
+        let mut mesh =
+            mesh_of(seed, &["hq", "hq", "north", "north", "north", "south", "south", "south"]);
         for site in [1..2, 2..5, 5..8] {
             mesh.hide(NodeSet::of(site));
         }

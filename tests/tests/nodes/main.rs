@@ -40,6 +40,7 @@ mod each_side;
 mod exactly_once;
 mod examples;
 mod exit_status;
+mod fallback;
 mod file_moves;
 mod full_disk;
 mod gateway;

@@ -19,12 +19,16 @@ struct Site {
 }
 
 impl Site {
-    async fn new(mut network: Network, [one, other]: [Place; 2]) -> Self {
+    async fn new(network: Network, places: [Place; 2]) -> Self {
+        Self::in_cells(network, places, ["default"; 2]).await
+    }
+
+    async fn in_cells(mut network: Network, [one, other]: [Place; 2], cells: [&str; 2]) -> Self {
         let (mesh, place) = (TestMesh::new().await, network.place());
         let public = mesh.node("public").at(&place).discovery(["--no-mdns"]);
         let join = ["--no-mdns", "--join", &place.join_address()];
-        let a = mesh.node("a").at(&one).discovery(join);
-        let b = mesh.node("b").at(&other).discovery(join);
+        let a = mesh.node("a").at(&one).discovery(join).label("cell", cells[0]);
+        let b = mesh.node("b").at(&other).discovery(join).label("cell", cells[1]);
         let [public, a, b] = Up::start_all([public, a, b]).await;
         Self { mesh, network, public, a, b }
     }
@@ -273,4 +277,19 @@ async fn with_one_cone_nat_the_other_side_decides_whether_hole_punching_works() 
     let site = Site::new(network, places).await;
     site.know_each_other().await;
     site.stay_with_the_one_in_between().await;
+}
+
+#[tokio::test]
+async fn two_cells_with_only_outbound_connections_work_together_through_one_node() {
+    if !networks("two_cells_with_only_outbound_connections_work_together_through_one_node") {
+        return;
+    }
+    let mut network = Network::new();
+    let places = [network.place_behind(Nat::Symmetric), network.place_behind(Nat::Symmetric)];
+    places[0].line().block_udp();
+    let site = Site::in_cells(network, places, ["north", "south"]).await;
+    site.know_each_other().await;
+    site.go_through(Some(&site.public)).await;
+    site.share_work().await;
+    site.everything_arrives("relayed").await;
 }

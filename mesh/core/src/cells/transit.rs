@@ -75,7 +75,8 @@ impl Cells {
         let known = online.filter_map(|(cell, remote)| {
             Some((*cell, self.known.get(*cell)?, remote.is_reached()))
         });
-        let (reached, unreached): (Vec<_>, Vec<_>) = known.partition(|(.., is_reached)| *is_reached);
+        let (reached, unreached): (Vec<_>, Vec<_>) =
+            known.partition(|(.., is_reached)| *is_reached);
         let hubs: Vec<_> = reached.iter().filter(|(_, known, _)| !known.role.is_leaf()).collect();
         let mut plan = TransitPlan::default();
         let all_hubs = self.hubs().count();
@@ -91,9 +92,11 @@ impl Cells {
             }
         }
         if !self.is_leaf {
-            let mut asking: Vec<_> = reached.iter().filter(|(_, one, _)| one.transit.asks).collect();
+            let mut asking: Vec<_> =
+                reached.iter().filter(|(_, one, _)| one.transit.asks).collect();
             asking.sort_by_key(|(_, known, _)| known.role.is_leaf());
-            plan.offers = asking.iter().take(MAX_OFFERS).map(|(cell, ..)| (*cell).clone()).collect();
+            plan.offers =
+                asking.iter().take(MAX_OFFERS).map(|(cell, ..)| (*cell).clone()).collect();
         }
         plan
     }

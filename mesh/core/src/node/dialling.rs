@@ -164,7 +164,10 @@ impl<C: Copy + Ord> MeshNode<C> {
     pub fn handle_dial_failed(&mut self, now: Time, target: &DialTarget, rng: &mut impl Rng) {
         self.dialling.due = Time::ZERO;
         self.dialling.redial.failed(now, target, rng);
-        self.note_outage(now, target);
+        // It may have connected over TCP.
+        if !matches!(target, DialTarget::Node(node) if self.is_connected(*node)) {
+            self.note_outage(now, target);
+        }
     }
 
     /// Handles an address that led to this node itself.

@@ -160,7 +160,9 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Dials a peer over TCP, if its QUIC connections have stalled. An overloaded node first waits for them to recover.
     pub(super) fn fall_back(&mut self, now: Time, peer: NodeId) {
         let wait = if self.addresses().is_late() { HEAD_START } else { Duration::ZERO };
-        if self.addresses().addresses(peer).iter().any(|at| Transport::Tcp.is_offered_at(at)) {
+        let has_tcp =
+            self.addresses().addresses(peer).iter().any(|at| Transport::Tcp.is_offered_at(at));
+        if has_tcp && self.may_redial(peer) {
             self.fallback.waiting.insert(DialTarget::Node(peer), now.plus(wait));
         }
     }
@@ -190,8 +192,9 @@ impl<C: Copy + Ord> MeshNode<C> {
     fn needs_tcp(&self, target: &DialTarget) -> bool {
         match target {
             DialTarget::Node(peer) if !self.connections_to(*peer).is_empty() => {
-                self.connections.are_all_stalled_quic(*peer) && self.may_redial(*peer)
+                self.connections.are_all_stalled_quic(*peer)
             }
+            // This is the second half of an attempt that was allowed, even if the target pauses since the first has failed.
             _ => self.addresses().is_missing(target),
         }
     }
