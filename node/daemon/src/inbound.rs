@@ -10,6 +10,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, NodeView, PeerService, Reply};
 use wattle_node_storage::state::ArtifactStore;
 
+use crate::bulk::PARCELS;
 use crate::bundles::{BUNDLES, Bundles};
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration};
 use crate::each_side::{EACH_SIDE, EachSideHost};
@@ -145,6 +146,9 @@ impl InboundDispatcher {
         }
         if header.route.contract == *REPLICAS {
             return Box::pin(self.replicas.serve(header.origin(from), payload, body)).await;
+        }
+        if header.route.contract == *PARCELS {
+            return self.state.parcels().serve(header.origin(from), &payload).map(Reply::new);
         }
         if header.route.contract == *BUNDLES {
             return Box::pin(self.bundles.serve(header.origin(from), payload, body)).await;

@@ -8,6 +8,7 @@ mod api;
 mod apps;
 mod artifacts;
 pub mod backup;
+mod bulk;
 mod bundles;
 mod calls;
 mod data_access;

@@ -4,6 +4,7 @@
 mod group;
 mod inbound;
 mod locate;
+mod pieces;
 mod reconcile;
 mod room;
 mod task;

@@ -17,6 +17,8 @@ use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, Messenger, View, WallClock};
 
+use crate::bulk::Parcels;
+
 tokio::task_local! {
     /// The desired state that a probe sees: it has the new version's links before they count for other calls.
     static PROBED: Arc<DesiredState>;
@@ -38,6 +40,7 @@ pub(crate) struct NodeState {
     stopping: CancellationToken,
     /// Counts the work that an upgrade must not interrupt.
     restart_holds: TaskTracker,
+    parcels: Parcels,
 }
 
 impl NodeState {
@@ -52,6 +55,7 @@ impl NodeState {
             reschedule: Notify::new(),
             stopping: CancellationToken::new(),
             restart_holds: TaskTracker::new(),
+            parcels: Parcels::default(),
         }
     }
 
@@ -65,6 +69,11 @@ impl NodeState {
         if self.messenger.set(messenger).is_err() {
             tracing::error!("a second messenger was attached to the node; the first one stays");
         }
+    }
+
+    /// The data of stores that is on its way from or to other nodes.
+    pub(crate) fn parcels(&self) -> &Parcels {
+        &self.parcels
     }
 
     pub(crate) fn id(&self) -> NodeId {

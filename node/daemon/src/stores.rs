@@ -8,6 +8,7 @@ mod file_departure;
 mod home_lookup;
 mod list;
 mod move_recovery;
+mod move_sender;
 mod move_steps;
 mod move_task;
 mod questions;

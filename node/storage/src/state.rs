@@ -20,13 +20,13 @@ pub use damage::{ARTIFACTS, DATABASE, IsCancelled, KnownDamage, damage_seen, not
 pub use database::Database;
 pub(crate) use database::{DamagedPage, catch_damage};
 pub use gate::{GatePass, GateSeal, StoreGate, StoreSealed};
-pub use keyvalue::{Access, Change, ReplicaRows};
+pub use keyvalue::{Access, Change, ReplicaRows, RowRange};
 pub use keyvalue::{
     Departure, Handoff, KeyOf, KeyValueTables, MergeRows, MergeSnapshot, MergeStep, MergeTables,
     Outside, Row, Sender, StoreAway, StoreReadError,
 };
 pub use messages::MessageTables;
-pub use provider_files::{CHECKSUM_ATTRIBUTE, FilePiece, PLAIN_FILES, ProviderFiles};
+pub use provider_files::{CHECKSUM_ATTRIBUTE, FilePiece, FileProbe, PLAIN_FILES, ProviderFiles};
 pub use records::RecordTable;
 pub use replica_logs::{ReplicaLogs, ReplicaName};
 pub use reserve::Reserve;

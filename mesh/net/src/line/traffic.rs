@@ -69,7 +69,7 @@ impl TrafficKind {
 }
 
 /// The interfaces of `wattle:node` that carry the data of stores.
-const STORE_INTERFACES: [&str; 3] = ["replicas", "each-side", "stores"];
+const STORE_INTERFACES: [&str; 4] = ["replicas", "each-side", "stores", "parcels"];
 
 /// Bytes in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

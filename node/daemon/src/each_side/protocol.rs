@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
@@ -26,6 +26,7 @@ use wattle_node_storage::state::MergeSnapshot;
 use wattle_runtime::CallContext;
 
 use super::replica::{LocalReplica, lock};
+use crate::bulk::{BulkTransfer, Offered, Packing};
 use crate::peers::{call_header, contract};
 use crate::state::NodeState;
 
@@ -35,11 +36,11 @@ pub(crate) const EACH_SIDE: &str = "wattle:node/each-side";
 /// Timeout of a call without data.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Timeout of a call for data. It suits a slow line; a call to a node that is no longer alive ends earlier.
-const DATA_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout of a call for data, which may wait for the disk. A call to a node that is no longer alive ends earlier.
+const DATA_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The size of a part of a difference, and of a blob, in bytes.
-pub(super) const PART_BYTES: usize = 1 << 20;
+/// The time for which a difference is kept for the request of its next part.
+const OFFER_TIME: Duration = Duration::from_secs(600);
 
 /// Maximum size of a response, in bytes. A part has at least one key, with all values of a conflict.
 pub(crate) const MAX_PART_BYTES: usize = 256 << 20;
@@ -54,19 +55,22 @@ pub(super) enum Request {
     Holding,
     Greet(Summary),
     /// Asks for the first part of the changes for a replica with this vector.
-    Pull(Vector),
+    Pull(Vector, Packing),
+    /// Asks for a further part. The response is `NoBytes` if the difference is no longer available.
     Continue {
-        id: u64,
+        difference: Difference,
         from: String,
+        packing: Packing,
     },
     /// Asks for a part of a blob.
     Bytes {
         stored: Stored,
         start: u64,
+        packing: Packing,
     },
 }
 
-/// The start of a response. Its data follows it.
+/// A response, without its data.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Response {
     Status(Option<MergeStatus>),
@@ -96,6 +100,14 @@ pub(super) struct Offer {
     snapshot: MergeSnapshot,
 }
 
+impl Offer {
+    fn new(replica: &LocalReplica, id: u64, base: Vector) -> Result<Arc<Self>, CallError> {
+        let snapshot = replica.snapshot().map_err(failed)?;
+        let difference = snapshot.read(|read| Ok(read.offer(id, base)?)).map_err(failed)?;
+        Ok(Arc::new(Self { difference, snapshot }))
+    }
+}
+
 /// The offer for each node, and the time at which it is dropped.
 #[derive(Default)]
 pub(super) struct Offers(BTreeMap<NodeId, (Arc<Offer>, Instant)>);
@@ -116,14 +128,56 @@ pub(super) fn unexpected() -> CallError {
     CallError::new(ErrorKind::Internal, "the other replica's response does not fit the request")
 }
 
-/// Calls the replica of `store` on `to`, and returns its response with the data.
+impl Request {
+    /// The packing of the response, if that has data.
+    fn packing(&self) -> Option<Packing> {
+        match self {
+            Self::Status | Self::Holding | Self::Greet(_) => None,
+            Self::Pull(_, packing)
+            | Self::Continue { packing, .. }
+            | Self::Bytes { packing, .. } => Some(*packing),
+        }
+    }
+}
+
+/// Calls the replica of `store` on `to`, and returns its response.
 pub(super) async fn ask(
     state: &NodeState,
     to: NodeId,
     store: &ComponentId,
     request: &Request,
 ) -> Result<(Response, Bytes), CallError> {
-    let has_data = !matches!(request, Request::Status | Request::Holding | Request::Greet(_));
+    split(&call(state, to, store, request).await?)
+}
+
+/// Like [`ask`], for a response with data. It waits out an outage, unless the request begins a pull.
+pub(super) async fn download(
+    state: &NodeState,
+    (to, transfer): (NodeId, &BulkTransfer),
+    store: &ComponentId,
+    request: &Request,
+) -> Result<(Response, Bytes), CallError> {
+    let offer = match request {
+        Request::Pull(..) => call(state, to, store, request).await?,
+        _ => transfer.retry(|| call(state, to, store, request)).await?,
+    };
+    let (offered, head) = split::<Offered>(&offer)?;
+    split(&transfer.receive(offered, head, MAX_PART_BYTES).await?)
+}
+
+/// The value at the start of `bytes`, and the rest.
+fn split<T: DeserializeOwned>(bytes: &Bytes) -> Result<(T, Bytes), CallError> {
+    let (first, rest) = wire::decode_first(bytes).map_err(failed)?;
+    Ok((first, bytes.slice(bytes.len() - rest.len()..)))
+}
+
+async fn call(
+    state: &NodeState,
+    to: NodeId,
+    store: &ComponentId,
+    request: &Request,
+) -> Result<Bytes, CallError> {
+    let has_data = request.packing().is_some();
     let until = Instant::now() + if has_data { DATA_TIMEOUT } else { ANSWER_TIMEOUT };
     let context = CallContext::new(Source::Component(store.clone()), until);
     let header = call_header(&context, store, &contract(EACH_SIDE)?, "merge", Encoding::Message);
@@ -131,12 +185,7 @@ pub(super) async fn ask(
     let mesh = state.mesh_started()?;
     let call = async {
         let reply = mesh.call(to, header, payload, body).await?;
-        let bytes = match reply.body {
-            Some(body) => body.collect(MAX_PART_BYTES).await?,
-            None => reply.payload,
-        };
-        let (response, data) = wire::decode_first(&bytes).map_err(failed)?;
-        Ok((response, bytes.slice(bytes.len() - data.len()..)))
+        whole(reply.payload, reply.body).await
     };
     let gone = async {
         let mut view = mesh.watch_view();
@@ -167,7 +216,8 @@ pub(super) async fn serve(
     if !is_allowed && body.is_some() {
         return Err(refusal());
     }
-    let request = wire::decode(&whole(payload, body).await?).map_err(failed)?;
+    let request: Request = wire::decode(&whole(payload, body).await?).map_err(failed)?;
+    let packing = request.packing();
     let (response, data) = match request {
         Request::Status => (Response::Status(replica.status()), Bytes::new()),
         Request::Holding => {
@@ -178,22 +228,30 @@ pub(super) async fn serve(
             replica.heard(caller, theirs);
             (Response::Summary(replica.summary().map_err(failed)?), Bytes::new())
         }
-        Request::Pull(base) => {
-            let (snapshot, id) =
-                (replica.snapshot().map_err(failed)?, SmallRng::from_os_rng().random());
-            let difference = snapshot.read(|read| Ok(read.offer(id, base)?)).map_err(failed)?;
-            part(replica, caller, Arc::new(Offer { difference, snapshot }), String::new()).await?
+        Request::Pull(base, packing) => {
+            let offer = Offer::new(replica, SmallRng::from_os_rng().random(), base)?;
+            part(replica, caller, offer, (String::new(), packing)).await?
         }
-        Request::Continue { id, from } => {
-            let offer = lock(&replica.offers).0.get(&caller).map(|(offer, _)| Arc::clone(offer));
-            let offer = offer.filter(|offer| offer.difference.id == id);
-            part(replica, caller, offer.context("the transfer has expired").map_err(failed)?, from)
-                .await?
+        Request::Continue { difference, from, packing } => {
+            let kept = lock(&replica.offers).0.get(&caller).map(|(offer, _)| Arc::clone(offer));
+            // After a restart, the same vector means the same data.
+            let offer = match kept.filter(|offer| offer.difference == difference) {
+                Some(offer) => offer,
+                None => Offer::new(replica, difference.id, difference.base.clone())?,
+            };
+            if offer.difference == difference {
+                part(replica, caller, offer, (from, packing)).await?
+            } else {
+                (Response::NoBytes, Bytes::new())
+            }
         }
-        Request::Bytes { stored, start } => {
+        Request::Bytes { stored, start, packing } => {
+            if let Some((_, until)) = lock(&replica.offers).0.get_mut(&caller) {
+                *until = Instant::now() + OFFER_TIME;
+            }
             let blobs = replica.blobs.as_ref().ok_or_else(unexpected)?;
             match blobs
-                .read_bytes(stored, (start, start.saturating_add(PART_BYTES as u64 - 1)))
+                .read_bytes(stored, (start, start.saturating_add(packing.size() as u64 - 1)))
                 .await
             {
                 Ok((_, data)) => {
@@ -210,6 +268,11 @@ pub(super) async fn serve(
     };
     let mut bytes = wire::encode(&response).map_err(failed)?;
     bytes.extend_from_slice(&data);
+    if let Some(packing) = packing {
+        let (offered, head) = replica.state.parcels().offer(caller, bytes, packing).await?;
+        bytes = wire::encode(&offered).map_err(failed)?;
+        bytes.extend_from_slice(&head);
+    }
     Ok(match in_parts(bytes) {
         (payload, Some(body)) => Reply::streaming(payload, body),
         (payload, None) => Reply::new(payload),
@@ -221,10 +284,11 @@ async fn part(
     replica: &LocalReplica,
     caller: NodeId,
     offer: Arc<Offer>,
-    from: String,
+    (from, packing): (String, Packing),
 ) -> Result<(Response, Bytes), CallError> {
     let read = Arc::clone(&offer);
-    let read = move || read.snapshot.read(|step| step.part(&read.difference, &from, PART_BYTES));
+    let read =
+        move || read.snapshot.read(|step| step.part(&read.difference, &from, packing.size()));
     let part = tokio::task::spawn_blocking(read).await.map_err(failed)?.map_err(failed)?;
     let difference = part.from.is_empty().then(|| offer.difference.clone());
     let offers = &mut lock(&replica.offers).0;
@@ -236,7 +300,7 @@ async fn part(
                 "too many replicas are fetching changes",
             ));
         }
-        offers.insert(caller, (offer, Instant::now() + DATA_TIMEOUT));
+        offers.insert(caller, (offer, Instant::now() + OFFER_TIME));
         replica.wake();
     }
     Ok((Response::Part { difference, next: part.next }, part.rows))

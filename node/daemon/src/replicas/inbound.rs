@@ -21,7 +21,7 @@ use super::group::{Command, Group, name_of};
 use super::reconcile::declaration;
 use super::transport::{self, Envelope, Request};
 
-/// The maximum size of a request, in bytes: a batch, a piece of a copy, and the largest value.
+/// The maximum size of a request, in bytes: a batch with the largest value.
 const MAX_REQUEST: usize = 28 << 20;
 
 /// Limits the requests that are too long for one frame.
@@ -47,6 +47,14 @@ impl ReplicaHost {
             Request::Status(store, site) => {
                 let status = self.local_status(&StoreInstance { store, site });
                 wire::encode(&status).map(Reply::new).map_err(invalid)
+            }
+            Request::Parcel(id) => {
+                let (parcel, _mark) = self.state.parcels().take(caller, id).await?;
+                let Envelope { store, site, message } =
+                    wire::decode_large(&parcel).map_err(invalid)?;
+                let mesh = self.state.mesh_started()?;
+                self.receive(mesh, caller, StoreInstance { store, site }, message).await;
+                Ok(Reply::new(Bytes::new()))
             }
             Request::Messages(envelopes) => {
                 let mesh = self.state.mesh_started()?;

@@ -22,7 +22,7 @@ use wattle_node_providers::keyvalue::in_parts;
 use wattle_node_storage::state::ReplicaName;
 use wattle_runtime::CallContext;
 
-use super::ReplicaHost;
+use super::{ReplicaHost, pieces};
 use crate::peers::call_header;
 use crate::state::NodeState;
 
@@ -35,6 +35,7 @@ static TARGET: LazyLock<Option<ComponentId>> = LazyLock::new(|| "wattle/replicas
 
 /// The maximum number of messages that wait for one node. More are dropped, which Raft makes up for.
 const MAX_QUEUED: usize = 8192;
+const MAX_QUEUED_PIECES: usize = 2;
 
 /// The size at which a batch is full, in bytes.
 const BATCH_BYTES: usize = 256 << 10;
@@ -59,6 +60,8 @@ pub(super) enum Request {
     Messages(Vec<Envelope>),
     /// Wakes a replica, which responds with its `Option<ReplicaStatus>`.
     Status(ComponentId, Option<StoreSite>),
+    /// Delivers an uploaded `Envelope`.
+    Parcel(u64),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -90,7 +93,6 @@ impl Envelope {
     fn size(&self) -> usize {
         128 + match &self.message.body {
             Body::Raft(message) => message.entries.iter().map(|entry| 16 + entry.data.len()).sum(),
-            Body::Piece { effect, .. } => effect.len(),
             _ => 0,
         }
     }
@@ -99,6 +101,8 @@ impl Envelope {
 #[derive(Default)]
 pub(super) struct Transport {
     queues: Mutex<HashMap<NodeId, mpsc::Sender<Envelope>>>,
+    /// The pieces for each copy in progress.
+    copies: Mutex<HashMap<(NodeId, ComponentId), mpsc::Sender<Envelope>>>,
     /// The reply to each node's last call, while it waits for a response.
     replies: Mutex<HashMap<NodeId, oneshot::Sender<Envelope>>>,
 }
@@ -136,6 +140,9 @@ impl ReplicaHost {
     /// Queues a message for the node whose first key was `node`.
     pub(super) fn send(self: &Arc<Self>, node: NodeId, name: &ReplicaName, message: Message) {
         let envelope = Envelope { store: name.store.clone(), site: name.site.clone(), message };
+        if matches!(envelope.message.body, Body::Piece { .. }) {
+            return self.send_piece(node, name, envelope);
+        }
         let Some(mut envelope) = self.transport.offer_to_reply(node, envelope) else { return };
         let mut queues = self.transport.queues.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(queue) = queues.get(&node) {
@@ -147,6 +154,19 @@ impl ReplicaHost {
         queues.retain(|_, queue| !queue.is_closed());
         queues.insert(node, queue);
         tokio::spawn(deliver(Arc::downgrade(self), Arc::clone(&self.state), node, waiting));
+    }
+
+    fn send_piece(&self, node: NodeId, name: &ReplicaName, piece: Envelope) {
+        let Some(group) = self.group(&name.instance()) else { return };
+        let mut copies = self.transport.copies.lock().unwrap_or_else(PoisonError::into_inner);
+        copies.retain(|_, copy| !copy.is_closed());
+        let copy = copies.entry((node, name.storage.clone())).or_insert_with(|| {
+            let (copy, waiting) = mpsc::channel(MAX_QUEUED_PIECES);
+            tokio::spawn(pieces::send(Arc::clone(&self.state), group, node, waiting));
+            copy
+        });
+        // The receiver requests a piece again if it is dropped.
+        _ = copy.try_send(piece);
     }
 }
 

@@ -11,7 +11,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_node_providers::backends::FileSender;
 use wattle_node_storage::state::{FilePiece, GateSeal, ProviderFiles, StoreGate};
 
-use super::move_task::MESSAGES_AT_ONCE;
+use super::move_sender::MESSAGES_AT_ONCE;
 
 /// Maximum wait for the transactions and uploads in progress, during which new requests wait too.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -134,6 +134,13 @@ async fn recover_move(
         // A switched store keeps forwarding for as long as it has callers.
         Handoff::Switched { .. } => Ok(true),
         Handoff::Received { .. } if is_home => tables.adopt(&name).await.map(|()| false),
+        // A repetition of the move resumes with this copy.
+        Handoff::Receiving { from }
+            if tables.keeps_copy(&name)
+                && stores.home_of(&stores.state.desired(), store) == Some(from.node) =>
+        {
+            Ok(false)
+        }
         Handoff::Receiving { from } | Handoff::Received { from } => {
             let Sender { node: sender, attempt } = from;
             let sends = Transfer::Sends { attempt };

@@ -4,18 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{HomeRole, Record, RecordKey, Version};
-use wattle_contracts::wire::RELEASE_0_3;
 use wattle_mesh_net::PutError;
 use wattle_node_api::{Base64Wire, MoveStatus};
 use wattle_node_local::store_report::StoreSize;
-use wattle_node_storage::state::{Departure, FilePiece, KeyOf, Row};
+use wattle_node_storage::state::{Departure, KeyOf};
 
 use super::file_departure::FileDeparture;
+use super::move_sender::MoveSender;
 use super::move_steps::{End, Event, Mover, Step};
 use super::transfer_protocol::{Answer, Transfer};
 use super::{StoreAdmin, move_recovery};
@@ -35,11 +34,8 @@ const SEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of changed keys that are looked up at once.
 const CHANGES_AT_ONCE: usize = 4096;
 
-/// Size of one message in bytes, unless a single value is larger.
-const MESSAGE_BYTES: u64 = 512 << 10;
-
-/// Maximum number of messages in flight. Pipelining lets them share the other node's disk syncs.
-pub(super) const MESSAGES_AT_ONCE: usize = 4;
+/// A round that takes longer is followed by another, however few rows it had: the line is slow.
+const QUICK_ROUND: Duration = Duration::from_secs(2);
 
 /// One move.
 pub(super) struct Move {
@@ -55,8 +51,9 @@ pub(super) struct Move {
     /// `None` for a store without files.
     files: Option<FileDeparture>,
     held_until: Option<Instant>,
-    sent: StoreSize,
-    of: StoreSize,
+    sender: Option<MoveSender>,
+    /// Whether the new home keeps its incomplete copy for a repetition of the move.
+    is_resumable: bool,
     status: mpsc::Sender<MoveStatus>,
     /// The first error.
     why: Option<String>,
@@ -72,7 +69,6 @@ impl Move {
         status: mpsc::Sender<MoveStatus>,
     ) -> Self {
         let base = app_version(&stores, &store);
-        let (sent, of) = Default::default();
         let (departure, held_until, why) = Default::default();
         Self {
             stores,
@@ -84,8 +80,8 @@ impl Move {
             departure,
             files: None,
             held_until,
-            sent,
-            of,
+            sender: None,
+            is_resumable: false,
             status,
             why,
         }
@@ -111,6 +107,13 @@ impl Move {
                 self.why.get_or_insert_with(|| format!("{error:#}"));
                 Event::Failed
             });
+            self.is_resumable = match step {
+                Step::Discard => self.is_resumable,
+                Step::Prepare | Step::CopyAll | Step::CopyChanges | Step::CopyRest => {
+                    self.sender.as_ref().is_some_and(MoveSender::is_kept)
+                }
+                _ => false,
+            };
             mover.handle(event);
         };
         self.release();
@@ -119,6 +122,9 @@ impl Move {
         tracing::info!(%store, %to, ?end, why, "the move of a store has ended");
         let last = match end {
             End::Moved => MoveStatus::Moved { to },
+            End::Stayed if self.is_resumable => MoveStatus::Failed {
+                why: format!("`{store}` stays where it is: {why}; repeat the move to resume it"),
+            },
             End::Stayed => {
                 MoveStatus::Failed { why: format!("`{store}` stays where it is: {why}") }
             }
@@ -149,30 +155,33 @@ impl Move {
         match step {
             Step::Prepare => {
                 self.departure = Some(tables.depart(&name)?);
-                self.of = tables.size(&name).await?;
+                let mut of = tables.size(&name).await?;
                 if self.stores.has_files(&self.stores.state.desired(), &self.store) {
                     let (files, store) = (self.stores.provider_files.clone(), self.store.clone());
                     self.files = Some(FileDeparture::begin(&files, &store).await?);
-                    self.of.bytes +=
+                    of.bytes +=
                         tokio::task::spawn_blocking(move || files.size(&store)).await??.bytes;
                 }
-                self.ask(&self.preparation()?).await?;
+                let (stores, store) = (Arc::clone(&self.stores), self.store.clone());
+                let sender =
+                    MoveSender::new(stores, store, (self.to, attempt), of, self.status.clone());
+                self.sender = Some(sender.await?);
+                self.sender()?.prepare(&self.preparation(of)?).await?;
             }
             Step::CopyAll => {
-                let mut last = None;
-                loop {
-                    let part = tables.rows_after(&name, last).await?;
-                    let Some(row) = part.last() else { break };
-                    last = Some((row.bucket.clone(), row.key.clone()));
-                    self.send(part).await?;
-                }
+                self.sender()?.send_all_rows().await?;
                 self.send_files().await?;
+                self.sender()?.end_first_round();
             }
             Step::CopyChanges => {
+                let begun = Instant::now();
                 let changes = self.departure()?.changes().await?;
                 rows = changes.len();
                 self.send_changes(&name, changes).await?;
                 rows += self.send_files().await?;
+                if begun.elapsed() > QUICK_ROUND {
+                    rows = usize::MAX;
+                }
             }
             Step::CopyRest => {
                 let until = self.seal_files().await? + MAX_HOLD;
@@ -204,7 +213,9 @@ impl Move {
             Step::Discard => {
                 // The store is free again before the other node answers.
                 self.release();
-                self.ask(&Transfer::GiveBack { attempt }).await?;
+                if !self.is_resumable {
+                    self.ask(&Transfer::GiveBack { attempt }).await?;
+                }
             }
             Step::TakeBack => {
                 self.why.get_or_insert_with(|| "its app was changed at the same time".into());
@@ -217,8 +228,8 @@ impl Move {
     }
 
     /// The request that begins the move.
-    fn preparation(&self) -> Result<Transfer> {
-        let (attempt, size) = (self.attempt, self.of);
+    fn preparation(&self, size: StoreSize) -> Result<Transfer> {
+        let attempt = self.attempt;
         if let Some(record) = self.record.clone() {
             return Ok(Transfer::Prepare { attempt, record: Box::new(record), size });
         }
@@ -280,7 +291,7 @@ impl Move {
 
     /// Lets waiting requests go on: here, or at the new home.
     fn release(&mut self) {
-        (self.departure, self.files) = (None, None);
+        (self.departure, self.files, self.sender) = (None, None, None);
     }
 
     /// Stops all use of the store's files, at a moment without an open transaction or an upload. Returns the time since
@@ -303,14 +314,9 @@ impl Move {
     /// Sends the changes to the store's files since the last call. Returns their size in rows.
     async fn send_files(&mut self) -> Result<usize> {
         let Some(mut files) = self.files.take() else { return Ok(0) };
-        let (this, mut sent) = (&*self, self.sent);
-        let send = |pieces: Vec<FilePiece>| {
-            sent.bytes += pieces.iter().map(|piece| piece.bytes.len() as u64).sum::<u64>();
-            let _ = this.status.try_send(MoveStatus::Copying { sent, of: this.of });
-            async move { this.ask(&Transfer::Files { attempt: this.attempt, pieces }).await }
-        };
-        let rows = files.round(send).await?;
-        (self.files, self.sent) = (Some(files), sent);
+        let sender = self.sender()?;
+        let rows = files.round(|pieces| sender.send_files(pieces)).await?;
+        self.files = Some(files);
         Ok(rows)
     }
 
@@ -318,41 +324,18 @@ impl Move {
         self.departure.as_ref().context("the store is not being copied")
     }
 
-    async fn send_changes(&mut self, name: &str, mut keys: Vec<KeyOf>) -> Result<()> {
+    fn sender(&self) -> Result<&MoveSender> {
+        self.sender.as_ref().context("the store is not being copied")
+    }
+
+    async fn send_changes(&self, name: &str, mut keys: Vec<KeyOf>) -> Result<()> {
         while !keys.is_empty() {
             let next = keys.iter().take(CHANGES_AT_ONCE).cloned().collect();
             let part = self.stores.keyvalue.rows_of(name, next).await?;
             keys.drain(..part.len().max(1).min(keys.len()));
-            self.send(part).await?;
+            self.sender()?.send_rows(part).await?;
         }
         Ok(())
-    }
-
-    async fn send(&mut self, rows: Vec<Row>) -> Result<()> {
-        self.sent.entries += rows.len() as u64;
-        self.sent.bytes += rows.iter().map(Row::stored).sum::<u64>();
-        // Each key is in only one message, so their order does not matter.
-        let messages = messages(rows).into_iter().map(|rows| self.send_message(rows));
-        let messages: Vec<_> = messages.collect();
-        stream::iter(messages).buffer_unordered(MESSAGES_AT_ONCE).try_collect::<()>().await?;
-        // A slow reader misses some progress updates.
-        let _ = self.status.try_send(MoveStatus::Copying { sent: self.sent, of: self.of });
-        Ok(())
-    }
-
-    async fn send_message(&self, rows: Vec<Row>) -> Result<()> {
-        let attempt = self.attempt;
-        if rows.iter().all(|row| row.expires_at_millis.is_none()) {
-            return self.ask(&Transfer::Rows { attempt, rows }).await;
-        }
-        let behind = self.stores.state.mesh_started()?.behind_once_reported(RELEASE_0_3).await;
-        ensure!(
-            !behind.contains(&self.to),
-            "it has keys that expire, which needs Wattle 0.3 on node {}: update that node",
-            self.to.short()
-        );
-        let rows = rows.into_iter().map(|row| (row.expires_at_millis, row)).collect();
-        self.ask(&Transfer::ExpiringRows { attempt, rows }).await
     }
 
     /// Sends a request to the other node, and retries if it can't have been delivered.
@@ -367,22 +350,6 @@ impl Move {
 /// The version of the record of the app of `store`.
 fn app_version(stores: &StoreAdmin, store: &ComponentId) -> Option<Version> {
     Some(stores.state.mesh()?.records().get(&RecordKey::App(store.app.clone()))?.version)
-}
-
-/// Rows in messages of about [`MESSAGE_BYTES`].
-fn messages(rows: Vec<Row>) -> Vec<Vec<Row>> {
-    let (mut messages, mut bytes) = (vec![Vec::new()], 0);
-    for row in rows {
-        if bytes >= MESSAGE_BYTES {
-            messages.push(Vec::new());
-            bytes = 0;
-        }
-        bytes += row.stored();
-        if let Some(last) = messages.last_mut() {
-            last.push(row);
-        }
-    }
-    messages
 }
 
 pub(super) fn too_slow() -> String {

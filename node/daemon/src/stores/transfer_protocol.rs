@@ -19,7 +19,7 @@ use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_providers::backends::StoreFile;
 use wattle_node_providers::keyvalue::{self, KeyPage};
-use wattle_node_storage::state::{FilePiece, Handoff, Row, Sender};
+use wattle_node_storage::state::{FilePiece, FileProbe, Handoff, KeyOf, Row, RowRange, Sender};
 use wattle_runtime::CallContext;
 
 use super::StoreAdmin;
@@ -32,7 +32,7 @@ pub(crate) const STORE_TRANSFER: &str = "wattle:node/stores";
 /// Timeout of one request, which carries a part of a store or a control message.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Maximum connection outage that a move or copy survives.
+/// Maximum connection outage that a request survives, unless it is a parcel.
 const MAX_OUTAGE: Duration = Duration::from_secs(5);
 
 /// Limits the parts of stores that are received at once. Each may hold a value of the largest size.
@@ -76,6 +76,15 @@ pub(super) enum Transfer {
     Files { attempt: u64, pieces: Vec<FilePiece> },
     /// Write a part of the copy, with the deadline of each row.
     ExpiringRows { attempt: u64, rows: Vec<(Option<u64>, Row)> },
+    /// Execute the request that was uploaded as this parcel. A preparation then resumes a kept copy, if there is one,
+    /// and answers `Is(true)`.
+    Parcel { id: u64 },
+    /// Keep the incomplete copy if the move is interrupted.
+    Keep { attempt: u64 },
+    /// Keep those ranges of a resumed copy's rows that are equal, and delete the others.
+    KeepRows { attempt: u64, after: Option<KeyOf>, ranges: Vec<RowRange> },
+    /// Keep those pieces of a resumed copy's files that are equal.
+    KeepFiles { attempt: u64, probes: Vec<FileProbe> },
 }
 
 /// A response of the transfer protocol.
@@ -88,6 +97,7 @@ pub(super) enum Answer {
     Reply(KeyValueReply),
     Keys(KeyPage),
     Records(Vec<Record>),
+    Kept(Vec<bool>),
 }
 
 impl StoreAdmin {
@@ -119,11 +129,20 @@ impl StoreAdmin {
         body: Option<BodyStream>,
     ) -> Result<Reply, CallError> {
         let internal = |error: String| CallError::new(ErrorKind::Internal, error);
-        let _place = if body.is_some() { Some(PARTS.acquire().await) } else { None };
+        let place = if body.is_some() { Some(PARTS.acquire().await) } else { None };
         let payload = keyvalue::whole(payload, body).await?;
-        let what = wire::decode_large(&payload).map_err(|error| internal(error.to_string()))?;
-        drop(payload);
-        let answer = self.answer_transfer(from, store, what).await;
+        let decode = |message: Bytes| {
+            wire::decode_large::<Transfer>(&message).map_err(|error| internal(error.to_string()))
+        };
+        let answer = match decode(payload)? {
+            Transfer::Parcel { id } => {
+                drop(place);
+                let _place = PARTS.acquire().await;
+                let (message, _mark) = self.state.parcels().take(from, id).await?;
+                self.answer_transfer(from, store, decode(message)?, true).await
+            }
+            what => self.answer_transfer(from, store, what, false).await,
+        };
         let answer = answer.map_err(|error| internal(format!("{error:#}")))?;
         let answer = wire::encode(&answer).map_err(|error| internal(error.to_string()))?;
         let (payload, body) = keyvalue::in_parts(answer);
@@ -135,6 +154,7 @@ impl StoreAdmin {
         from: NodeId,
         store: &ComponentId,
         what: Transfer,
+        may_resume: bool,
     ) -> anyhow::Result<Answer> {
         let (tables, name) = (&self.keyvalue, store.to_string());
         let sender = |attempt| Sender { node: from, attempt };
@@ -144,6 +164,9 @@ impl StoreAdmin {
             Transfer::Prepare { attempt, record, size } => {
                 self.check_sender(from, home, store, &record)?;
                 let is_home = home == Some(self.state.id());
+                if may_resume && tables.resume(&name, sender(attempt), is_home).await? {
+                    return Ok(Answer::Is(true));
+                }
                 tables.receive(&name, sender(attempt), size, is_home).await?;
             }
             Transfer::PrepareElected { attempt, site, size } => {
@@ -158,6 +181,9 @@ impl StoreAdmin {
                     "the receiver lacks the labels of {instance}"
                 );
                 let is_home = desired.homes().held_by(self.state.id(), store).is_some();
+                if may_resume && tables.resume(&name, sender(attempt), is_home).await? {
+                    return Ok(Answer::Is(true));
+                }
                 tables.receive(&name, sender(attempt), size, is_home).await?;
             }
             Transfer::Introduce { request, record } => {
@@ -177,12 +203,20 @@ impl StoreAdmin {
                     .await?;
             }
             Transfer::Files { attempt, pieces } => {
-                let is_of_store = |piece: &FilePiece| {
-                    let names: Vec<&str> = piece.names.iter().skip(1).map(String::as_str).collect();
-                    StoreFile::of(&names).is_some()
-                };
-                anyhow::ensure!(pieces.iter().all(is_of_store), "a file is of no known kind");
+                pieces.iter().try_for_each(check_file)?;
                 tables.receive_files(&name, sender(attempt), pieces).await?;
+            }
+            Transfer::Parcel { .. } => anyhow::bail!("a parcel contains another"),
+            Transfer::Keep { attempt } => tables.keep_copy(&name, sender(attempt)).await?,
+            Transfer::KeepRows { attempt, after, ranges } => {
+                return tables
+                    .keep_rows(&name, sender(attempt), after, ranges)
+                    .await
+                    .map(Answer::Kept);
+            }
+            Transfer::KeepFiles { attempt, probes } => {
+                probes.iter().try_for_each(|probe| check_file(&probe.piece))?;
+                return tables.keep_files(&name, sender(attempt), probes).await.map(Answer::Kept);
             }
             Transfer::Finish { attempt } => {
                 tables.received(&name, sender(attempt)).await?;
@@ -257,6 +291,12 @@ impl StoreAdmin {
         anyhow::ensure!(names_this, "the record of this move names another node");
         Ok(())
     }
+}
+
+fn check_file(piece: &FilePiece) -> anyhow::Result<()> {
+    let names: Vec<&str> = piece.names.iter().skip(1).map(String::as_str).collect();
+    anyhow::ensure!(StoreFile::of(&names).is_some(), "a file is of no known kind");
+    Ok(())
 }
 
 /// Asks `to` about `store`.

@@ -11,6 +11,7 @@ mod merging;
 mod outside;
 mod receive;
 mod replica;
+mod resume;
 mod rows;
 mod spacer;
 mod transfer;
@@ -40,6 +41,7 @@ pub(super) use self::merging::{MERGING, mark_incomplete};
 pub use self::merging::{MergeRows, MergeSnapshot, MergeStep, MergeTables};
 pub use self::outside::Outside;
 pub use self::replica::{Change, ReplicaRows};
+pub use self::resume::RowRange;
 pub(super) use self::spacer::{SPACER_MARK, is_spacer, store_of};
 pub use self::transfer::Row;
 

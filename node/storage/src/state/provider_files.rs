@@ -2,6 +2,7 @@
 //! or blob containers.
 
 mod arrival;
+mod earlier;
 
 use std::fs::{self, DirEntry};
 use std::io;
@@ -11,6 +12,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_node_local::store_report::StoreSize;
 
 pub use self::arrival::{CHECKSUM_ATTRIBUTE, FilePiece};
+pub use self::earlier::FileProbe;
 use super::StoreWrite;
 
 /// A marker file: each file in its folder is complete, and immutable once it has its name. Such folders are copied as

@@ -70,12 +70,12 @@ impl KeyValueTables {
     }
 
     /// Changes the files that `from` is sending. No other attempt begins meanwhile, even if the caller is gone.
-    async fn change_files(
+    pub(super) async fn change_files<T: Send + 'static>(
         &self,
         store: &str,
         from: Sender,
-        change: impl FnOnce(&ProviderFiles, &ComponentId) -> Result<()> + Send + 'static,
-    ) -> Result<()> {
+        change: impl FnOnce(&ProviderFiles, &ComponentId) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let one = Arc::clone(&self.copies).lock_owned().await;
         Handoff::takes(self.handoff(store)?.as_ref(), from)?;
         let (files, store) = self.files_of(store).context("this node keeps no files of stores")?;

@@ -35,6 +35,19 @@ pub struct FilePiece {
     pub checksums: Option<Vec<u8>>,
 }
 
+impl FilePiece {
+    /// The path of its file in the folder `root`.
+    pub(super) fn path_in(&self, root: &Path) -> Result<PathBuf> {
+        let is_plain =
+            |name: &String| !name.is_empty() && !name.starts_with('.') && !name.contains('/');
+        ensure!(
+            !self.names.is_empty() && self.names.iter().all(is_plain),
+            "a file has an invalid name"
+        );
+        Ok(self.names.iter().fold(root.to_owned(), |path, name| path.join(name)))
+    }
+}
+
 impl ProviderFiles {
     /// Applies `pieces` to the incomplete copy of `provider`. They are on the disk when this returns.
     pub fn write_arriving(&self, provider: &ComponentId, pieces: &[FilePiece]) -> Result<()> {
@@ -43,13 +56,7 @@ impl ProviderFiles {
         Reserve::of(&root).check(pieces.iter().map(|piece| piece.bytes.len() as u64).sum())?;
         let (mut files, mut folders) = (BTreeMap::new(), BTreeSet::new());
         for piece in pieces {
-            let is_plain =
-                |name: &String| !name.is_empty() && !name.starts_with('.') && !name.contains('/');
-            ensure!(
-                !piece.names.is_empty() && piece.names.iter().all(is_plain),
-                "a file has an invalid name"
-            );
-            let path: PathBuf = piece.names.iter().fold(root.clone(), |path, name| path.join(name));
+            let path = piece.path_in(&root)?;
             let parents = || path.ancestors().skip(1).take(piece.names.len());
             let written = match piece.length {
                 Some(length) => {
@@ -73,6 +80,7 @@ impl ProviderFiles {
 
     /// Puts the complete copy of `provider` in its place, if any file has arrived.
     pub fn complete_arrival(&self, provider: &ComponentId) -> io::Result<()> {
+        self.delete_earlier(provider)?;
         let (from, to) = (self.arriving(provider), self.of(provider));
         if !from.exists() {
             return Ok(());
@@ -85,10 +93,11 @@ impl ProviderFiles {
 
     /// Deletes the incomplete copy of `provider`, if there is one.
     pub(super) fn delete_arriving(&self, provider: &ComponentId) -> io::Result<()> {
+        self.delete_earlier(provider)?;
         unless_missing(fs::remove_dir_all(self.arriving(provider)))
     }
 
-    fn arriving(&self, provider: &ComponentId) -> PathBuf {
+    pub(super) fn arriving(&self, provider: &ComponentId) -> PathBuf {
         self.of(provider).with_file_name(format!(".tmp-arriving-{}", provider.name))
     }
 }
@@ -112,10 +121,10 @@ fn write(path: &Path, length: u64, piece: &FilePiece) -> io::Result<File> {
     }
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
+pub(super) fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-fn unless_missing(outcome: io::Result<()>) -> io::Result<()> {
+pub(super) fn unless_missing(outcome: io::Result<()>) -> io::Result<()> {
     outcome.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

@@ -1,0 +1,91 @@
+//! Sends the pieces of a replica's copy as parcels, beside the queue of the other messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::consensus::Body;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::wire;
+
+use super::group::Group;
+use super::transport::{Envelope, Request, call};
+use crate::bulk::BulkTransfer;
+use crate::state::NodeState;
+
+/// The time without a request after which a copy counts as ended.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// Timeout of the call that delivers a parcel, on a short line.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval between two checks that the receiver is still a member.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Sends `pieces` to the node whose first key was `node`, until the last one or until the copy is not needed.
+pub(super) async fn send(
+    state: Arc<NodeState>,
+    group: Arc<Group>,
+    node: NodeId,
+    pieces: mpsc::Receiver<Envelope>,
+) {
+    let is_removed = async {
+        sleep(CHECK_INTERVAL).await;
+        while group.has_member(node) {
+            sleep(CHECK_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = group.stop.cancelled() => {}
+        () = is_removed => {}
+        outcome = send_all(&state, &group, node, pieces) => {
+            tracing::debug!(store = %group.instance, %node, ?outcome, "stopped sending a copy");
+        }
+    }
+}
+
+async fn send_all(
+    state: &Arc<NodeState>,
+    group: &Group,
+    node: NodeId,
+    mut pieces: mpsc::Receiver<Envelope>,
+) -> Result<(), CallError> {
+    let mesh = state.mesh_started()?;
+    let transfer = BulkTransfer::begin(state, &group.instance.store, mesh.present(node), 0)?;
+    let time = || mesh.timeout(mesh.present(node), DELIVERY_TIMEOUT);
+    let mut next = pieces.recv().await;
+    while let Some(piece) = next.take() {
+        let message = wire::encode(&piece)
+            .map_err(|error| CallError::new(ErrorKind::Internal, error.to_string()))?;
+        // The receiver repeats its request while a piece travels. A request for another piece replaces it.
+        let replaced = async {
+            while let Some(other) = pieces.recv().await {
+                if request_of(&other) != request_of(&piece) {
+                    return Some(other);
+                }
+            }
+            None
+        };
+        next = tokio::select! {
+            sent = transfer.send(message, |id| call(state, node, Request::Parcel(id), time())) => {
+                sent.map(|_| None)?
+            }
+            other = replaced => other,
+        };
+        let is_last = matches!(piece.message.body, Body::Piece { next: None, .. });
+        if next.is_none() && !is_last {
+            next = timeout(IDLE_TIME, pieces.recv()).await.ok().flatten();
+        }
+    }
+    Ok(())
+}
+
+/// The request that a piece answers: the receiver's id, the index and the cursor.
+fn request_of(piece: &Envelope) -> Option<(u64, u64, &[u8])> {
+    match &piece.message.body {
+        Body::Piece { index, cursor, .. } => Some((piece.message.to, *index, cursor.as_slice())),
+        _ => None,
+    }
+}
