@@ -75,7 +75,7 @@ impl Line {
         self.counters.add(kind, sent, received);
     }
 
-    fn traffic(&self) -> Traffic {
+    pub(crate) fn traffic(&self) -> Traffic {
         self.counters.traffic(self.read())
     }
 }

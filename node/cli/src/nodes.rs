@@ -15,7 +15,7 @@ use wattle_node_api::{
 };
 
 use super::NodeArgs;
-use super::output::{labels, print, print_json, rfc3339, table, terminal_width};
+use super::output::{labels, print, print_json, rfc3339, shown, table, terminal_width};
 use super::questions::first_few;
 
 #[derive(Args)]
@@ -144,7 +144,8 @@ pub(crate) fn refusals(reply: &NodesReply) -> String {
 
 /// The warnings about slow and metered links.
 pub(crate) fn link_warnings(reply: &NodesReply) -> String {
-    reply.link_warnings.iter().map(|warning| format!("\n{warning}\n")).collect()
+    let warnings = reply.link_warnings.iter();
+    warnings.map(|one| format!("\n{}; {}\n", shown(&one.text), shown(&one.remedy))).collect()
 }
 
 /// The nodes that have found damage on their disks.

@@ -13,11 +13,14 @@ async fn a_site_is_warned_until_all_of_its_nodes_are_metered() {
     eventually("the office warns of the second till", PATIENCE, async || {
         let table = office.verb(["nodes"]).await.ok();
         holds(
-            table.contains("If till-2 shares the metered link") && !table.contains("wattle."),
+            table.contains("if till-2 shares the metered link") && !table.contains("wattle."),
             table,
         )
     })
     .await;
+
+    let findings = office.verb(["doctor"]).await.stdout;
+    assert!(findings.contains("to do: if till-2 shares the metered link"), "{findings}");
 
     two.stop(PATIENCE).await;
     let settings = two.data().join("wattle.toml");

@@ -1,9 +1,10 @@
 //! Reports the nodes of this cell that are behind a slow link.
 
-use wattle_mesh_core::slow_links::{REMEDY, SAMPLE_INTERVAL, SLOW_ROUND_TRIP, SlowLinks};
+use wattle_mesh_core::slow_links::{REMEDY, SAMPLE_INTERVAL, SYMPTOM, Sample, SlowLinks};
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
+use crate::line::TrafficKind;
 
 /// The state of the watch for slow links.
 #[derive(Debug, Default)]
@@ -21,16 +22,23 @@ impl Driver {
             return;
         }
         watch.next_sample = now.plus(SAMPLE_INTERVAL);
-        let round_trip = |node| {
-            Some((node, connections.get(&machine.connection(node)?)?.line.read().round_trip))
+        let sample = |node| {
+            let line = &connections.get(&machine.connection(node)?)?.line;
+            let files = line.traffic().of(TrafficKind::Files);
+            let sample = Sample {
+                round_trip: machine.round_trip(node)?,
+                loaded_round_trip: line.read().round_trip,
+                file_bytes: files.sent + files.received,
+            };
+            Some((node, sample))
         };
-        self.is_view_stale |= watch.links.handle(now, machine.near_peers().filter_map(round_trip));
+        self.is_view_stale |= watch.links.handle(now, machine.near_peers().filter_map(sample));
         if let Some(node) = watch.links.slow().next()
             && !std::mem::replace(&mut watch.is_logged, true)
         {
             tracing::warn!(
                 %node,
-                "the round trip to a node of this cell stays above {SLOW_ROUND_TRIP:?}; {REMEDY}"
+                "the link to a node of this cell is slow: {SYMPTOM}; {REMEDY}"
             );
         }
     }

@@ -34,9 +34,18 @@ pub struct NodesReply {
     /// The cells that are declared offline.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub offline_sites: BTreeMap<CellName, OfflineSite>,
-    /// Warnings about slow links within the responding node's cell and about costly metered links, each with its remedy.
+    /// Warnings about slow links within the responding node's cell and about costly metered links.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub link_warnings: Vec<String>,
+    pub link_warnings: Vec<LinkWarning>,
+}
+
+/// A link that is slow, or carries more than it needs to.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LinkWarning {
+    /// The observation.
+    pub text: String,
+    /// The advice.
+    pub remedy: String,
 }
 
 impl NodesReply {

@@ -114,7 +114,9 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
         let remedy = "check its network; if they are at different sites, give each its own cell";
         Finding::warning("membership", text, remedy)
     });
-    refusals.chain(duplicates).chain(splits).collect()
+    let links = nodes.link_warnings.iter();
+    let links = links.map(|one| Finding::warning("membership", one.text.clone(), &one.remedy));
+    refusals.chain(duplicates).chain(splits).chain(links).collect()
 }
 
 pub(super) fn mtu(diagnosis: &Diagnosis) -> Option<Finding> {
