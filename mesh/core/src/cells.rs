@@ -286,10 +286,9 @@ impl Cells {
         self.is_metered || self.known.values().any(|known| known.is_metered)
     }
 
-    /// The addresses of the nodes of other cells, however old their summaries are.
-    pub fn addresses(&self) -> impl Iterator<Item = (NodeId, &[String])> {
-        let members = self.known.values().flat_map(|known| &known.summary.members);
-        members.map(|member| (member.node, member.addresses.as_slice()))
+    /// The nodes of other cells, however old their summaries are.
+    pub fn ever_listed(&self) -> impl Iterator<Item = &CellMember> {
+        self.known.values().flat_map(|known| &known.summary.members)
     }
 
     /// Records a call from here to a node of another cell.

@@ -8,7 +8,7 @@ mod watch;
 
 pub use address::{AddressError, JoinTarget, over_tcp};
 pub(super) use address::{
-    canonical, first_of_each, for_others, node_of, peer_id, transport_of, without_peer,
+    canonical, first_of_each, for_others, node_of, peer_id, to_announce, transport_of, without_peer,
 };
 pub(super) use host_directory::HostFiles;
 pub(super) use lookup::look_up;

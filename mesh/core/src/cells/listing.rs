@@ -18,10 +18,13 @@ use wattle_contracts::wire;
 use super::metered::QUIET_LABEL;
 use super::role::ROLE_LABEL;
 use super::transit;
+use crate::line::Transport;
 use crate::statement::{About, Runs, StartFailure};
 
 const RELEASE: &str = "wattle.release";
 const HTTP: &str = "wattle.http";
+/// The TCP addresses that don't fit into a member's list, which has QUIC first.
+const MORE_TCP: &str = "wattle.tcp";
 /// The prefix of a label that names a failing component or provider.
 const FAILS: &str = "wattle.fails.";
 /// The nodes of the cell that are not alive.
@@ -132,10 +135,28 @@ pub fn add_details(labels: &mut Labels, about: &About, runs: &Runs) {
     }
 }
 
+/// Returns the addresses for a member's list, and adds further TCP addresses to its labels.
+pub fn add_addresses(labels: &mut Labels, addresses: &[String]) -> Vec<String> {
+    let (listed, more) = addresses.split_at(addresses.len().min(Summary::MAX_ADDRESSES));
+    let tcp = more.iter().map(String::as_str).filter(|at| Transport::Tcp.is_offered_at(at));
+    let tcp: Vec<&str> = tcp.take(Summary::MAX_ADDRESSES).collect();
+    if !tcp.is_empty() {
+        labels.insert(MORE_TCP.into(), tcp.join(" "));
+    }
+    listed.to_vec()
+}
+
+/// The addresses of a listed node.
+pub fn addresses(member: &CellMember) -> Cow<'_, [String]> {
+    let Some(more) = member.labels.get(MORE_TCP) else { return Cow::Borrowed(&member.addresses) };
+    let more = more.split(' ').take(Summary::MAX_ADDRESSES).map(String::from);
+    member.addresses.iter().cloned().chain(more).collect()
+}
+
 /// Removes all labels that only summaries use.
 pub fn remove_details(labels: &mut Labels) {
     let is_reserved =
-        |key: &str| [RELEASE, HTTP, ABSENT, LEFT, ROLE_LABEL, QUIET_LABEL].contains(&key);
+        |key: &str| [RELEASE, HTTP, MORE_TCP, ABSENT, LEFT, ROLE_LABEL, QUIET_LABEL].contains(&key);
     labels.retain(|key, _| !is_reserved(key) && !key.starts_with(FAILS));
     transit::remove_marks(labels);
 }
@@ -175,4 +196,24 @@ fn failure(key: &str, text: &str) -> Option<(ComponentId, StartFailure)> {
     let app = Hlc { millis: millis.parse().ok()?, counter: counter.parse().ok()? };
     let declaration = Declaration { app, config: config.parse().ok()? };
     Some((id, StartFailure { declaration, why: why.into() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::id::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_node_with_many_interfaces_is_listed_with_both_transports() {
+        let on_each = |rest| (1..=5).map(move |host| format!("/ip4/10.0.0.{host}/{rest}"));
+        let all: Vec<String> = on_each("udp/4747/quic-v1").chain(on_each("tcp/443")).collect();
+        let mut labels = Labels::new();
+        let listed = add_addresses(&mut labels, &all);
+        let node = NodeId::from_bytes([1; 32]);
+        let member = CellMember { node, addresses: listed, labels, serves: BTreeMap::new() };
+        assert_eq!(member.addresses, all[..4]);
+        assert_eq!(addresses(&member).into_owned(), [&all[..4], &all[5..9]].concat());
+        assert_eq!(about(&member).labels, Labels::new());
+    }
 }

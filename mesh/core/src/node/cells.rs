@@ -10,7 +10,7 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::remote_members::{RemoteMember, RemoteMembers, SplitCell};
 use super::{Host, MeshNode, Output};
-use crate::cells::listing::{Presence, Sighting};
+use crate::cells::listing::{self, Presence, Sighting};
 use crate::cells::{CellPlan, Cells, Config, Near};
 use crate::live_nodes::{LiveNode, LiveNodes};
 use crate::membership::probe::Probed;
@@ -345,19 +345,15 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Adds the addresses of the nodes that are to be dialled.
     fn hint_members(&mut self, now: Time, plan: &CellPlan) {
         // Most nodes need no connection to another cell.
-        let all = (!plan.wanted.is_empty()).then(|| self.cells.cells.addresses());
-        let remote = all.into_iter().flatten().filter(|(node, _)| plan.wanted.contains(node));
+        let all = (!plan.wanted.is_empty()).then(|| self.cells.cells.ever_listed());
+        let remote = all.into_iter().flatten().filter(|member| plan.wanted.contains(&member.node));
         let own = self.own_summary.current().map(|current| current.summary.members.as_slice());
-        let own = own.unwrap_or_default();
-        let own = own.iter().map(|member| (member.node, member.addresses.as_slice()));
         let redial = self.addresses();
-        let is_new = |(node, addresses): &(NodeId, &[String])| {
-            *node != self.config.id && !redial.knows(*node, addresses)
-        };
         let new: Vec<(NodeId, Vec<String>)> = remote
-            .chain(own)
-            .filter(is_new)
-            .map(|(node, addresses)| (node, addresses.to_vec()))
+            .chain(own.unwrap_or_default())
+            .map(|member| (member.node, listing::addresses(member)))
+            .filter(|(node, addresses)| *node != self.config.id && !redial.knows(*node, addresses))
+            .map(|(node, addresses)| (node, addresses.into_owned()))
             .collect();
         for (node, addresses) in new {
             self.add_hint(now, DialTarget::Node(node), addresses, HintSource::Told);

@@ -7,6 +7,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
 
 use super::{MeshNode, RemoteMember};
+use crate::cells::listing;
 use crate::redial::{DialTarget, HintSource};
 use crate::time::Time;
 
@@ -27,8 +28,9 @@ impl<C: Copy + Ord> MeshNode<C> {
                 && !sites.is_lone_node((self.config.id, own), summary, wall)
         };
         let leads_across = |text: &str| {
-            let mut all = self.cells.cells.addresses();
-            all.any(|(node, all)| self.is_across_gap(node) && all.iter().any(|it| names(text, it)))
+            let mut across =
+                self.cells.cells.ever_listed().filter(|one| self.is_across_gap(one.node));
+            across.any(|one| listing::addresses(one).iter().any(|it| names(text, it)))
         };
         let is_barred = |(target, source): &(&DialTarget, HintSource)| match target {
             DialTarget::Address(text) => (is_offline && !seeks_neighbours()) || leads_across(text),

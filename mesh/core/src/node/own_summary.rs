@@ -183,7 +183,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         listing::add_details(&mut labels, &said.about.about, &said.runs);
         Some(CellMember {
             node: node.id(),
-            addresses: said.about.addresses.iter().take(Summary::MAX_ADDRESSES).cloned().collect(),
+            addresses: listing::add_addresses(&mut labels, &said.about.addresses),
             labels,
             serves: said.runs.components.clone(),
         })

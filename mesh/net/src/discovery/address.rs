@@ -10,6 +10,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::line::Transport;
+use wattle_mesh_core::redial::MAX_ADDRESSES;
 
 use super::lookup::look_up;
 use crate::quic::{multiaddr, route_mtu};
@@ -287,6 +288,15 @@ pub(crate) fn for_others(mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
     addresses
 }
 
+/// The addresses to pass on, QUIC first. TCP only fills the list up to the length that Wattle 0.2 keeps, since that
+/// version would drop QUIC addresses for it.
+pub(crate) fn to_announce(addresses: Vec<Multiaddr>) -> Vec<String> {
+    let mut addresses = for_others(addresses);
+    addresses.sort_by_key(transport_of);
+    let quic = addresses.partition_point(|address| transport_of(address) == Transport::Quic);
+    addresses.iter().take(quic.max(MAX_ADDRESSES)).map(ToString::to_string).collect()
+}
+
 fn is_loopback(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(ip)) => ip.is_loopback(),
@@ -338,6 +348,15 @@ mod tests {
         let (here, there) = (address("127.0.0.1"), address("10.0.0.1"));
         assert_eq!(for_others(vec![here.clone()]), std::slice::from_ref(&here));
         assert_eq!(for_others(vec![here, there.clone()]), [there]);
+    }
+
+    #[test]
+    fn tcp_addresses_do_not_crowd_out_those_of_quic() {
+        let on_each = |rest| (1..=10).map(move |host| format!("/ip4/10.0.0.{host}/{rest}"));
+        let all = on_each("tcp/443").chain(on_each("udp/4747/quic-v1"));
+        let expected: Vec<_> =
+            on_each("udp/4747/quic-v1").chain(on_each("tcp/443").take(6)).collect();
+        assert_eq!(to_announce(all.map(|text| text.parse().unwrap()).collect()), expected);
     }
 
     #[test]

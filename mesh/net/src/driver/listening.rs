@@ -11,7 +11,7 @@ use libp2p::swarm::SwarmEvent;
 use wattle_mesh_core::line::Transport;
 
 use super::Driver;
-use crate::discovery::{canonical, for_others, over_tcp, transport_of};
+use crate::discovery::{canonical, over_tcp, to_announce, transport_of};
 use crate::error::MeshError;
 
 /// Maximum time to wait for every listener to report its address.
@@ -113,7 +113,7 @@ impl Driver {
     /// Announces the current addresses.
     pub(super) fn on_addresses(&mut self) {
         let reachable = self.reachable_at();
-        let texts = for_others(reachable.clone()).iter().map(ToString::to_string).collect();
+        let texts = to_announce(reachable.clone());
         self.about.send_modify(|statement| statement.addresses = texts);
         self.machine.handle_moved(self.now());
         self.reachable.send_replace(reachable);

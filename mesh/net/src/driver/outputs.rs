@@ -16,7 +16,7 @@ use wattle_mesh_core::redial::{Dial, DialTarget};
 
 use super::Driver;
 use super::dialling::{Attempt, parse};
-use crate::discovery::for_others;
+use crate::discovery::to_announce;
 use crate::gossip::GossipCommand;
 use crate::records::Put;
 use crate::statement::Topic;
@@ -184,9 +184,9 @@ impl Driver {
 /// Removes loopback addresses from peer hints. On another machine they would lead to that machine.
 fn without_loopback(message: Control) -> Control {
     let Control::Peers(hints) = message else { return message };
-    let hints = hints.into_iter().map(|PeerHint { node, addresses }| {
-        let addresses = for_others(parse(&addresses));
-        PeerHint { node, addresses: addresses.iter().map(ToString::to_string).collect() }
+    let hints = hints.into_iter().map(|PeerHint { node, addresses }| PeerHint {
+        node,
+        addresses: to_announce(parse(&addresses)),
     });
     Control::Peers(hints.filter(|hint| !hint.addresses.is_empty()).collect())
 }

@@ -166,7 +166,7 @@ impl Driver {
         let mut addresses =
             if is_self { self.reachable_at() } else { parse(&machine.addresses().addresses(id)) };
         if let Some(listed) = listed.filter(|_| addresses.is_empty()) {
-            addresses = parse(&listed.addresses);
+            addresses = parse(&listing::addresses(listed));
         }
         NodeView {
             id,

@@ -36,7 +36,7 @@ pub(super) fn pack(packer: &Packer) -> Result<PathBuf> {
             "Env": ["PATH=/usr/bin", format!("WATTLE_DATA=/{DATA}")],
             "Entrypoint": ["/usr/bin/wattle"],
             "Cmd": ["up"],
-            "ExposedPorts": { "4747/udp": {}, "8080/tcp": {} },
+            "ExposedPorts": { "4747/udp": {}, "4747/tcp": {}, "8080/tcp": {} },
             "Volumes": { format!("/{DATA}"): {} },
             "StopSignal": "SIGTERM",
         },
