@@ -18,7 +18,7 @@ use wattle_contracts::record::StoreInstance;
 
 pub use self::directory::{HomeDirectory, HomeDirectoryBuilder};
 pub use self::election::{ElectionInputs, ElectionOutput, HomeElection, LocalStores};
-pub use self::introduction::Introduction;
+pub use self::introduction::{Introduction, ROUND_TIMEOUT};
 pub use self::state::{HomeState, HomeWait};
 
 /// An elected store, as it applies to one node.

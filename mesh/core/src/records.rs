@@ -58,6 +58,7 @@ mod read;
 mod reconcile;
 mod remote_peers;
 mod rights;
+mod round_trips;
 mod rumours;
 mod scopes;
 mod set;
@@ -87,6 +88,7 @@ use super::time::Time;
 use future::Corrections;
 use leaves::LeafState;
 use metered_peers::MeteredPeers;
+use round_trips::RoundTrips;
 use rumours::Rumours;
 use set::Set;
 
@@ -160,7 +162,9 @@ pub struct Records {
     revalidate_at: Time,
     held_back: BTreeMap<RecordKey, Record>,
     corrections: Corrections,
+    /// The requested versions, each with the timeout of its request.
     wanted: BTreeMap<ElementId, (Hlc, Time)>,
+    round_trips: RoundTrips,
     peers: BTreeSet<NodeId>,
     /// Peers of other cells ([`remote_peers`]).
     remote_peers: BTreeSet<NodeId>,
@@ -223,6 +227,7 @@ impl Records {
             held_back: BTreeMap::new(),
             corrections,
             wanted: BTreeMap::new(),
+            round_trips: RoundTrips::default(),
             peers: BTreeSet::new(),
             remote_peers: BTreeSet::new(),
             next_remote_round: Time::ZERO,
@@ -384,6 +389,7 @@ impl Records {
         self.remote_peers.remove(&peer);
         self.leaves.peer_down(peer);
         self.metered.peer_down(peer);
+        self.round_trips.forget(peer);
         self.fresh.remove(&peer);
     }
 
@@ -407,7 +413,7 @@ impl Records {
         }
         // Jitter keeps the rounds of different nodes apart.
         self.next_round = now.plus(SYNC_INTERVAL.mul_f64(rng.random_range(0.9..1.1)));
-        self.wanted.retain(|_, (_, asked)| now.since(*asked) < RECORD_REQUEST_TIMEOUT);
+        self.wanted.retain(|_, (_, until)| now < *until);
         self.release((now, wall), rng, out);
         self.rumours.forget(now);
         self.compare_with_metered(now, out);
@@ -419,7 +425,9 @@ impl Records {
         }
         if let Some(to) = self.next_to_compare(now, rng) {
             self.fresh.remove(&to);
-            self.ask(now, to, out);
+            if self.round_trips.begin_comparison(now, to) {
+                self.ask(now, to, out);
+            }
         }
     }
 

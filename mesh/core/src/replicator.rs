@@ -206,6 +206,13 @@ impl<P, C, I> Replicator<P, C, I> {
         }
     }
 
+    /// Handles a measurement of the round trip to a peer.
+    pub fn handle_round_trip(&mut self, peer: NodeId, round_trip: Duration) {
+        if let Some(set) = &mut self.set {
+            set.set_round_trip(peer, round_trip);
+        }
+    }
+
     /// Queues a local request.
     pub fn handle_put(&mut self, put: Put<P, C, I>) {
         match self.waiting.len() {

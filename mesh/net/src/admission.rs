@@ -113,6 +113,7 @@ impl AdmissionHandler {
         peer: PeerId,
         mut connection: M,
         point: ConnectedPoint,
+        round_trip: Duration,
     ) -> Result<(PeerId, M), AdmissionError>
     where
         M: StreamMuxer + Unpin,
@@ -149,9 +150,9 @@ impl AdmissionHandler {
                 }),
             }
         };
-        let timeout = tokio::time::timeout(self.timeout, admission);
-        let outcome =
-            timeout.await.unwrap_or(Err(AdmissionError::TooSlow { peer, within: self.timeout }));
+        let within = self.timeout_for(round_trip);
+        let outcome = tokio::time::timeout(within, admission).await;
+        let outcome = outcome.unwrap_or(Err(AdmissionError::TooSlow { peer, within }));
         self.conclude(peer, &point, outcome).map(|()| (peer, connection))
     }
 
@@ -163,11 +164,16 @@ impl AdmissionHandler {
         point: &ConnectedPoint,
         round_trip: Duration,
     ) -> Result<(), AdmissionError> {
-        let within = wattle_mesh_core::line::timeout(self.timeout, round_trip);
+        let within = self.timeout_for(round_trip);
         let is_good = AtomicBool::new(false);
         let admission = self.run_handshake(peer, side(point), stream, &is_good);
         let outcome = tokio::time::timeout(within, admission).await;
         self.conclude(peer, point, outcome.unwrap_or(Err(AdmissionError::TooSlow { peer, within })))
+    }
+
+    /// The timeout of a handshake, which consists of two exchanges.
+    fn timeout_for(&self, round_trip: Duration) -> Duration {
+        wattle_mesh_core::line::timeout(self.timeout, round_trip.saturating_mul(2))
     }
 
     /// Records the outcome of a handshake.

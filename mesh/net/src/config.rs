@@ -149,6 +149,11 @@ impl Timing {
     /// A peer of version 0.1 or 0.2 negotiates 5 s, and sends QUIC's keep-alives itself.
     pub const QUIC_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
+    /// Timeout of the first response of a peer. Its round trip is unknown, so this limits it.
+    pub fn first_response(&self) -> Duration {
+        self.admission * 2
+    }
+
     /// The timing of keep-alives.
     pub fn of_keep_alives(&self) -> keepalive::Config {
         keepalive::Config { interval: self.keep_alive, idle_timeout: self.idle_timeout }

@@ -89,6 +89,8 @@ struct Table {
     /// Admitted connections that the swarm has not reported yet.
     arriving: Vec<(PeerId, ConnectedPoint, Weak<Line>)>,
     peers: BTreeMap<NodeId, PeerLines>,
+    /// The round trip of the latest TLS handshake that this node has started.
+    handshake_round_trip: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -98,6 +100,17 @@ struct PeerLines {
 }
 
 impl Lines {
+    /// Records a completed TLS handshake.
+    pub(crate) fn secured(&self, point: &ConnectedPoint, round_trip: Duration) {
+        if point.is_dialer() {
+            self.table().handshake_round_trip = Some(round_trip);
+        }
+    }
+
+    pub(crate) fn handshake_round_trip(&self) -> Option<Duration> {
+        self.table().handshake_round_trip
+    }
+
     /// Announces the line of an admitted connection, which libp2p can't pass to the driver.
     pub(crate) fn arrive(&self, peer: PeerId, point: &ConnectedPoint, line: &Arc<Line>) {
         let mut table = self.table();

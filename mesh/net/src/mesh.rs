@@ -191,7 +191,7 @@ impl Mesh {
             Some(route) => route,
             None => {
                 let asked = Instant::now();
-                let patience = header.time_left.min(self.inner.timing.dial_wait);
+                let patience = header.time_left.min(self.timeout(to, self.inner.timing.dial_wait));
                 let route = Box::pin(self.inner.peers.route_soon(to, patience)).await;
                 header.time_left = header.time_left.saturating_sub(asked.elapsed());
                 route.ok_or_else(|| {
@@ -408,7 +408,9 @@ impl Mesh {
                 !self.inner.registry.has_reported(*node)
                     && (is_reachable || is_new(*node) || is_new(self.inner.node))
             };
-            if !behind.iter().any(is_awaited) || begun.elapsed() >= FIRST_REPORT_TIMEOUT {
+            if !behind.iter().any(is_awaited)
+                || begun.elapsed() >= self.longest_timeout(FIRST_REPORT_TIMEOUT)
+            {
                 return behind;
             }
             tokio::time::sleep(FIRST_REPORT_POLL_INTERVAL).await;

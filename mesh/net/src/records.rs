@@ -109,7 +109,12 @@ impl Driver {
         loop {
             let sleep_time = self.sleep_time();
             tokio::select! {
-                Some((from, message)) = inbox.recv() => self.replicator.handle_message(from, message),
+                Some((from, message)) = inbox.recv() => {
+                    if let Some(line) = self.peers.line(from) {
+                        self.replicator.handle_round_trip(from, line.read().round_trip);
+                    }
+                    self.replicator.handle_message(from, message);
+                }
                 put = puts.recv() => match put {
                     Some(put) => self.replicator.handle_put(put),
                     // The mesh is gone.

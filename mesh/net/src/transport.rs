@@ -39,9 +39,12 @@ pub(super) fn build(
     let quic = QuicTransport::new(keypair, timing)
         .map_err(|error| MeshError::Transport(error.to_string()))?;
     let tcp = tcp(dialler, admission.clone(), lines.clone());
+    let dialled = lines.clone();
     Ok(quic
         .and_then(move |(peer, connection), point: ConnectedPoint| {
-            admission.admit(peer, connection, point)
+            let round_trip = connection.line().read().round_trip;
+            dialled.secured(&point, round_trip);
+            admission.admit(peer, connection, point, round_trip)
         })
         .map(move |(peer, connection), point| {
             lines.arrive(peer, &point, connection.line());
@@ -59,6 +62,7 @@ fn tcp(
 ) -> Boxed<(PeerId, StreamMuxerBox)> {
     let admit = move |mut secured: Secured, point: ConnectedPoint| async move {
         let (peer, round_trip) = (secured.peer, secured.meter.read().round_trip);
+        lines.secured(&point, round_trip);
         admission.admit_stream(peer, &mut secured.stream, &point, round_trip).await?;
         let muxer = Muxer::new(secured, point.is_dialer());
         lines.arrive(peer, &point, &muxer.line);

@@ -41,6 +41,8 @@ pub(super) struct Asker {
     key: Option<SigningKey>,
     /// The nodes of other cells, if they are too many to be queried for a status.
     far: BTreeSet<NodeId>,
+    /// The longest round trip to a node.
+    round_trip: Duration,
 }
 
 /// One event in the response of one of several queried nodes.
@@ -63,6 +65,7 @@ impl Asker {
         let far: BTreeSet<NodeId> = far.map(|node| node.id).collect();
         Ok(Self {
             far: if far.len() > MAX_FAR_NODES { far } else { BTreeSet::new() },
+            round_trip: nodes.longest_round_trip(),
             client: args.client()?,
             mesh: nodes.mesh.parse().context("the node's response has no valid mesh id")?,
             contract: QUESTIONS.parse()?,
@@ -78,6 +81,11 @@ impl Asker {
     /// Makes status commands query only `site` among `nodes`, wherever that is.
     pub(super) fn keep_to(&mut self, site: &[NodeId], nodes: &NodesReply) {
         self.far = nodes.nodes.iter().map(|node| node.id).filter(|id| !site.contains(id)).collect();
+    }
+
+    /// The timeout of a query, which is `base` on a local network.
+    pub(super) fn timeout(&self, base: Duration) -> Duration {
+        wattle_mesh_core::line::timeout(base, self.round_trip)
     }
 
     /// The client of the connected node.
@@ -143,6 +151,7 @@ impl Asker {
         mut questions: Vec<QuestionRequest>,
         patience: Duration,
     ) -> (Vec<(NodeId, T)>, BTreeMap<NodeId, String>) {
+        let patience = self.timeout(patience);
         let mut pending: Vec<NodeId> = questions.iter().map(|question| question.node).collect();
         let (mut lines, mut failed) = (Vec::new(), BTreeMap::new());
         let all = async {
@@ -167,7 +176,7 @@ impl Asker {
         };
         let why = match all.await {
             Ok(()) => "its response was interrupted".into(),
-            Err(error) if error.is::<Elapsed>() => format!("no response within {patience:?}"),
+            Err(error) if error.is::<Elapsed>() => format!("no response within {patience:.0?}"),
             Err(error) => error.to_string(),
         };
         for node in pending {

@@ -163,13 +163,13 @@ impl Revoke {
         let (asker, all) = (Asker::new(&self.node, nodes)?, STORES_OF_ALL.parse()?);
         let asked = asker.ask::<StoreInfo, _>(node, &all, "stores", &());
         let is_silent = |kind| matches!(kind, Some(ErrorKind::Unreachable | ErrorKind::Deadline));
-        Ok(match timeout(ANSWER_TIMEOUT, asked).await {
+        Ok(match timeout(asker.timeout(ANSWER_TIMEOUT), asked).await {
             Err(_) => None,
             Ok(Err(ClientError::Refused(error))) if is_silent(error.kind) => None,
             // A refusal of the question says nothing against the node being alive, and neither does a slow count.
             Ok(Err(_)) => Some(Vec::new()),
             Ok(Ok(lines)) => {
-                let stores = timeout(ANSWER_TIMEOUT, lines.try_collect()).await;
+                let stores = timeout(asker.timeout(ANSWER_TIMEOUT), lines.try_collect()).await;
                 Some(stores.ok().and_then(Result::ok).unwrap_or_default())
             }
         })

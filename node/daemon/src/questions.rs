@@ -221,7 +221,8 @@ impl QuestionService {
             }
             (true, None) => return Err(CallError::new(ErrorKind::NotAllowed, UNSIGNED)),
         };
-        let timeout = ANSWER_TIMEOUT + Duration::from_secs(payload.len() as u64 / MIN_UPLOAD_RATE);
+        let upload = Duration::from_secs(payload.len() as u64 / MIN_UPLOAD_RATE);
+        let timeout = self.state.timeout(to, ANSWER_TIMEOUT + upload);
         let context = CallContext::new(Source::Operator, Instant::now() + timeout);
         let contract = contract(QUESTIONS)?;
         let header = call_header(&context, &question.target, &contract, &question.name, encoding);
@@ -239,7 +240,7 @@ impl QuestionService {
         }
         let reply = reply.map_err(|error| match error.kind {
             ErrorKind::Deadline => {
-                let message = format!("it did not respond within {timeout:?}");
+                let message = format!("it did not respond within {timeout:.0?}");
                 CallError::new(error.kind, message)
             }
             _ => error,

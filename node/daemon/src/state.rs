@@ -1,6 +1,7 @@
 //! The node's view of itself and of the mesh, which every service reads.
 
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -93,7 +94,7 @@ impl NodeState {
         read(seen.map_or(&self.labels, |node| &node.about.labels))
     }
 
-    pub(crate) fn uptime(&self) -> std::time::Duration {
+    pub(crate) fn uptime(&self) -> Duration {
         self.started.elapsed()
     }
 
@@ -113,6 +114,11 @@ impl NodeState {
     pub(crate) fn mesh_started(&self) -> Result<&Mesh, CallError> {
         let starting = || CallError::new(ErrorKind::Unreachable, "this node is still starting");
         self.mesh().ok_or_else(starting)
+    }
+
+    /// The timeout of one exchange with `node`, which is `base` on a local network.
+    pub(crate) fn timeout(&self, node: NodeId, base: Duration) -> Duration {
+        self.mesh().map_or(base, |mesh| mesh.timeout(node, base))
     }
 
     /// This node's current view of the mesh.

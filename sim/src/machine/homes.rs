@@ -6,7 +6,7 @@ use serde::Serialize;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{Record, Version};
 use wattle_mesh_core::homes::{
-    ElectionInputs, ElectionOutput, HomeElection, Introduction, LocalStores,
+    ElectionInputs, ElectionOutput, HomeElection, Introduction, LocalStores, ROUND_TIMEOUT,
 };
 use wattle_mesh_core::placement::Candidate;
 use wattle_mesh_core::routing::carries;
@@ -61,10 +61,12 @@ impl Machine {
         let known: Vec<_> =
             known.map(|node| Candidate { node, labels: self.node.labels(node) }).collect();
         let peers: Vec<_> = self.node.record_peers().take_while(|_| is_open).collect();
+        let timeouts = peers.iter().map(|(peer, _)| self.node.timeout(*peer, ROUND_TIMEOUT));
         let inputs = ElectionInputs {
             desired: &self.desired,
             known: &known,
             peers: &peers,
+            round_timeout: timeouts.max().unwrap_or(ROUND_TIMEOUT),
             is_only_member: self.is_only_member(cx.now) || is_alone,
             local: &LocalStores { empty, ..LocalStores::default() },
         };

@@ -124,6 +124,7 @@ impl Machine {
         if self.is_broken(Mutant::OlderWins) && cx.wall.0.is_multiple_of(8) {
             self.renew_older(&mut message);
         }
+        self.replicator.handle_round_trip(from, self.node.round_trip(from).unwrap_or_default());
         self.replicator.handle_message(from, message);
         self.advance_replicator(cx);
     }

@@ -117,7 +117,7 @@ impl SimulatedMesh {
             DialTarget::Address(text) => self.by_address.get(text).copied(),
         };
         let known = addresses.iter().any(|text| self.by_address.get(text).copied() == number);
-        let patience = self.settings.timing.admission;
+        let patience = self.settings.timing.first_response();
         let to = number.filter(|to| *to != from && known);
         let Some(peer) = to.and_then(|to| Some((to, self.id_of(to)?))) else {
             let fails = self.now.plus(patience);
@@ -132,13 +132,16 @@ impl SimulatedMesh {
         if !host.dial(id, now, config, peer, target.clone()) {
             return self.plan(self.now, from, ForNode::DialFailed(target, None));
         }
-        self.schedule_timeout(from, id);
+        self.schedule_timeout(from, id, peer.0);
         self.pump(from, id);
     }
 
-    /// Schedules the timeout of a handshake, or of the admission after it.
-    fn schedule_timeout(&mut self, node: usize, end: u64) {
-        let at = self.now.plus(self.settings.timing.admission);
+    /// Schedules the timeout of a handshake and the admission after it.
+    fn schedule_timeout(&mut self, node: usize, end: u64, peer: usize) {
+        // The node measures it in the handshake, and allows for two exchanges.
+        let round_trip = self.fabric.quality(node, peer).latency * 2;
+        let first_response = self.settings.timing.first_response();
+        let at = self.now.plus(wattle_mesh_core::line::timeout(first_response, round_trip * 2));
         let life = self.life_of(node);
         self.queue.put(at, Event::Quic(Due::Patience { node, life, end }));
     }
@@ -250,7 +253,7 @@ impl SimulatedMesh {
             Ok(id) => {
                 if id == new {
                     self.next_pipe = new;
-                    self.schedule_timeout(to, id);
+                    self.schedule_timeout(to, id, from);
                 }
                 self.pump(to, id);
                 self.heard(to, id, bytes.len());

@@ -46,6 +46,8 @@ pub struct ElectionInputs<'a> {
     pub known: &'a [Candidate<'a>],
     /// The connected nodes, each with whether it is of this node's cell.
     pub peers: &'a [(NodeId, bool)],
+    /// [`ROUND_TIMEOUT`](super::ROUND_TIMEOUT), extended for the most distant of them.
+    pub round_timeout: Duration,
     /// Whether the mesh has no other member.
     pub is_only_member: bool,
     /// The state of stores on its disk.
@@ -198,7 +200,7 @@ impl HomeElection {
         if introducer.is_done(now, directory) {
             return true;
         }
-        if let Some((round, witnesses)) = introducer.poll(now, inputs.peers) {
+        if let Some((round, witnesses)) = introducer.poll(now, inputs.peers, inputs.round_timeout) {
             let request = Introduction { round, elections };
             out.extend(
                 witnesses.into_iter().map(|to| ElectionOutput::Introduce(to, request.clone())),

@@ -17,8 +17,8 @@ use crate::time::Time;
 /// Minimum time between the first response and the request whose response counts.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 
-/// Timeout of a round of requests.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a round of requests on a local network.
+pub const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause after a round in which no witness had the candidate's record. It grows with each such round.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -114,6 +114,7 @@ impl Introducer {
         &mut self,
         now: Time,
         peers: &[(NodeId, bool)],
+        timeout: Duration,
     ) -> Option<(u64, Vec<NodeId>)> {
         if now < self.due {
             return None;
@@ -125,7 +126,7 @@ impl Introducer {
         peers.rotate_left(skipped.unwrap_or(0));
         self.asked = peers.iter().take(MAX_WITNESSES).map(|(node, _)| *node).collect();
         self.round = self.round.wrapping_add(1).max(now.elapsed().as_millis() as u64);
-        (self.round_began, self.due) = (now, now.plus(ROUND_TIMEOUT));
+        (self.round_began, self.due) = (now, now.plus(timeout));
         if self.asked.is_empty() {
             self.due = now.plus(SETTLE_TIME);
         } else {

@@ -111,8 +111,14 @@ impl TestSites {
         node.local.empty = [store()].into_iter().filter(|_| !node.has_data).collect();
         let peers: Vec<_> = node.reaches_office.then_some((office, false)).into_iter().collect();
         let (known, is_only_member, local) = (&[], false, &node.local);
-        let inputs =
-            ElectionInputs { desired: &desired, known, peers: &peers, is_only_member, local };
+        let inputs = ElectionInputs {
+            desired: &desired,
+            known,
+            peers: &peers,
+            round_timeout: super::ROUND_TIMEOUT,
+            is_only_member,
+            local,
+        };
         node.election.advance((now, UnixMillis(self.millis)), &inputs, &mut out);
         for output in out {
             let id = self.nodes[at].id;

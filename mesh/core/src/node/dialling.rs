@@ -16,6 +16,9 @@ use crate::time::Time;
 /// partition.
 const MAX_REDIAL_INTERVAL: Duration = Duration::from_secs(15);
 
+/// Timeout of an attempt whose result is not reported. The driver's own timeouts follow the round trip, and end it sooner.
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
+
 /// The details of a connection that this node dialled.
 #[derive(Debug, Clone, Copy)]
 pub struct Dialled<'a> {
@@ -42,7 +45,11 @@ pub(super) struct Dialling {
 
 impl Dialling {
     pub(super) fn new(config: &Config, now: Time, remembered: &[(NodeId, Vec<String>)]) -> Self {
-        let redial = redial::Config { slowest: MAX_REDIAL_INTERVAL, ..Default::default() };
+        let redial = redial::Config {
+            slowest: MAX_REDIAL_INTERVAL,
+            timeout: ATTEMPT_TIMEOUT,
+            ..Default::default()
+        };
         let mut redial = Redial::new(config.id, redial);
         for (node, addresses) in remembered {
             redial.hint(

@@ -17,6 +17,7 @@ use std::time::Duration;
 use rand::Rng;
 use wattle_contracts::id::NodeId;
 
+use super::dialling::ATTEMPT_TIMEOUT;
 use super::{MeshNode, Output};
 use crate::line::{self, Transport};
 use crate::redial::{Dial, DialTarget, HintSource, jittered};
@@ -31,9 +32,6 @@ const LATE_HEAD_START: Duration = Duration::from_secs(4);
 
 /// Maximum number of running attempts for each transport. Hints, which anybody can forge, get half of them.
 const MAX_ATTEMPTS: usize = 32;
-
-/// Timeout of an attempt whose result is not reported.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Delay before the first attempt to return to QUIC. Each further attempt doubles it.
 const FIRST_RETRY: Duration = Duration::from_secs(2);

@@ -331,16 +331,15 @@ impl Records {
         let room_ahead = self.held_back.len() < super::MAX_HELD_BACK;
         want.retain(|(id, at)| {
             let asked = self.wanted.get(id);
-            let asked = asked.is_some_and(|(asked, when)| {
-                asked >= at && now.since(*when) < RECORD_REQUEST_TIMEOUT
-            });
+            let asked = asked.is_some_and(|(asked, until)| asked >= at && now < *until);
             let current = self.set.ranges.get(id).map(|ours| ours.record.version.at);
             let is_near = self.check_reading(wall, *at, current).is_ok();
             !asked && (is_near || (room_ahead && !held_back.contains(at)))
         });
         want.truncate(MAX_WANTED.saturating_sub(self.wanted.len()));
+        let until = now.plus(self.round_trips.timeout(from, RECORD_REQUEST_TIMEOUT));
         for (id, at) in &want {
-            self.wanted.insert(*id, (*at, now));
+            self.wanted.insert(*id, (*at, until));
         }
         let ids = want.into_iter().map(|(id, _)| id);
         for ids in self.batches(ids, |_| 16) {

@@ -11,6 +11,7 @@ use super::Mesh;
 use crate::discovery::JoinTarget;
 use crate::driver::Command;
 use crate::line::Traffic;
+use crate::peers::PeerRoute;
 
 impl Mesh {
     /// Whether traffic to `node` leaves over a metered connection.
@@ -21,8 +22,24 @@ impl Mesh {
     /// The timeout of one exchange with `node`, which is `base` on a local network.
     pub fn timeout(&self, node: NodeId, base: Duration) -> Duration {
         let known = self.view().node(node).and_then(|node| node.rtt);
-        let direct = self.inner.peers.line(node).map(|line| line.read().round_trip);
+        let first_hop = match self.inner.peers.route(node) {
+            Some(PeerRoute::Through(link)) => link.peer(),
+            _ => node,
+        };
+        let direct = self.inner.peers.line(first_hop).map(|line| line.read().round_trip);
         line::timeout(base, known.max(direct).unwrap_or_default())
+    }
+
+    /// The timeout of one exchange with the most distant of the connected peers.
+    pub fn longest_timeout(&self, base: Duration) -> Duration {
+        let view = self.view();
+        let peers = view.others().filter(|node| node.connected);
+        peers.map(|node| self.timeout(node.id, base)).max().unwrap_or(base)
+    }
+
+    /// The round trip to the last node that responded to a dial, which is known before admission.
+    pub fn handshake_round_trip(&self) -> Option<Duration> {
+        self.inner.lines.handshake_round_trip()
     }
 
     /// The size of the largest IP packet that is known to reach `node`, if it is connected.

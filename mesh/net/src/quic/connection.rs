@@ -13,7 +13,8 @@ use libp2p::PeerId;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use quinn::{Connecting, ConnectionError, RecvStream, SendStream, VarInt};
 use rustls::pki_types::CertificateDer;
-use wattle_mesh_core::line::Transport;
+use tokio::time::{Instant, timeout};
+use wattle_mesh_core::line::{self, Transport};
 
 use crate::line::{Gauge, Line, Reading};
 use crate::tls;
@@ -21,14 +22,18 @@ use crate::tls;
 /// A pending handshake, which yields the peer and the connection.
 pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Connection)>>;
 
-/// Waits for the handshake, with a timeout.
-pub(super) fn handshake(connecting: Connecting, limit: Duration) -> Handshake {
+/// Waits for the handshake. The peer's first message must arrive within `limit`, and the time that
+/// it takes extends the timeout of the rest.
+pub(super) fn handshake(mut connecting: Connecting, limit: Duration) -> Handshake {
     Box::pin(async move {
-        let Ok(connected) = tokio::time::timeout(limit, connecting).await else {
-            let why = format!("the handshake timed out after {limit:?}");
-            return Err(io::Error::new(io::ErrorKind::TimedOut, why));
+        let begun = Instant::now();
+        let timed_out = |_| {
+            let why = format!("the handshake timed out after {} s", begun.elapsed().as_secs());
+            io::Error::new(io::ErrorKind::TimedOut, why)
         };
-        let connection = connected?;
+        timeout(limit, connecting.handshake_data()).await.map_err(timed_out)??;
+        let limit = line::timeout(limit, begun.elapsed());
+        let connection = timeout(limit, connecting).await.map_err(timed_out)??;
         let shown = connection.peer_identity();
         let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'_>>>().ok());
         let peer = tls::peer(shown.as_deref().map(Vec::as_slice))?;

@@ -72,7 +72,7 @@ impl Settings {
             endpoint: endpoint(keypair)?,
             usual: sides(MtuDiscoveryConfig::default()),
             large_datagrams: sides(further),
-            handshake_timeout: timing.admission,
+            handshake_timeout: timing.first_response(),
         })
     }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use libp2p::core::upgrade::{InboundUpgrade, OutboundUpgrade, UpgradeInfo};
 use libp2p::swarm::SubstreamProtocol;
@@ -19,6 +20,9 @@ use super::{Kind, Opened, StreamError};
 
 /// Maximum number of queued stream requests per connection. Further requests fail.
 const MAX_ORDERS: usize = 32;
+
+/// Timeout of the negotiation of a stream. It suits the longest round trip, since keep-alives detect a dead peer.
+const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// A request to open an artifact stream, with the channel for the result.
 #[derive(Debug)]
@@ -109,7 +113,7 @@ impl ConnectionHandler for Handler {
     type OutboundOpenInfo = Wanted;
 
     fn listen_protocol(&self) -> SubstreamProtocol<Protocols, ()> {
-        SubstreamProtocol::new(Protocols(Kind::ALL.to_vec()), ())
+        SubstreamProtocol::new(Protocols(Kind::ALL.to_vec()), ()).with_timeout(NEGOTIATION_TIMEOUT)
     }
 
     fn poll(
@@ -123,6 +127,7 @@ impl ConnectionHandler for Handler {
         match self.wanted.pop_front() {
             Some(wanted) => {
                 let protocol = SubstreamProtocol::new(Protocols(vec![wanted.kind()]), wanted);
+                let protocol = protocol.with_timeout(NEGOTIATION_TIMEOUT);
                 Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol })
             }
             None => Poll::Pending,

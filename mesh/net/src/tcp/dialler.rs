@@ -121,7 +121,7 @@ impl Dialler {
         proxy: Option<Proxy>,
     ) -> io::Result<Self> {
         Ok(Self {
-            handshaker: Handshaker::new(keypair, timing.admission)?,
+            handshaker: Handshaker::new(keypair, timing.first_response())?,
             proxy,
             login_rejected_at: Mutex::default(),
             failures: DialFailures::default(),

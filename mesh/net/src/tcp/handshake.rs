@@ -16,6 +16,7 @@ use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
 
 use super::socket::{Meter, Socket};
 use crate::dial_failure::{DialFailure, OtherProtocol};
+use crate::line::Gauge as _;
 use crate::tls::{self, Cipher, ForeignCertificate};
 
 /// Bytes read from the socket at once. rustls would read 4 KiB.
@@ -52,8 +53,9 @@ impl Handshaker {
         let socket = Socket::new(stream)?;
         let meter = socket.meter();
         let accepting = self.acceptor.accept(BufReader::with_capacity(READ_BYTES, socket));
-        let Ok(stream) = tokio::time::timeout(self.timeout, accepting).await else {
-            let why = format!("the handshake timed out after {:?}", self.timeout);
+        let within = self.timeout_on(&meter);
+        let Ok(stream) = tokio::time::timeout(within, accepting).await else {
+            let why = format!("the handshake timed out after {within:?}");
             return Err(io::Error::new(io::ErrorKind::TimedOut, why));
         };
         secured(stream?.into(), meter, false)
@@ -69,14 +71,21 @@ impl Handshaker {
         let socket = Socket::new(stream).map_err(DialFailure::other)?;
         let meter = socket.meter();
         let connecting = self.connector.connect(name, BufReader::with_capacity(READ_BYTES, socket));
-        match tokio::time::timeout(self.timeout, connecting).await {
+        let within = self.timeout_on(&meter);
+        match tokio::time::timeout(within, connecting).await {
             Ok(Ok(stream)) => {
                 secured(stream.into(), meter, through_proxy).map_err(DialFailure::other)
             }
             Ok(Err(error)) => Err(diagnose(&error, &meter.greeting(), through_proxy)),
             Err(_) => Err(other_protocol(&meter.greeting())
-                .map_or(DialFailure::Silent { within: self.timeout }, DialFailure::OtherProtocol)),
+                .map_or(DialFailure::Silent { within }, DialFailure::OtherProtocol)),
         }
+    }
+
+    /// The timeout on a socket, whose round trip TCP has measured. Messages show it, so it is rounded.
+    fn timeout_on(&self, meter: &Arc<Meter>) -> Duration {
+        let round_trip = Duration::from_secs(meter.read().round_trip.as_secs());
+        wattle_mesh_core::line::timeout(self.timeout, round_trip)
     }
 }
 

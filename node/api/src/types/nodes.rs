@@ -1,10 +1,12 @@
 //! The nodes of a mesh, their counters, and the effects of their failure.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::OfflineSite;
+use wattle_mesh_core::line;
 
 use crate::{MemberStatus, Names, Reachability, Transport};
 
@@ -28,6 +30,9 @@ pub struct NodesReply {
     /// The peers that refuse to admit the responding node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused_by: Vec<RefusalInfo>,
+    /// The round trip to the last node that responded to a dial, which is known before admission.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub handshake_rtt_millis: Option<u64>,
     /// The other cells that consist of two parts which don't reach each other, with a node of each part.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub split_cells: BTreeMap<CellName, [NodeId; 2]>,
@@ -57,6 +62,17 @@ impl NodesReply {
             "this node sees only its own cell and the hubs; for the other sites, run this command \
              on a node of a hub, such as the office",
         )
+    }
+
+    /// The timeout of one exchange with the most distant of the live nodes, which is `base` on a local network.
+    pub fn timeout(&self, base: Duration) -> Duration {
+        line::timeout(base, self.longest_round_trip())
+    }
+
+    /// The longest round trip to a live node.
+    pub fn longest_round_trip(&self) -> Duration {
+        let live = self.nodes.iter().filter(|node| node.status == MemberStatus::Alive);
+        Duration::from_micros(live.filter_map(|node| node.rtt_micros).max().unwrap_or_default())
     }
 
     /// The names of the nodes.

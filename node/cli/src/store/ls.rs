@@ -208,8 +208,9 @@ pub(super) async fn stored(
             let lines = asker.ask::<StoreInfo, _>(node, &target, "stores", &()).await?;
             lines.try_collect::<Vec<_>>().await
         };
-        let answer = timeout(ANSWER_TIMEOUT, answer).await;
-        (node, answer.map_err(|_| format!("no response within {ANSWER_TIMEOUT:?}")))
+        let within = asker.timeout(ANSWER_TIMEOUT);
+        let answer = timeout(within, answer).await;
+        (node, answer.map_err(|_| format!("no response within {within:.0?}")))
     });
     let answers: Vec<_> =
         futures::stream::iter(answers).buffer_unordered(ASKED_AT_ONCE).collect().await;

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::id::MeshId;
 use wattle_contracts::trust::Token;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::line;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{Client, NodesReply, RefusalInfo};
 use wattle_node_daemon::process::DEFAULT_PORT;
@@ -16,6 +17,9 @@ use super::background::POLL_INTERVAL;
 
 /// Timeout for an invited node to reach another one, after which the operator is told.
 const MEETING_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Number of exchanges in which a node joins: the handshake, the admission, and the opening of streams.
+const EXCHANGES: u32 = 3;
 
 /// The time for other nodes to admit a node that one has refused. Their records may differ.
 const SECOND_OPINION_TIME: Duration = Duration::from_secs(2);
@@ -44,7 +48,9 @@ pub(super) async fn join(
         if nodes.nodes.iter().any(|node| node.connected) {
             return Ok(Joining::GoesOn(nodes));
         }
-        let is_over = begun.elapsed() >= MEETING_TIMEOUT;
+        let round_trip = Duration::from_millis(nodes.handshake_rtt_millis.unwrap_or_default());
+        let is_over =
+            begun.elapsed() >= line::timeout(MEETING_TIMEOUT, round_trip.saturating_mul(EXCHANGES));
         if let Some(why) = refusal(&nodes.refused_by, invited_to, is_over) {
             let since = *refused.get_or_insert_with(Instant::now);
             if is_over || since.elapsed() >= SECOND_OPINION_TIME {

@@ -166,7 +166,7 @@ impl Replacement<'_> {
                     }
                 }
                 // A node learns of a dead one in its own cell only from a neighbour that has met it.
-                (Err(_), Some(id)) if begun.elapsed() >= LISTEN_TIME => {
+                (Err(_), Some(id)) if begun.elapsed() >= nodes.timeout(LISTEN_TIME) => {
                     let is_name = is_name(self.old) && !id.to_string().ends_with(self.old);
                     return Ok((id, (is_name.then(|| self.old.to_owned()), Labels::new())));
                 }
@@ -174,7 +174,7 @@ impl Replacement<'_> {
                     "{why}; if it is dead, use `wattle invite --replaces` on a node that lists it"
                 ),
             };
-            if begun.elapsed() >= DETECTION_TIMEOUT {
+            if begun.elapsed() >= nodes.timeout(DETECTION_TIMEOUT) {
                 return Err(refusal);
             }
             sleep(POLL_INTERVAL).await;

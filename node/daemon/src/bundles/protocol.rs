@@ -73,7 +73,8 @@ impl Bundles {
         let request = Bytes::from(wire::encode(&request).map_err(internal)?);
         let payload = Digest::of(&request).as_bytes().to_vec().into();
         let body = to_body(one_frame(request).chain(frames).boxed());
-        let context = CallContext::new(Source::Operator, Instant::now() + patience);
+        let context =
+            CallContext::new(Source::Operator, Instant::now() + self.state.timeout(node, patience));
         let header =
             call_header(&context, &service_id()?, &contract(BUNDLES)?, "bundle", Encoding::Message);
         let call = self.state.mesh_started()?.call(node, header, payload, Some(body));

@@ -49,8 +49,8 @@ impl CallRouter {
         let Target::Provider(spec) = desired.target(provider)? else {
             return Ok(MigrationStatus::NotDeclared);
         };
-        let context =
-            CallContext::new(Source::Component(provider.clone()), Instant::now() + ASK_TIMEOUT);
+        let time = self.state.mesh().map_or(ASK_TIMEOUT, |mesh| mesh.longest_timeout(ASK_TIMEOUT));
+        let context = CallContext::new(Source::Component(provider.clone()), Instant::now() + time);
         let header = call_header(&context, provider, &contract(), MIGRATE, Encoding::Message);
         let payload = encode(provider, &schema)?;
         let reply = match spec.node {

@@ -178,7 +178,8 @@ async fn call(
     request: &Request,
 ) -> Result<Bytes, CallError> {
     let has_data = request.packing().is_some();
-    let until = Instant::now() + if has_data { DATA_TIMEOUT } else { ANSWER_TIMEOUT };
+    let until =
+        Instant::now() + state.timeout(to, if has_data { DATA_TIMEOUT } else { ANSWER_TIMEOUT });
     let context = CallContext::new(Source::Component(store.clone()), until);
     let header = call_header(&context, store, &contract(EACH_SIDE)?, "merge", Encoding::Message);
     let (payload, body) = in_parts(wire::encode(request).map_err(failed)?);

@@ -216,7 +216,10 @@ pub(super) async fn call(
 ) -> Result<Reply, CallError> {
     let internal = |why: String| CallError::new(ErrorKind::Internal, why);
     let target = TARGET.as_ref().ok_or_else(|| internal("the target is invalid".into()))?;
-    let context = CallContext::new(Source::Component(target.clone()), Instant::now() + time);
+    let context = CallContext::new(
+        Source::Component(target.clone()),
+        Instant::now() + state.timeout(node, time),
+    );
     let header = call_header(&context, target, &REPLICAS, "send", Encoding::Message);
     let (payload, body) = in_parts(wire::encode(&request).map_err(|it| internal(it.to_string()))?);
     drop(request);

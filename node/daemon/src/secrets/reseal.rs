@@ -97,9 +97,9 @@ impl SecretService {
             "it is not sealed to this node, and no node that could re-seal it is reachable"
                 .to_string();
         for holder in holders.into_iter().take(MAX_HOLDERS_ASKED) {
-            let asked = timeout(SECRET_REQUEST_TIMEOUT, self.ask_for(holder, about, version)).await;
-            let asked = asked
-                .unwrap_or_else(|_| Err(format!("no response within {SECRET_REQUEST_TIMEOUT:?}")));
+            let within = self.state.timeout(holder, SECRET_REQUEST_TIMEOUT);
+            let asked = timeout(within, self.ask_for(holder, about, version)).await;
+            let asked = asked.unwrap_or_else(|_| Err(format!("no response within {within:.0?}")));
             let opened = asked.and_then(|resealed| Ok((open(&resealed)?, resealed)));
             match opened {
                 Ok((opened, resealed)) if is_offline => {
@@ -132,7 +132,8 @@ impl SecretService {
         about: &ConfigKey,
         version: Version,
     ) -> Result<Secret, String> {
-        let context = CallContext::new(Source::Secrets, Instant::now() + SECRET_REQUEST_TIMEOUT);
+        let until = Instant::now() + self.state.timeout(holder, SECRET_REQUEST_TIMEOUT);
+        let context = CallContext::new(Source::Secrets, until);
         let contract = contract(RESEAL_CONTRACT).map_err(|error| error.message)?;
         let header = call_header(&context, &about.component, &contract, "seal", Encoding::Message);
         let asks = ResealRequest { about: about.clone(), version };

@@ -11,7 +11,9 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{HomeClaims, HomeRole, Record, Version};
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::homes::{ElectionInputs, ElectionOutput, Introduction, LocalStores};
+use wattle_mesh_core::homes::{
+    ElectionInputs, ElectionOutput, Introduction, LocalStores, ROUND_TIMEOUT,
+};
 use wattle_mesh_core::placement::Candidate;
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_storage::state::Handoff;
@@ -20,9 +22,6 @@ use super::StoreAdmin;
 use super::requests::is_replicated;
 use super::transfer_protocol::{Answer, Transfer, ask_node};
 use crate::pace::Pace;
-
-/// Timeout of a request to a witness.
-const WITNESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum interval between two steps of a node that uses elected stores. No event tells when data was deleted, or when
 /// another version of an app has come into force.
@@ -93,6 +92,7 @@ impl StoreAdmin {
             desired: &desired,
             known: &known,
             peers: &peers,
+            round_timeout: mesh.longest_timeout(ROUND_TIMEOUT),
             is_only_member,
             local: &local,
         };
@@ -114,8 +114,11 @@ impl StoreAdmin {
                 ElectionOutput::Introduce(to, request) => {
                     let (stores, mesh, round) = (Arc::clone(self), mesh.clone(), request.round);
                     requests.spawn(async move {
-                        let versions =
-                            timeout(WITNESS_TIMEOUT, stores.introduce(&mesh, to, request)).await;
+                        let versions = timeout(
+                            mesh.timeout(to, ROUND_TIMEOUT),
+                            stores.introduce(&mesh, to, request),
+                        )
+                        .await;
                         (to, round, versions.ok().flatten().unwrap_or_default())
                     });
                 }

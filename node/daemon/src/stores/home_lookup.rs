@@ -56,7 +56,10 @@ impl StoreAdmin {
                 self.can_start_empty(store).await.unwrap_or(false)
             } else if answers_transfers(&self.state, home) {
                 let answer = ask_node(&self.state, home, store, &Transfer::StartEmpty);
-                !matches!(timeout(ANSWER_TIMEOUT, answer).await, Ok(Ok(Answer::Is(false))))
+                !matches!(
+                    timeout(self.state.timeout(home, ANSWER_TIMEOUT), answer).await,
+                    Ok(Ok(Answer::Is(false)))
+                )
             } else {
                 true
             };
@@ -91,7 +94,10 @@ impl StoreAdmin {
             return self.has_data_or_log(store).await.unwrap_or(true);
         }
         let answer = ask_node(&self.state, node, store, &Transfer::HasData);
-        !matches!(timeout(ANSWER_TIMEOUT, answer).await, Ok(Ok(Answer::Is(false))))
+        !matches!(
+            timeout(self.state.timeout(node, ANSWER_TIMEOUT), answer).await,
+            Ok(Ok(Answer::Is(false)))
+        )
     }
 
     /// A replica of an empty store has only its log.
@@ -106,7 +112,7 @@ impl StoreAdmin {
 
     async fn ask_for_home(&self, node: NodeId, store: &ComponentId) -> Option<NodeId> {
         let answer = ask_node(&self.state, node, store, &Transfer::Home);
-        match timeout(ANSWER_TIMEOUT, answer).await {
+        match timeout(self.state.timeout(node, ANSWER_TIMEOUT), answer).await {
             Ok(Ok(Answer::Home(home))) => home,
             _ => None,
         }
@@ -166,7 +172,7 @@ pub(crate) async fn find_switched(
         return None;
     }
     let answer = ask_node(state, home, store, &Transfer::SwitchedTo);
-    match timeout(ANSWER_TIMEOUT, answer).await {
+    match timeout(state.timeout(home, ANSWER_TIMEOUT), answer).await {
         Ok(Ok(Answer::SwitchedTo(to))) => to,
         _ => None,
     }

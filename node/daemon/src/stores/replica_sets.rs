@@ -235,8 +235,10 @@ impl StoreAdmin {
         let view = self.state.view().unwrap_or_default();
         let mut asked = nodes.to_vec();
         asked.retain(|node| view.node(*node).is_some_and(|node| node.status == NodeStatus::Alive));
-        let answers: Vec<_> =
-            asked.iter().map(|node| timeout(REPORT_TIMEOUT, ask(*node))).collect();
+        let answers: Vec<_> = asked
+            .iter()
+            .map(|node| timeout(self.state.timeout(*node, REPORT_TIMEOUT), ask(*node)))
+            .collect();
         let answers = asked.into_iter().zip(join_all(answers).await);
         answers.filter_map(|(node, answer)| Some((node, answer.ok()?.ok()?))).collect()
     }

@@ -308,7 +308,7 @@ pub(super) async fn ask_node(
 ) -> Result<Answer, CallError> {
     let internal = |error: wire::WireError| CallError::new(ErrorKind::Internal, error.to_string());
     let source = Source::Component(store.clone());
-    let context = CallContext::new(source, Instant::now() + ANSWER_TIMEOUT);
+    let context = CallContext::new(source, Instant::now() + state.timeout(to, ANSWER_TIMEOUT));
     let header =
         call_header(&context, store, &contract(STORE_TRANSFER)?, "move", Encoding::Message);
     let (payload, body) = keyvalue::in_parts(wire::encode(what).map_err(internal)?);

@@ -39,6 +39,9 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
         renewers: mesh.rights().renewers(now).collect(),
         clock_off: mesh.wrong_clock().map(|off| off.to_string()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
+        handshake_rtt_millis: mesh
+            .handshake_round_trip()
+            .and_then(|rtt| rtt.as_millis().try_into().ok()),
         split_cells: mesh.split_cells().into_iter().map(|one| (one.cell, one.writers)).collect(),
         offline_sites: mesh.records().iter().filter_map(OfflineSite::of).collect(),
         ..MeshSnapshot::describe_nodes(&mesh.view(), state.id(), &certificate)
@@ -68,6 +71,7 @@ impl MeshSnapshot<'_> {
             renewers: Vec::new(),
             clock_off: None,
             refused_by: Vec::new(),
+            handshake_rtt_millis: None,
             split_cells: BTreeMap::new(),
             offline_sites: BTreeMap::new(),
             link_warnings: link_warnings(view),

@@ -89,7 +89,7 @@ impl CallAuthorizer {
             return Err(self.not_admitted(&route, denial));
         };
         let asked = Instant::now();
-        let until = asked + wait;
+        let until = asked + mesh.timeout(origin, wait).min(header.time_left);
         let (mut records, mut view) = (mesh.watch_records(), mesh.watch_view());
         loop {
             self.refresher.refresh_desired_state(mesh);
