@@ -22,6 +22,7 @@ mod site_updates;
 mod states;
 mod store_copy;
 mod stores;
+mod transfers;
 mod trust;
 mod upgrade;
 
@@ -47,5 +48,6 @@ pub use self::site_updates::*;
 pub use self::states::*;
 pub use self::store_copy::*;
 pub use self::stores::*;
+pub use self::transfers::*;
 pub use self::trust::*;
 pub use self::upgrade::*;

@@ -23,6 +23,7 @@ pub(crate) use self::signed_app::{SignedApp, as_declared};
 use super::NodeArgs;
 use super::compiling;
 use super::output::{notes, print, print_json};
+use super::transfers::Arrivals;
 use super::units::{SECONDS, duration};
 use super::up::label;
 
@@ -170,17 +171,19 @@ impl Declare {
         };
         let (begun, patience) = (Instant::now(), self.wait);
         let until = patience.map(|patience| begun + patience);
+        let arrivals = &Arrivals::default();
         let migrations =
-            |is_final| MigrationWatch { node, manifest: app.manifest(), until, is_final };
+            |is_final| MigrationWatch { node, manifest: app.manifest(), until, arrivals, is_final };
         let running = async {
             // Components don't start before their migrations, whose time does not count against them.
             migrations(false).run().await?;
             let patience = until.map(|until| until.saturating_duration_since(Instant::now()));
             let (state, mut notes) =
-                watch::until_running(client, app, patience, &self.changes).await?;
+                watch::until_running(client, app, patience, &self.changes, arrivals).await?;
             notes.extend(migrations(true).run().await?);
             anyhow::Ok((state, notes))
         };
+        let running = arrivals.during(client, Some(&name), running);
         let (state, more) = match compiling::told(client, Some(&name), running).await {
             Ok(outcome) => outcome,
             Err(error) => {

@@ -58,6 +58,7 @@ mod status;
 mod store;
 mod survive;
 mod token;
+mod transfers;
 mod ui;
 mod units;
 mod up;

@@ -14,7 +14,7 @@ use wattle_contracts::id::{AppName, CellName, NodeId};
 use wattle_mesh_core::health::list;
 use wattle_node_api::{
     AppInfo, AppsReply, BundlesReply, Client, ComponentInfo, DeclaredStore, HealthState,
-    HistoryReply, MemberStatus, Names, NodeInfo, NodesReply, SiteHealthInfo,
+    HistoryReply, MemberStatus, Names, NodeInfo, NodesReply, SiteHealthInfo, TransferInfo,
 };
 use wattle_node_local::timestamp;
 
@@ -27,7 +27,7 @@ use super::nodes::{Nodes, link_warnings, refusals};
 use super::output::{print, print_json, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
 use super::site::{SiteArgs, SiteName};
-use super::{NodeArgs, apps, logs, versions};
+use super::{NodeArgs, apps, logs, transfers, versions};
 
 /// The number of log lines that are shown for a failing app.
 const LOG_LINES: usize = 10;
@@ -68,6 +68,9 @@ struct AppStatus {
     /// Its replicated stores, unless they are too many to be queried.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     stores: Vec<DeclaredStore>,
+    /// Its files and stores that are on their way between nodes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    transfers: Vec<TransferInfo>,
     /// The last lines of its log, if something fails.
     log: Vec<String>,
 }
@@ -107,9 +110,21 @@ impl Status {
         urls.retain(|url| site.as_ref().is_none_or(|site| site.nodes.contains(&url.node)));
         let (declared_at, declared_by) =
             current.map(|current| (current.at_millis, current.by)).unzip();
-        let stores = replicated(&client, &app, self.site.named()).await?;
-        let mut status =
-            AppStatus { version, declared_at, declared_by, app, urls, stores, log: Vec::new() };
+        let named = self.site.named();
+        let (stores, transfers) = tokio::join!(
+            replicated(&client, &app, self.site.named()),
+            transfers::transfers(&client, Some(name), named.as_ref())
+        );
+        let mut status = AppStatus {
+            version,
+            declared_at,
+            declared_by,
+            app,
+            urls,
+            stores: stores?,
+            transfers,
+            log: Vec::new(),
+        };
         let rows = match &site {
             Some(site) => SiteRows::One(site),
             None if self.all => SiteRows::All,
@@ -231,6 +246,7 @@ fn text(
     let is_shown = |node: &&NodeInfo| site.is_none_or(|site| site.nodes.contains(&node.id));
     let parts = PartsView { nodes: nodes.iter().filter(is_shown).collect(), names, site, stores };
     text.extend(app.components.iter().map(|component| parts.component(component)));
+    text.push_str(&section("transfers", transfers::lines(&status.transfers, names)));
     text.push_str(&section("answers at", url_lines(urls, nodes, names)));
     let providers = app.providers.iter().flat_map(|provider| parts.provider(provider));
     text.push_str(&section("stores and other providers", providers.collect()));
@@ -251,7 +267,8 @@ fn url_lines(urls: &[Url], nodes: &[NodeInfo], names: &Names) -> Vec<String> {
     lines.chain(more.map(|more| format!("and {more} more, which --json lists"))).collect()
 }
 
-fn section(title: &str, lines: Vec<String>) -> String {
+/// Lines under a title; empty if there are none.
+pub(crate) fn section(title: &str, lines: Vec<String>) -> String {
     let text: String = lines.iter().map(|line| format!("  {}\n", shown(line))).collect();
     if lines.is_empty() { text } else { format!("\n{title}\n{text}") }
 }
@@ -300,6 +317,7 @@ mod tests {
             app,
             urls,
             stores: Vec::new(),
+            transfers: Vec::new(),
             log,
         };
         let text = text(&status, &nodes, &Names::default(), SiteRows::Folded, 0)

@@ -11,14 +11,15 @@ use clap::{Args, Subcommand};
 use wattle_contracts::artifact;
 use wattle_contracts::id::{CellName, Digest};
 use wattle_contracts::record::{RecordBody, ReleaseFile, ReleaseVersion, Upgrade};
-use wattle_node_api::{ArtifactReply, Client, UpgradeReply};
+use wattle_node_api::{ArtifactReply, Client, TransferInfo, UpgradeReply};
 use wattle_node_daemon::ReleaseIdentity;
 
 pub(crate) use self::progress::{notice, settle};
 use super::operator::{Signer, put};
 use super::output::{notes, print, print_json};
+use super::status::section;
 use super::units::{SECONDS, duration};
-use super::{NodeArgs, sign};
+use super::{NodeArgs, sign, transfers};
 
 const PATH: &str = "/v1/upgrade";
 
@@ -73,6 +74,15 @@ struct UpgradeStatus {
     node: NodeArgs,
 }
 
+/// The output of `wattle upgrade status` in JSON.
+#[derive(serde::Serialize)]
+struct Overview {
+    #[serde(flatten)]
+    upgrade: UpgradeReply,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    transfers: Vec<TransferInfo>,
+}
+
 #[derive(Args)]
 struct Cancel {
     #[command(flatten)]
@@ -86,8 +96,15 @@ impl UpgradeArgs {
         match self.verb.take() {
             None => self.declare().await,
             Some(UpgradeVerb::Status(UpgradeStatus { node })) => {
-                let reply: UpgradeReply = node.client()?.get(PATH).await?;
-                if node.json { print_json(&reply) } else { print(&progress::overview(&reply)) }
+                let client = node.client()?;
+                let upgrade: UpgradeReply = client.get(PATH).await?;
+                let transfers = transfers::transfers(&client, None, None).await;
+                if node.json {
+                    return print_json(&Overview { upgrade, transfers });
+                }
+                let names = upgrade.nodes.iter().filter_map(|it| Some((it.node, it.name.clone()?)));
+                let lines = transfers::lines(&transfers, &names.collect());
+                print(&(progress::overview(&upgrade) + &section("transfers", lines)))
             }
             Some(UpgradeVerb::Cancel(verb)) => verb.run().await,
         }

@@ -55,7 +55,7 @@ pub(crate) struct BulkTransfer {
     store: ComponentId,
     node: NodeId,
     begun: Instant,
-    handle: TransferHandle,
+    handle: Mutex<TransferHandle>,
     /// The bytes so far, before compression, and the time of the last ones.
     progress: Mutex<(u64, Instant)>,
 }
@@ -72,7 +72,7 @@ impl BulkTransfer {
         let handle = mesh.begin_transfer(TransferKey::Store(store.to_string()), node, total);
         handle.set(0);
         let (state, store, progress) = (Arc::clone(state), store.clone(), Mutex::new((0, begun)));
-        Ok(Self { state, mesh, store, node, begun, handle, progress })
+        Ok(Self { state, mesh, store, node, begun, handle: Mutex::new(handle), progress })
     }
 
     /// The size and compression of messages that suit the line.
@@ -89,7 +89,15 @@ impl BulkTransfer {
     pub(crate) fn advance(&self, bytes: u64) {
         let mut progress = lock(&self.progress);
         *progress = (progress.0.saturating_add(bytes), Instant::now());
-        self.handle.set(progress.0);
+        lock(&self.handle).set(progress.0);
+    }
+
+    /// Sets the size, in bytes, of a transfer that began without one.
+    pub(crate) fn set_total(&self, total: u64) {
+        let handle =
+            self.mesh.begin_transfer(TransferKey::Store(self.store.to_string()), self.node, total);
+        handle.set(lock(&self.progress).0);
+        *lock(&self.handle) = handle;
     }
 
     /// Uploads `message`, and then makes the call `deliver` with the parcel's id, for [`Parcels::take`]. The receiver

@@ -21,6 +21,7 @@ use crate::secrets::SecretService;
 use crate::state::{NodeState, upgrade};
 use crate::stores::{STORE_TRANSFER, StoreAdmin};
 use crate::telemetry::{Tracer, end_span};
+use crate::transfers::{self, TRANSFERS};
 
 /// Admits the calls of other nodes, and passes each to its service.
 pub(crate) struct InboundDispatcher {
@@ -149,6 +150,9 @@ impl InboundDispatcher {
         }
         if header.route.contract == *PARCELS {
             return self.state.parcels().serve(header.origin(from), &payload).map(Reply::new);
+        }
+        if header.route.contract == *TRANSFERS {
+            return transfers::serve(self.state.mesh_started()?);
         }
         if header.route.contract == *BUNDLES {
             return Box::pin(self.bundles.serve(header.origin(from), payload, body)).await;

@@ -37,6 +37,7 @@ mod state;
 mod stores;
 mod telemetry;
 mod timers;
+mod transfers;
 mod updates;
 mod upgrades;
 

@@ -23,6 +23,7 @@ use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::declared_app;
 use crate::store::declared_stores;
+use crate::transfers::Arrivals;
 use crate::{NodeArgs, sign, versions};
 
 /// Time for a declaration to reach a database's node, and for that node to reach the database.
@@ -97,6 +98,7 @@ pub(super) struct MigrationWatch<'a> {
     pub(super) manifest: &'a Manifest,
     /// The operator's limit for the wait.
     pub(super) until: Option<Instant>,
+    pub(super) arrivals: &'a Arrivals,
     /// Whether the components run already. Before that, only a failed migration is an error.
     pub(super) is_final: bool,
 }
@@ -183,7 +185,8 @@ impl MigrationWatch<'_> {
             };
             let status = status.await;
             let is_late = self.until.is_some_and(|until| Instant::now() >= until);
-            let is_settled = is_late || begun.elapsed() >= SETTLE_TIME;
+            let since = self.arrivals.of_files().map_or(begun, |at| at.max(begun));
+            let is_settled = is_late || since.elapsed() >= SETTLE_TIME;
             match status {
                 Ok(Some(MigrationStatus::Applied | MigrationStatus::NotDue)) => return Ok(None),
                 Ok(Some(MigrationStatus::Failed(why))) => {

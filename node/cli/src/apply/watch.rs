@@ -15,6 +15,7 @@ use wattle_node_api::{
 
 use super::{Changes, SignedApp, State};
 use crate::output::{selector, shown};
+use crate::transfers::Arrivals;
 use crate::versions;
 
 /// Interval between two queries of the app's status.
@@ -23,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between two checks that nobody has replaced the version. It is also checked before every verdict.
 const REPLACEMENT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Default timeout for components to start, not counting the time for compiling.
+/// Default timeout for components to start, not counting the time for transfers and for compiling.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Timeout including compilation. By default, a node gives up compiling earlier.
@@ -78,6 +79,7 @@ pub(super) async fn until_running(
     app: &SignedApp,
     patience: Option<Duration>,
     changes: &Changes,
+    arrivals: &Arrivals,
 ) -> Result<(State, Vec<String>)> {
     let pause = changes.pause || !changes.only.is_empty();
     let (name, command) = (&app.manifest().app, app.command());
@@ -89,6 +91,7 @@ pub(super) async fn until_running(
         let asked = Instant::now();
         let reply: AppsReply = client.get("/v1/apps").await.with_context(lost)?;
         let queried = asked.elapsed();
+        watch.arriving = arrivals.of_files().map(|at| at.saturating_duration_since(begun));
         let verdict = watch.step(begun.elapsed(), &reply);
         // After the status was read: a verdict about somebody else's version must not count.
         if verdict != Ok(None) || checked.elapsed() >= REPLACEMENT_CHECK_INTERVAL {
@@ -108,7 +111,8 @@ pub(super) async fn until_running(
             if state != State::Paused || !changes.only.is_empty() {
                 let only = LabelSelector::from_iter(changes.only.clone());
                 let until = patience.map(|patience| begun + patience);
-                notes = stores::until_serving(client, info, (&nodes.nodes, &only), until).await?;
+                notes = stores::until_serving(client, info, (&nodes.nodes, &only), until, arrivals)
+                    .await?;
                 check_not_replaced(client, app).await?;
             }
             if let Some(all) = sites {
@@ -193,6 +197,8 @@ struct Watch {
     updating: Duration,
     /// The last time at which a component was being compiled.
     compiling: Duration,
+    /// The last time at which a file was arriving at a node.
+    arriving: Option<Duration>,
 }
 
 impl Watch {
@@ -204,7 +210,39 @@ impl Watch {
         deadline: Duration,
     ) -> Self {
         let (progress, updating, compiling) = Default::default();
-        Self { app, command, patience, pause, deadline, progress, updating, compiling }
+        Self {
+            app,
+            command,
+            patience,
+            pause,
+            deadline,
+            progress,
+            updating,
+            compiling,
+            arriving: None,
+        }
+    }
+
+    /// The time since a file was last arriving. Only this counts against a default timeout.
+    fn since_arrival(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.arriving.unwrap_or_default())
+    }
+
+    /// Whether a failed start may be due to an interrupted transfer, which resumes.
+    fn may_resume(&self, now: Duration) -> bool {
+        self.arriving.is_some() && self.since_arrival(now) <= START_TIMEOUT
+    }
+
+    /// Whether the wait is over: at the operator's limit, or else if `is_timed_out`.
+    fn is_over(&self, now: Duration, is_timed_out: bool) -> bool {
+        self.patience.map_or(is_timed_out, |patience| now >= patience)
+    }
+
+    /// Whether components have had their time to start.
+    fn is_start_over(&self, now: Duration) -> bool {
+        let waited = now.saturating_sub(self.updating).min(self.since_arrival(now));
+        let idle = waited.min(now.saturating_sub(self.compiling));
+        self.is_over(now, idle > START_TIMEOUT || waited > MAX_START_TIMEOUT)
     }
 
     /// The verdict on a report; `None` to keep waiting.
@@ -262,7 +300,8 @@ impl Watch {
             return Err(unplaced);
         }
         // The nodes end an update at its deadline, unless none of them hears of it.
-        if now >= self.patience.unwrap_or(self.deadline.saturating_add(START_TIMEOUT)) {
+        if self.is_over(now, self.since_arrival(now) >= self.deadline.saturating_add(START_TIMEOUT))
+        {
             let (app, text) = (self.app.clone(), update.text.clone());
             return Err(NotRunning::StillUpdating { app, text, seconds: now.as_secs() });
         }
@@ -290,16 +329,12 @@ impl Watch {
             let (id, node) = (component.id.clone(), reply.names.short(*node));
             Some(NotRunning::Failing { id, node, why: why.clone() })
         });
+        let failing = failing.filter(|_| !self.may_resume(now));
         let hopeless = failing.or_else(|| lacking.iter().copied().find_map(unplaced));
         if let Some(error) = hopeless.filter(|_| waited > SETTLE_TIME) {
             return Err(error);
         }
-        let idle = waited.min(now.saturating_sub(self.compiling));
-        let is_over = match self.patience {
-            Some(patience) => now > patience,
-            None => idle > START_TIMEOUT || waited > MAX_START_TIMEOUT,
-        };
-        if !is_over {
+        if !self.is_start_over(now) {
             return Ok(None);
         }
         let components = lacking.iter().map(|component| match &component.here {

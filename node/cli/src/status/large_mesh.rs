@@ -162,6 +162,7 @@ fn status(snapshot: &MeshSnapshot<'_>, cell: Option<&str>) -> String {
         app,
         urls,
         stores: Vec::new(),
+        transfers: Vec::new(),
         log,
     };
     let rows = site.as_ref().map_or(SiteRows::Folded, SiteRows::One);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use wattle_node_local::store_report::StoreSize;
 
 use super::bytes;
+use crate::transfers::time_left;
 
 /// Interval between two progress lines, if the output is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,20 +27,23 @@ impl Progress {
     /// Shows the amount copied, and the total if it is known.
     pub(super) fn show(&mut self, done: StoreSize, of: Option<StoreSize>) {
         let millis = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
-        let rate = bytes(done.bytes.saturating_mul(1000) / millis);
+        let rate = done.bytes.saturating_mul(1000) / millis;
+        let left = of.and_then(|of| of.bytes.checked_sub(done.bytes)?.checked_div(rate));
+        let left = left.filter(|left| *left > 0).map(|left| format!(", {}", time_left(left)));
+        let rate = format!("{}/s{}", bytes(rate), left.unwrap_or_default());
         self.tell(|| match of {
             // The entries in files are not counted.
             Some(of) if of.entries == 0 => {
-                format!("{} of {}, {rate}/s", bytes(done.bytes), bytes(of.bytes))
+                format!("{} of {}, {rate}", bytes(done.bytes), bytes(of.bytes))
             }
             Some(of) => format!(
-                "{} of {} entries, {} of {}, {rate}/s",
+                "{} of {} entries, {} of {}, {rate}",
                 done.entries,
                 of.entries,
                 bytes(done.bytes),
                 bytes(of.bytes)
             ),
-            None => format!("{} entries, {}, {rate}/s", done.entries, bytes(done.bytes)),
+            None => format!("{} entries, {}, {rate}", done.entries, bytes(done.bytes)),
         });
     }
 

@@ -15,14 +15,19 @@ pub(crate) async fn declared_stores(
     client: &Client,
     query: &[(&str, &str)],
 ) -> Result<Vec<DeclaredStore>> {
-    let escaped = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
-    let query: Vec<String> =
-        query.iter().map(|(name, value)| format!("{name}={}", escaped(value))).collect();
-    match client.get(&format!("/v1/stores?{}", query.join("&"))).await {
+    match client.get(&format!("/v1/stores?{}", query_string(query))).await {
         Ok(stores) => Ok(stores),
         Err(ClientError::Refused(_) | ClientError::TooOld { .. }) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// The query of a URL with these names and values.
+pub(crate) fn query_string(query: &[(&str, &str)]) -> String {
+    let escaped = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
+    let query: Vec<String> =
+        query.iter().map(|(name, value)| format!("{name}={}", escaped(value))).collect();
+    query.join("&")
 }
 
 /// The store `instance`, if it is elected or replicated.

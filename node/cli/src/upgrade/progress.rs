@@ -11,6 +11,7 @@ use wattle_node_api::{Client, NodeUpgrade, UpgradeReply};
 
 use super::PATH;
 use crate::output::{notes, rfc3339, shown, table};
+use crate::transfers::Arrivals;
 
 /// Interval between two requests for the state, and the timeout of one. A program on trial may hang.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -26,8 +27,18 @@ const MAX_NAMED: usize = 8;
 /// `patience`. Returns the last state, and an error unless all reachable nodes run the release.
 pub(super) async fn follow(
     client: &Client,
+    reply: UpgradeReply,
+    patience: Duration,
+) -> (UpgradeReply, Result<()>) {
+    let arrivals = Arrivals::default();
+    arrivals.during(client, None, follow_nodes(client, reply, patience, &arrivals)).await
+}
+
+async fn follow_nodes(
+    client: &Client,
     mut reply: UpgradeReply,
     patience: Duration,
+    arrivals: &Arrivals,
 ) -> (UpgradeReply, Result<()>) {
     let Some(declared) = reply.upgrade.clone() else {
         return (reply, Err(anyhow!("the upgrade was withdrawn")));
@@ -65,6 +76,7 @@ pub(super) async fn follow(
         } else if behind.iter().all(|node| node.state.is_final()) {
             break Err(anyhow!("not all nodes run Wattle {version}: {lines}"));
         }
+        changed = arrivals.of_files().map_or(changed, |at| changed.max(at.into()));
         let is_on_trial = !is_up || behind.iter().any(|node| node.state.has_turn());
         if changed.elapsed() > patience + if is_on_trial { trial_time } else { Duration::ZERO } {
             break Err(anyhow!(

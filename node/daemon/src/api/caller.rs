@@ -101,7 +101,7 @@ impl<'a> Needs<'a> {
             return match what {
                 "nodes" | "apps" | "history" | "links" | "config" | "publishers" | "metrics"
                 | "secrets" | "operators" | "outbox" | "stores" | "survive" | "upgrade"
-                | "bundles" | "traffic" => Self::Viewer,
+                | "bundles" | "traffic" | "transfers" => Self::Viewer,
                 "logs" | "stamps" | "prints" => Self::Deployer,
                 "calls" => of(rest),
                 _ => Self::Owner,

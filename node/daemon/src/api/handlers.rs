@@ -60,6 +60,7 @@ mod questions;
 mod secrets;
 mod stores;
 mod survive;
+mod transfers;
 mod trust;
 mod upgrade;
 
@@ -145,6 +146,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .route("/v1/stores/{app}/{name}/home", post(stores::plan_move))
         .route("/v1/stores/{app}/{name}/copy", post(stores::plan_copy))
         .route("/v1/survive", get(survive::survive))
+        .route("/v1/transfers", get(transfers::list))
         .route("/v1/upgrade", get(upgrade::status))
         .route("/v1/metrics", get(metrics))
         .route("/metrics", get(metrics_page))

@@ -162,7 +162,13 @@ impl ReplicaHost {
         copies.retain(|_, copy| !copy.is_closed());
         let copy = copies.entry((node, name.storage.clone())).or_insert_with(|| {
             let (copy, waiting) = mpsc::channel(MAX_QUEUED_PIECES);
-            tokio::spawn(pieces::send(Arc::clone(&self.state), group, node, waiting));
+            tokio::spawn(pieces::send(
+                Arc::clone(&self.state),
+                group,
+                node,
+                waiting,
+                self.size_of(&name.storage),
+            ));
             copy
         });
         // The receiver requests a piece again if it is dropped.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
 
-use super::{MAX_START_TIMEOUT, NotRunning, SETTLE_TIME, START_TIMEOUT, State, Watch};
+use super::{NotRunning, SETTLE_TIME, START_TIMEOUT, State, Watch};
 use crate::output::{rfc3339, shown};
 
 /// Time for which a site may fail to start a version without rolling it back. At the first declaration, the parts
@@ -26,10 +26,12 @@ impl Watch {
         all: &SitesUpdateInfo,
     ) -> Result<Option<State>, NotRunning> {
         let (app, text) = (self.app.clone(), shown(&update.text));
-        let is_over = |limit: bool| self.patience.map_or(limit, |patience| now >= patience);
         if matches!(update.state, UpdateState::Updating | UpdateState::Other(_)) {
             // The pilots and the others each have the whole time.
-            let is_late = is_over(now >= self.deadline.saturating_mul(2) + START_TIMEOUT);
+            let is_late = self.is_over(
+                now,
+                self.since_arrival(now) >= self.deadline.saturating_mul(2) + START_TIMEOUT,
+            );
             let (reported, at) = self.progress;
             if update.proven != reported && (reported == 0 || now >= at + PROGRESS_INTERVAL) {
                 self.progress = (update.proven, now);
@@ -64,10 +66,10 @@ impl Watch {
         });
         let lacking: Vec<_> = lacking.collect();
         if !lacking.is_empty() {
-            let idle = waited.min(now.saturating_sub(self.compiling));
-            let is_hopeless =
-                waited > OBSTACLE_PATIENCE && lacking.iter().any(|one| one.why.is_some());
-            if is_hopeless || is_over(idle > START_TIMEOUT || waited > MAX_START_TIMEOUT) {
+            let is_hopeless = waited > OBSTACLE_PATIENCE
+                && !self.may_resume(now)
+                && lacking.iter().any(|one| one.why.is_some());
+            if is_hopeless || self.is_start_over(now) {
                 return Err(NotRunning::NotAtSites { app, sites: lines(&lacking) });
             }
             return Ok(None);
@@ -75,7 +77,9 @@ impl Watch {
         let runs =
             all.unplaced.is_empty() && sites().any(|site| site.state == SiteUpdateState::Done);
         match update.state {
-            UpdateState::Stopped | UpdateState::RolledBack if is_over(waited > SETTLE_TIME) => {
+            UpdateState::Stopped | UpdateState::RolledBack
+                if self.is_over(now, waited > SETTLE_TIME) =>
+            {
                 Err(NotRunning::Held { app, text })
             }
             UpdateState::Stopped | UpdateState::RolledBack => Ok(None),

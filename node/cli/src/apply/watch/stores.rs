@@ -10,6 +10,7 @@ use wattle_node_api::{AppInfo, Client, DeclaredStore, NodeInfo, ProviderInfo, Re
 use super::{MAX_START_TIMEOUT, NotRunning, POLL_INTERVAL, START_TIMEOUT, is_alive};
 use crate::output::{selector, shown};
 use crate::store::{declared_stores, find_store};
+use crate::transfers::Arrivals;
 
 /// Maximum number of stores that get a note each.
 const MAX_NOTES: usize = 5;
@@ -32,6 +33,7 @@ pub(super) async fn until_serving(
     app: &AppInfo,
     (nodes, only): (&[NodeInfo], &LabelSelector),
     until: Option<Instant>,
+    arrivals: &Arrivals,
 ) -> Result<Vec<String>> {
     if app.providers.iter().all(|one| !one.is_store) {
         return Ok(Vec::new());
@@ -59,7 +61,8 @@ pub(super) async fn until_serving(
             let mut members = store.replication.iter().flat_map(|set| &set.members);
             let is_copying = members.any(|one| one.reachable && one.role == ReplicaRole::Learner);
             let timeout = if is_copying { MAX_START_TIMEOUT } else { START_TIMEOUT };
-            if Instant::now() >= until.unwrap_or(begun + timeout) {
+            let since = arrivals.of_store(&store.instance.store).map_or(begun, |at| at.max(begun));
+            if Instant::now() >= until.unwrap_or(since + timeout) {
                 let late = || format!("{} still lacks replicas", store.instance);
                 let why = shown(&store.problem.clone().unwrap_or_else(late));
                 return Err(NotRunning::StoreNotReady { app: app.name.clone(), why }.into());

@@ -58,6 +58,27 @@ fn every_wait_ends() {
 }
 
 #[test]
+fn only_the_operators_limit_runs_while_files_arrive() {
+    let verdict = |reply: &AppsReply, patience: Option<u64>, seconds| {
+        let patience = patience.map(Duration::from_secs);
+        let mut watch =
+            Watch::new("shop".parse().unwrap(), "again".into(), patience, false, DEADLINE);
+        watch.arriving = Some(Duration::from_secs(5000));
+        watch.step(Duration::from_secs(seconds), reply)
+    };
+    let (updating, [mut starting, mut interrupted]) =
+        (report(Some(("updating", 1))), [None; 2].map(report));
+    starting.apps[0].components[0].running.clear();
+    interrupted.apps[0].components[0].running.clear();
+    interrupted.apps[0].components[0].failing.insert(NodeId::from_bytes([1; 32]), "cut".into());
+    for (reply, timeout) in [(updating, 630), (starting, 30), (interrupted, 30)] {
+        assert_eq!(verdict(&reply, None, 5000 + timeout - 1), Ok(None));
+        verdict(&reply, None, 5000 + timeout + 1).unwrap_err();
+        verdict(&reply, Some(4000), 5000).unwrap_err();
+    }
+}
+
+#[test]
 fn a_version_without_reachable_nodes_fails_also_when_it_is_scaled_to_zero() {
     for state in ["updating", "stopped"] {
         let mut reply = report(Some((state, 0)));
