@@ -82,6 +82,7 @@ mod renewal;
 mod replica_faults;
 mod replica_operations;
 mod retail;
+mod round_trips;
 mod scaling;
 mod secrets;
 mod shop;
