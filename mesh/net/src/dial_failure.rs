@@ -46,13 +46,10 @@ pub enum DialFailure {
     Refused,
     /// The port accepts connections, and does not respond.
     #[error(
-        "the port accepted the connection, but did not complete a TLS handshake within {within:?}; \
-         check that it is the port of a Wattle node"
+        "the port accepted the connection, but did not respond to the TLS handshake; check that it \
+         is the port of a Wattle node, and that this node is not frozen or overloaded"
     )]
-    Silent {
-        /// The timeout.
-        within: Duration,
-    },
+    Silent,
     /// The connection was closed during the handshake.
     #[error(
         "the connection was closed during the TLS handshake; check that it is the port of a Wattle \
@@ -120,7 +117,7 @@ pub enum ProxyFailure {
     #[error("can't be reached ({0}); check its address, and that it is running")]
     Unreachable(String),
     /// It requires a login, and none is configured.
-    #[error("requires a login; set HTTPS_PROXY to http://USER:PASSWORD@HOST:PORT")]
+    #[error("requires a login; put USER:PASSWORD@ before the host in HTTPS_PROXY or --proxy")]
     NeedsLogin,
     /// It rejected the login.
     #[error(
@@ -190,7 +187,6 @@ impl DialFailure {
                 !matches!(why, ProxyFailure::NoRoute { .. } | ProxyFailure::Silent { .. })
             }
             Self::Address
-            | Self::Silent { .. }
             | Self::OtherProtocol(_)
             | Self::OtherTlsServer { .. }
             | Self::Intercepted { .. } => true,
@@ -198,6 +194,7 @@ impl DialFailure {
             | Self::NoUdpResponse
             | Self::NoTcpResponse { .. }
             | Self::Refused
+            | Self::Silent
             | Self::Closed
             | Self::Other(_) => false,
         }
@@ -230,9 +227,10 @@ impl DialFailures {
         self.insert(address, failure, false);
     }
 
-    /// Records a failure, and warns of a misconfiguration once, for all retries and addresses.
-    pub(super) fn record_and_log(&self, address: &str, failure: &DialFailure) {
-        if self.insert(address, failure, failure.is_misconfiguration()) {
+    /// Records a failure. A misconfiguration, or any failure at a join address, is logged once for
+    /// all retries and addresses.
+    pub(super) fn record_and_log(&self, address: &str, failure: &DialFailure, is_join: bool) {
+        if self.insert(address, failure, is_join || failure.is_misconfiguration()) {
             tracing::warn!("can't connect to {address} over TCP: {failure}");
         }
     }
@@ -281,7 +279,7 @@ mod tests {
         assert!(failures.insert("a:1", &login, true));
         failures.record("a:1", &login);
         for port in 0..2 * MAX_FAILURES {
-            failures.record_and_log(&format!("c:{port}"), &DialFailure::Refused);
+            failures.record_and_log(&format!("c:{port}"), &DialFailure::Refused, false);
         }
         assert_eq!(failures.all().len(), MAX_FAILURES);
         assert!(!failures.insert("a:1", &login, true) && !failures.insert("b:1", &login, true));

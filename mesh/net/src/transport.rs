@@ -24,7 +24,7 @@ pub(super) fn keypair(key: &SigningKey) -> Result<Keypair, MeshError> {
 
 /// The dialler of TCP addresses.
 pub(super) fn dialler(config: &MeshConfig) -> Result<Arc<Dialler>, MeshError> {
-    let dialler = Dialler::new(&keypair(&config.key)?, &config.timing, config.proxy.clone());
+    let dialler = Dialler::new(&keypair(&config.key)?, config);
     dialler.map(Arc::new).map_err(|error| MeshError::Transport(error.to_string()))
 }
 

@@ -2,7 +2,7 @@
 
 mod traffic;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -132,14 +132,26 @@ fn line(node: &NodeInfo) -> String {
     }
 }
 
-/// Lists the members that refuse the responding node, with their reasons.
+/// Lists the members that refuse the responding node and the addresses that it can't connect to, with the reasons.
 pub(crate) fn refusals(reply: &NodesReply) -> String {
     let members = reply.refused_by.iter().filter(|refusal| !refusal.other_mesh);
     let names = reply.names();
     let text = members.map(|RefusalInfo { node, reason, .. }| {
         format!("\n{} refuses this node: {reason}\n", names.short(*node))
     });
-    text.collect()
+    text.chain(failed_dials(reply).into_iter().map(|line| format!("\n{line}\n"))).collect()
+}
+
+/// One line for each cause of failed TCP dials.
+pub(crate) fn failed_dials(reply: &NodesReply) -> Vec<String> {
+    let mut causes = BTreeMap::<&str, Vec<String>>::new();
+    for dial in &reply.failed_dials {
+        causes.entry(&dial.reason).or_default().push(dial.address.clone());
+    }
+    let line = |(reason, addresses): (&str, Vec<String>)| {
+        format!("can't connect to {} over TCP: {}", first_few(addresses), shown(reason))
+    };
+    causes.into_iter().map(line).collect()
 }
 
 /// The warnings about slow and metered links.

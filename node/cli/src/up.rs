@@ -7,6 +7,7 @@ mod detach;
 mod joining;
 mod options;
 mod ownership;
+mod proxy;
 mod replace;
 mod show;
 
@@ -171,7 +172,7 @@ impl Up {
         }
         let Complete { options, settings, known } = complete;
         for (name, values, file) in settings.remembered() {
-            let (value, file) = (values.join(" "), file.display());
+            let (value, file) = (proxy::without_login(name, values).join(" "), file.display());
             tracing::info!(value, %file, "using the remembered setting --{name}; `--{name}=off` removes it");
         }
         let watched = options.watch_bundles.clone();

@@ -102,6 +102,9 @@ async fn probe(
         address: target.host_and_port(),
         transport,
         small_mtu: target.mtu_below_quic().filter(|_| transport == Transport::Quic),
+        misconfigured: outcome
+            .as_ref()
+            .is_err_and(wattle_mesh_net::DialFailure::is_misconfiguration),
         through_proxy: outcome.is_ok_and(|found| found.through_proxy),
         error,
     }

@@ -45,7 +45,7 @@ pub(super) struct Dialling {
     attempts: BTreeMap<ConnectionId, Attempt>,
     resolving: JoinSet<Resolved>,
     /// Join addresses that have already been logged as unresponsive.
-    silent: BTreeSet<(String, Transport)>,
+    silent: BTreeSet<String>,
 }
 
 impl Dialling {
@@ -64,7 +64,7 @@ impl Dialling {
     pub(super) fn connected(&mut self, connection: ConnectionId) -> Option<DialTarget> {
         let target = self.attempts.remove(&connection)?.target;
         if let DialTarget::Address(text) = &target {
-            self.silent.retain(|(address, _)| address != text);
+            self.silent.remove(text);
         }
         Some(target)
     }
@@ -163,15 +163,16 @@ impl Driver {
         self.metrics.dials_failed.one();
         tracing::debug!(%error, "a dial failed");
         let Some(attempt) = self.dialling.failed(connection) else { return };
+        // The TCP transport logs its failures itself, with their cause.
         if let DialTarget::Address(address) = &attempt.target
+            && attempt.transport() == Transport::Quic
             && self.machine.addresses().is_missing(&attempt.target)
-            && self.dialling.silent.insert((address.clone(), attempt.transport()))
+            && self.dialling.silent.insert(address.clone())
         {
-            let protocol = if attempt.transport() == Transport::Tcp { "TCP" } else { "UDP" };
             tracing::warn!(
                 address,
                 "no node of this mesh responded at a --join address; check that one is running \
-                 there (wattle nodes) and that the firewall allows {protocol} to its port. \
+                 there (wattle nodes) and that the firewall allows UDP to its port. \
                  Retrying ({error})"
             );
         }

@@ -14,11 +14,12 @@ use libp2p::multiaddr::Protocol;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use url::Host;
+use wattle_mesh_core::line::Transport;
 
 use super::handshake::{Handshaker, Secured};
 use super::proxy::Proxy;
 use super::tunnel;
-use crate::config::Timing;
+use crate::config::MeshConfig;
 use crate::dial_failure::{DialFailure, DialFailures, ProxyFailure};
 use crate::discovery::look_up;
 
@@ -111,21 +112,27 @@ pub(crate) struct Dialler {
     pub(super) handshaker: Handshaker,
     proxy: Option<Proxy>,
     login_rejected_at: Mutex<Option<Instant>>,
+    /// The join addresses, as `HOST:PORT`.
+    joins: Vec<String>,
     pub(crate) failures: DialFailures,
 }
 
 impl Dialler {
-    pub(crate) fn new(
-        keypair: &Keypair,
-        timing: &Timing,
-        proxy: Option<Proxy>,
-    ) -> io::Result<Self> {
+    pub(crate) fn new(keypair: &Keypair, config: &MeshConfig) -> io::Result<Self> {
+        let joins =
+            config.join.iter().filter_map(|join| Target::of(&join.multiaddr(Transport::Tcp)));
         Ok(Self {
-            handshaker: Handshaker::new(keypair, timing.first_response())?,
-            proxy,
+            handshaker: Handshaker::new(keypair, config.timing.first_response())?,
+            proxy: config.proxy.clone(),
             login_rejected_at: Mutex::default(),
+            joins: joins.map(|target| target.to_string()).collect(),
             failures: DialFailures::default(),
         })
+    }
+
+    /// Whether `address`, which is `HOST:PORT`, is a join address.
+    pub(crate) fn is_join(&self, address: &str) -> bool {
+        self.joins.iter().any(|join| join == address)
     }
 
     /// Connects, and completes the TLS handshake.
@@ -155,15 +162,14 @@ impl Dialler {
     }
 
     async fn dial_directly(&self, target: &Target) -> Result<Secured, DialFailure> {
-        let stream =
-            target.connect(self.handshaker.timeout).await.map_err(|error| match error {
-                ConnectError::Name(why) => DialFailure::Name { why: why.to_string() },
-                ConnectError::Timeout(within) => DialFailure::NoTcpResponse { within },
-                ConnectError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                    DialFailure::Refused
-                }
-                ConnectError::Io(error) => DialFailure::other(error),
-            })?;
+        let stream = target.connect(self.handshaker.timeout).await.map_err(|error| match error {
+            ConnectError::Name(why) => DialFailure::Name { why: why.to_string() },
+            ConnectError::Timeout(within) => DialFailure::NoTcpResponse { within },
+            ConnectError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                DialFailure::Refused
+            }
+            ConnectError::Io(error) => DialFailure::other(error),
+        })?;
         self.handshaker.connect(stream, target.server_name(), false).await
     }
 
@@ -182,3 +188,6 @@ impl Dialler {
         self.handshaker.connect(stream, target.server_name(), true).await
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -71,21 +71,19 @@ impl Handshaker {
         let socket = Socket::new(stream).map_err(DialFailure::other)?;
         let meter = socket.meter();
         let connecting = self.connector.connect(name, BufReader::with_capacity(READ_BYTES, socket));
-        let within = self.timeout_on(&meter);
-        match tokio::time::timeout(within, connecting).await {
+        match tokio::time::timeout(self.timeout_on(&meter), connecting).await {
             Ok(Ok(stream)) => {
                 secured(stream.into(), meter, through_proxy).map_err(DialFailure::other)
             }
             Ok(Err(error)) => Err(diagnose(&error, &meter.greeting(), through_proxy)),
             Err(_) => Err(other_protocol(&meter.greeting())
-                .map_or(DialFailure::Silent { within }, DialFailure::OtherProtocol)),
+                .map_or(DialFailure::Silent, DialFailure::OtherProtocol)),
         }
     }
 
-    /// The timeout on a socket, whose round trip TCP has measured. Messages show it, so it is rounded.
+    /// The timeout on a socket, whose round trip TCP has measured.
     fn timeout_on(&self, meter: &Arc<Meter>) -> Duration {
-        let round_trip = Duration::from_secs(meter.read().round_trip.as_secs());
-        wattle_mesh_core::line::timeout(self.timeout, round_trip)
+        wattle_mesh_core::line::timeout(self.timeout, meter.read().round_trip)
     }
 }
 

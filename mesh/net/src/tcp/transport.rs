@@ -84,7 +84,9 @@ impl Transport for TcpTransport {
             let dialled = dialler.dial(&target, |failure| failures.record(&address, failure)).await;
             match &dialled {
                 Ok(_) => failures.clear(&address),
-                Err(failure) => failures.record_and_log(&address, failure),
+                Err(failure) => {
+                    failures.record_and_log(&address, failure, dialler.is_join(&address))
+                }
             }
             dialled.map_err(io::Error::other)
         }))

@@ -61,6 +61,9 @@ pub struct ProbeInfo {
     pub transport: Transport,
     /// Why it failed; `None` if the expected node responded.
     pub error: Option<String>,
+    /// Whether the error is that of a wrong setting, and not just a missing response.
+    #[serde(default)]
+    pub misconfigured: bool,
     /// Whether it went through the HTTP proxy.
     pub through_proxy: bool,
     /// The MTU of this machine's route there, in bytes, if that is too small for QUIC.

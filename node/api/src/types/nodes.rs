@@ -33,6 +33,9 @@ pub struct NodesReply {
     /// The round trip to the last node that responded to a dial, which is known before admission.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handshake_rtt_millis: Option<u64>,
+    /// The failed TCP dials of the responding node that explain a missing connection.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_dials: Vec<FailedDialInfo>,
     /// The other cells that consist of two parts which don't reach each other, with a node of each part.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub split_cells: BTreeMap<CellName, [NodeId; 2]>,
@@ -92,6 +95,17 @@ pub struct RefusalInfo {
     pub other_mesh: bool,
     /// The reason that the peer gave.
     pub reason: String,
+}
+
+/// The latest failure to connect to a TCP address.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct FailedDialInfo {
+    /// The address, as `HOST:PORT`.
+    pub address: String,
+    /// The cause, and what to do.
+    pub reason: String,
+    /// Whether a setting is wrong, here or on the way, so that retrying is unlikely to help.
+    pub misconfigured: bool,
 }
 
 /// The validity of a node's certificate.

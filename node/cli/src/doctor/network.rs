@@ -31,6 +31,9 @@ fn peer(nodes: &NodesReply, tested: &PeerDiagnosis) -> Finding {
     let working = |transport| probes(transport).find(|one| one.error.is_none());
     let errors = |transport| probes(transport).filter_map(error).collect::<Vec<_>>();
     let open = |transport| {
+        if probes(transport).any(|one| one.misconfigured) {
+            return format!("correct what the {transport} error above names");
+        }
         let protocol = if transport == Transport::Quic { "UDP" } else { "TCP" };
         let address = probes(transport).next().map_or("its port", |one| &one.address);
         format!("allow {protocol} to {address} in the firewalls on the way")
@@ -76,8 +79,12 @@ fn peer(nodes: &NodesReply, tested: &PeerDiagnosis) -> Finding {
                 None => {
                     let is_needed = tested.join.is_none() || !has_others;
                     let finding = if is_needed { Finding::problem } else { Finding::warning };
-                    let remedy = format!("check that its node runs; then {remedy}");
-                    finding("network", format!("{name} does not respond"), remedy)
+                    if tested.probes.iter().any(|one| one.misconfigured) {
+                        finding("network", format!("{name} can't be reached"), remedy)
+                    } else {
+                        let remedy = format!("check that its node runs; then {remedy}");
+                        finding("network", format!("{name} does not respond"), remedy)
+                    }
                 }
             };
             Finding { details: [udp_errors, tcp_errors].concat(), ..finding }

@@ -127,8 +127,8 @@ fn said(setting: &SettingSpec, item: &Item) -> Result<Said, String> {
 
 /// Whether `off` is one of the setting's own values.
 pub(crate) fn keeps_off(name: &str) -> bool {
-    // The environment may name a collector, too.
-    name == "host-directory" || name == "otlp"
+    // The environment may name a collector or a proxy, too.
+    ["host-directory", "otlp", "proxy"].contains(&name)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use wattle_node_daemon::OtelVariables;
 use wattle_node_local::data_dir::CERTIFICATE;
 
 use super::background::LOG;
+use super::proxy::ProxyVariables;
 use crate::settings::{self, FILE};
 
 /// A data folder as it was.
@@ -19,6 +20,7 @@ pub(super) struct Before {
     data: PathBuf,
     settings: Option<Vec<u8>>,
     otel_variables: Option<Vec<u8>>,
+    proxy_variables: Option<Vec<u8>>,
     certificate: Option<Vec<u8>>,
     /// The names of the entries that existed.
     entries: BTreeSet<OsString>,
@@ -39,6 +41,7 @@ impl Before {
             data: data.into(),
             settings: read(FILE)?,
             otel_variables: read(OtelVariables::FILE)?,
+            proxy_variables: read(ProxyVariables::FILE)?,
             certificate: read(CERTIFICATE)?,
             entries: entries.map(|entry| entry.file_name()).collect(),
         })
@@ -58,6 +61,7 @@ impl Before {
     pub(super) fn put_back_settings(&self) {
         self.put_back_file(FILE, self.settings.as_deref());
         self.put_back_file(OtelVariables::FILE, self.otel_variables.as_deref());
+        self.put_back_file(ProxyVariables::FILE, self.proxy_variables.as_deref());
     }
 
     /// Restores everything after a mesh has refused the node, which must have stopped. A folder that belonged to no

@@ -16,6 +16,7 @@ use wattle_node_local::data_dir::{self, DataDir};
 use super::background::{Background, POLL_INTERVAL};
 use super::before::Before;
 use super::joining::{self, Joining};
+use super::proxy::ProxyVariables;
 use super::{Complete, Options, ownership};
 use crate::invite;
 use crate::node_args::socket_of;
@@ -122,7 +123,8 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
     if has_flags && !kept.is_empty() {
         eprintln!("it also uses the remembered {}; `--NAME=off` removes one", kept.join(", "));
     }
-    print(&report(&nodes, &admission, &background, &data)?)
+    print(&report(&nodes, &admission, &background, &data)?)?;
+    if admission.invited_to.is_some() { joining::check_way_out(&nodes) } else { Ok(()) }
 }
 
 /// Warns if the settings files differ from what the running node was started with.
@@ -132,6 +134,12 @@ fn warn_of_edits(complete: &Complete, data: &Path) {
     {
         eprintln!(
             "wattle: the node is already running, so these OTEL_* variables are not applied\n\
+             to restart it: wattle leave, then repeat this command"
+        );
+    }
+    if ProxyVariables::load(data).ok() != ProxyVariables::saved(data).ok() {
+        eprintln!(
+            "wattle: the node is already running, so HTTPS_PROXY and NO_PROXY are not applied\n\
              to restart it: wattle leave, then repeat this command"
         );
     }
@@ -170,6 +178,10 @@ fn prepare(complete: &mut Complete, user_keys: &UserKeys, before: &Before) -> Re
     }
     settings::remember(&options.data.join(FILE), settings.told(known))?;
     save_otel_variables(options)?;
+    ProxyVariables::load(&options.data)?.save(&options.data)?;
+    if let (_, Some(ignored)) = options.proxy()? {
+        eprintln!("wattle: {ignored}");
+    }
     let paths = options.mesh_key.clone().into_iter().chain([user_keys.mesh_key_path()]);
     let mut authority = None;
     for path in paths.filter(|path| path.exists()) {
@@ -257,7 +269,7 @@ fn report(
         text.push_str(&match others {
             0 => format!(
                 "it has not reached another node yet, and keeps trying: {}\nits log: {}\n",
-                joining::silence(invited_to),
+                joining::silence(nodes, invited_to),
                 background.log(data)
             ),
             1 => "it has joined the mesh, and is connected to 1 node\n".into(),

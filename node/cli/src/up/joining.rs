@@ -109,9 +109,9 @@ fn remedy(reason: &str) -> String {
 }
 
 /// Advice for the case that no node has responded.
-pub(super) fn silence(invited_to: &[JoinTarget]) -> String {
+pub(super) fn silence(nodes: &NodesReply, invited_to: &[JoinTarget]) -> String {
     let addresses: Vec<String> = invited_to.iter().map(JoinTarget::host_and_port).collect();
-    if addresses.is_empty() {
+    let advice = if addresses.is_empty() {
         format!(
             "the invitation names no address, and no node of the mesh was found in this network. With the address of \
              one: wattle leave, then wattle up -d --join ADDRESS:{DEFAULT_PORT}"
@@ -121,7 +121,21 @@ pub(super) fn silence(invited_to: &[JoinTarget]) -> String {
             "no node of the mesh answers at {}. Is one running there, and does the network let UDP or TCP through to that port?",
             addresses.join(", ")
         )
+    };
+    [vec![advice], crate::nodes::failed_dials(nodes)].concat().join("\n")
+}
+
+/// Fails if a wrong setting keeps the node from joining. The node keeps running, since the fault may be the proxy's.
+pub(super) fn check_way_out(nodes: &NodesReply) -> Result<()> {
+    let is_alone = !nodes.nodes.iter().any(|node| node.connected);
+    if is_alone && nodes.failed_dials.iter().any(|dial| dial.misconfigured) {
+        bail!(
+            "the node has not joined, for the reason above. It joins by itself once the network \
+             allows it; to change its proxy or its invitation: wattle leave, then repeat this \
+             command"
+        );
     }
+    Ok(())
 }
 
 /// Fails unless the running node has already joined the mesh of the invitation.

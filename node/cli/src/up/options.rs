@@ -10,7 +10,7 @@ use ipnet::IpNet;
 use wattle_contracts::id::PublisherKey;
 use wattle_mesh_core::names;
 use wattle_mesh_core::outbox::Config as OutboxConfig;
-use wattle_mesh_net::{HostDirectory, JoinTarget};
+use wattle_mesh_net::{HostDirectory, JoinTarget, Proxy};
 use wattle_node_daemon::process::UpOptions;
 use wattle_node_daemon::{
     CertificateFiles, GatewayOptions, HostName, OtelVariables, OtlpFlags, OtlpTarget, Readers,
@@ -19,6 +19,7 @@ use wattle_node_daemon::{
 use wattle_node_local::data_dir::DataDir;
 
 use super::addresses::{self, Address};
+use super::proxy::ProxyVariables;
 use crate::invite::read_token;
 use crate::units::{HOURS, MIB, SECONDS, duration, size};
 
@@ -77,6 +78,14 @@ pub(super) struct Options {
     /// multicast, or if this node has connected before.
     #[arg(long, value_name = "ADDRESS")]
     join: Vec<JoinTarget>,
+    /// The HTTP proxy through which other nodes are also dialled: http://HOST:PORT; `off` disables it. Default:
+    /// HTTPS_PROXY, which is the better place for a login, since other users can see a command line.
+    #[arg(long, value_name = "URL")]
+    pub(super) proxy: Option<String>,
+    /// The domains, addresses and networks that are never dialled through the proxy, separated by commas. Default:
+    /// NO_PROXY.
+    #[arg(long, value_name = "HOSTS")]
+    proxy_bypass: Option<String>,
     /// Don't discover nodes by multicast DNS.
     #[arg(long)]
     no_mdns: bool,
@@ -202,6 +211,12 @@ impl Options {
         }
     }
 
+    /// The proxy of the settings, or else of the environment, and the reason if the latter is ignored.
+    pub(super) fn proxy(&self) -> Result<(Option<Proxy>, Option<String>)> {
+        let variables = ProxyVariables::load(&self.data)?;
+        variables.resolve(self.proxy.as_deref(), self.proxy_bypass.as_deref())
+    }
+
     /// Converts them into the node's options.
     pub(super) fn read(self) -> Result<UpOptions> {
         let variables = OtelVariables::load(&self.data).unwrap_or_else(|error| {
@@ -209,7 +224,8 @@ impl Options {
             OtelVariables::default()
         });
         let (otlp, warnings) = self.otlp_flags().resolve(&variables);
-        for warning in warnings {
+        let (proxy, ignored) = self.proxy()?;
+        for warning in warnings.into_iter().chain(ignored) {
             tracing::warn!("{warning}");
         }
         let host_directory = match self.host_directory {
@@ -233,6 +249,7 @@ impl Options {
             tcp_ports: self.tcp_ports,
             advertise: addresses::to_advertise(&self.advertise, !self.no_tcp)?,
             join: self.join,
+            proxy,
             mdns: !self.no_mdns,
             metered: self.metered,
             host_directory,

@@ -127,7 +127,9 @@ impl Replacement<'_> {
         let nodes = started(&client, node, self.data).await?;
         match joining::join(&client, nodes, join).await? {
             Joining::GoesOn(nodes) if nodes.nodes.iter().any(|node| node.connected) => {}
-            Joining::GoesOn(_) => bail!("nothing was replaced: {}", joining::silence(join)),
+            Joining::GoesOn(nodes) => {
+                bail!("nothing was replaced: {}", joining::silence(&nodes, join))
+            }
             Joining::Refused(why) => bail!(why),
             Joining::Interrupted => bail!("interrupted: nothing was replaced"),
         }

@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::Arg;
 use wattle_node_daemon::{OtelVariables, OtlpTarget};
 
+use super::proxy::{ProxyVariables, without_login};
 use super::{Complete, NO_SETTINGS, command, options::machine_name};
 use crate::output::print;
 use crate::settings::{SettingSource, written};
@@ -17,6 +18,7 @@ pub(super) fn show(complete: &Complete) -> Result<()> {
     let (mut lines, mut unset) = (Vec::new(), Vec::new());
     let command = command();
     let variables = OtelVariables::load(&complete.options.data).unwrap_or_default();
+    let proxy = ProxyVariables::load(&complete.options.data)?;
     for arg in command.get_arguments() {
         let Some(name) = arg.get_long().filter(|name| !NO_SETTINGS.contains(name)) else {
             continue;
@@ -30,9 +32,10 @@ pub(super) fn show(complete: &Complete) -> Result<()> {
                     SettingSource::Flag => format!("flag --{name}"),
                     SettingSource::File(path) => path.display().to_string(),
                 };
-                lines.push((format!("{name} = {}", written(setting, said)), from));
+                let said = without_login(name, said);
+                lines.push((format!("{name} = {}", written(setting, &said)), from));
             }
-            None => match default_of(arg, &variables) {
+            None => match proxy.default_of(name).or_else(|| default_of(arg, &variables)) {
                 Some((value, from)) => {
                     lines.push((format!("{name} = {}", written(setting, &vec![value])), from));
                 }

@@ -63,6 +63,7 @@ impl Caller {
     pub(super) fn filter_nodes(&self, mut reply: NodesReply) -> NodesReply {
         if self.is_viewer() {
             reply.refused_by.iter_mut().for_each(|refusal| hide(&mut refusal.reason));
+            reply.failed_dials.iter_mut().for_each(|dial| hide(&mut dial.reason));
         }
         reply
     }

@@ -22,8 +22,8 @@ use wattle_mesh_core::names;
 use wattle_mesh_core::outbox::Config as OutboxConfig;
 use wattle_mesh_core::records::Write;
 use wattle_mesh_net::{
-    About, HostDirectory, JoinTarget, LoadedRecords, Mesh, MeshConfig, MeshError, RecordStore,
-    StoreError, WallClock,
+    About, HostDirectory, JoinTarget, LoadedRecords, Mesh, MeshConfig, MeshError, Proxy,
+    RecordStore, StoreError, WallClock,
 };
 use wattle_node_local::data_dir::{self, DataDir, DataDirLock, Release};
 use wattle_node_storage::audit::{self, Audit, Folder};
@@ -68,6 +68,8 @@ pub struct UpOptions {
     pub advertise: Vec<Multiaddr>,
     /// The nodes that it dials at the start.
     pub join: Vec<JoinTarget>,
+    /// The HTTP proxy through which it dials TCP addresses.
+    pub proxy: Option<Proxy>,
     /// Whether it discovers nodes on the local network by mDNS.
     pub mdns: bool,
     /// Whether its link to other cells is paid by the byte.
@@ -331,6 +333,7 @@ async fn start_mesh(
     config.advertise = with_tcp_ports(&options.advertise, &options.tcp_ports);
     config.tcp = options.tcp && !options.dev;
     config.join.clone_from(&options.join);
+    config.proxy.clone_from(&options.proxy);
     config.mdns = options.mdns && !options.dev;
     config.metered = options.metered;
     config.has_joined_offline = data_dir.has_invitation_key();

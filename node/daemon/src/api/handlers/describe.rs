@@ -11,11 +11,13 @@ use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
 use wattle_mesh_core::membership::reach;
 use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
 use wattle_mesh_core::timers::TimerId;
-use wattle_mesh_net::{AdmissionRefusal, Mesh, NodeStatus, NodeView, ReachReport, View, WallClock};
+use wattle_mesh_net::{
+    AdmissionRefusal, FailedDial, Mesh, NodeStatus, NodeView, ReachReport, View, WallClock,
+};
 use wattle_node_api::{
-    AppInfo, AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, MemberStatus,
-    MetricsReply, NodeInfo, NodesReply, RefusalInfo, TimerInfo, TimerOutcome, TimerRunInfo,
-    UpdateInfo, UpdateState,
+    AppInfo, AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, FailedDialInfo,
+    MemberStatus, MetricsReply, NodeInfo, NodesReply, RefusalInfo, TimerInfo, TimerOutcome,
+    TimerRunInfo, UpdateInfo, UpdateState,
 };
 use wattle_runtime::Allocator;
 
@@ -42,6 +44,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
         handshake_rtt_millis: mesh
             .handshake_round_trip()
             .and_then(|rtt| rtt.as_millis().try_into().ok()),
+        failed_dials: mesh.failed_dials().into_iter().map(describe_dial).collect(),
         split_cells: mesh.split_cells().into_iter().map(|one| (one.cell, one.writers)).collect(),
         offline_sites: mesh.records().iter().filter_map(OfflineSite::of).collect(),
         ..MeshSnapshot::describe_nodes(&mesh.view(), state.id(), &certificate)
@@ -72,6 +75,7 @@ impl MeshSnapshot<'_> {
             clock_off: None,
             refused_by: Vec::new(),
             handshake_rtt_millis: None,
+            failed_dials: Vec::new(),
             split_cells: BTreeMap::new(),
             offline_sites: BTreeMap::new(),
             link_warnings: link_warnings(view),
@@ -83,6 +87,11 @@ fn describe_refusal(refusal: AdmissionRefusal) -> RefusalInfo {
     let AdmissionRefusal { peer, address, knows_mesh, reason } = refusal;
     let address = address.map(|address| address.to_string());
     RefusalInfo { node: peer, address, other_mesh: !knows_mesh, reason }
+}
+
+fn describe_dial(FailedDial { address, failure }: FailedDial) -> FailedDialInfo {
+    let (reason, misconfigured) = (failure.to_string(), failure.is_misconfiguration());
+    FailedDialInfo { address, reason, misconfigured }
 }
 
 fn describe_certificate(mesh: &Mesh, node: NodeId, now: UnixMillis) -> Option<CertificateInfo> {
