@@ -1,4 +1,4 @@
-//! Ten thousand connections that never identify themselves. This is a separate test binary, because
+//! Ten thousand connections over QUIC and TCP that never identify themselves. This is a separate test binary, because
 //! it measures its own memory.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test ends so")]
@@ -7,11 +7,12 @@
 #[path = "net/common/mod.rs"]
 mod common;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use libp2p::core::Endpoint;
 use libp2p::core::transport::{DialOpts, ListenerId, PortUse, Transport as _};
 use libp2p::identity::Keypair;
@@ -70,14 +71,33 @@ async fn flood(at: Multiaddr, from: usize, begun: Arc<AtomicUsize>) {
     }
 }
 
+/// The same over TCP, without even a TLS handshake.
+async fn flood_tcp(at: SocketAddr, from: u8, begun: Arc<AtomicUsize>) {
+    let mut held = futures::stream::FuturesUnordered::new();
+    while begun.fetch_add(1, Ordering::Relaxed) < FLOOD {
+        held.push(async move {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 0, from], 0).into()).unwrap();
+            let _connection = socket.connect(at).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        });
+        if held.len() >= AT_ONCE {
+            held.next().await;
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_half_open_connections_keep_nobody_out_and_cost_little() {
     let world = World::new();
-    let one = start(world.config(1)).await;
+    let one = start(world.with_tcp(1)).await;
     let (started, memory) = (Instant::now(), resident());
     let begun = Arc::new(AtomicUsize::new(0));
     let at = one.listen_addresses()[0].clone();
-    let floods = (0..ADDRESSES).map(|nth| flood(at.clone(), 2 + nth, begun.clone()));
+    let floods = (0..ADDRESSES).map(|nth| match nth {
+        0 => flood_tcp(socket_address(&one, Transport::Tcp), 2, begun.clone()).boxed(),
+        _ => flood(at.clone(), 2 + nth, begun.clone()).boxed(),
+    });
     let flooding = tokio::spawn(futures::future::join_all(floods.collect::<Vec<_>>()));
     let most = Arc::new(AtomicU64::new(memory));
     let watched = most.clone();

@@ -32,7 +32,7 @@ impl Machine {
         Self { home: self.home.clone(), run: self.run.clone(), data }
     }
 
-    fn data(&self) -> PathBuf {
+    pub(crate) fn data(&self) -> PathBuf {
         self.home.join(self.data)
     }
 

@@ -74,6 +74,7 @@ mod parity;
 mod per_site;
 mod provider_settings;
 mod providers;
+mod proxy;
 mod publisher_rotation;
 mod rehearsal;
 mod rehearsed;

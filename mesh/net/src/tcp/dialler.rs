@@ -162,14 +162,15 @@ impl Dialler {
     }
 
     async fn dial_directly(&self, target: &Target) -> Result<Secured, DialFailure> {
-        let stream = target.connect(self.handshaker.timeout).await.map_err(|error| match error {
-            ConnectError::Name(why) => DialFailure::Name { why: why.to_string() },
-            ConnectError::Timeout(within) => DialFailure::NoTcpResponse { within },
-            ConnectError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                DialFailure::Refused
-            }
-            ConnectError::Io(error) => DialFailure::other(error),
-        })?;
+        let stream =
+            target.connect(self.handshaker.timeout).await.map_err(|error| match error {
+                ConnectError::Name(why) => DialFailure::Name { why: why.to_string() },
+                ConnectError::Timeout(within) => DialFailure::NoTcpResponse { within },
+                ConnectError::Io(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                    DialFailure::Refused
+                }
+                ConnectError::Io(error) => DialFailure::other(error),
+            })?;
         self.handshaker.connect(stream, target.server_name(), false).await
     }
 

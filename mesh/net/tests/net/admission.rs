@@ -1,4 +1,4 @@
-//! A peer without a valid certificate gets nothing.
+//! A peer without a valid certificate gets nothing, over either transport.
 
 use std::time::Duration;
 
@@ -53,26 +53,28 @@ fn elsewhere() -> MeshId {
 /// Presents `shown` to `mesh` as a peer that knows the mesh id, and expects a refusal for this
 /// reason that reveals nothing else.
 async fn is_refused(mesh: &Mesh, secrets: &Secrets, shown: Hello, reason: &str) {
-    let refused = mesh.metrics().papers_refused;
-    let mut raw = Raw::connect(9, mesh).await;
-    let (mut stream, answer) = raw.show(mesh.mesh_id(), mesh.node_id(), shown).await;
-    let AdmissionMessage::Refused { reason: given } = &answer else {
-        panic!("{answer:?}, where refused was expected: {reason}");
-    };
-    assert!(given.contains(reason), "{given}");
-    secrets.are_kept(&framed(&answer));
-    assert_eq!(rest(&mut stream).await, b"", "more than the verdict");
-    let _ = stream.close().await;
-    raw.until_closed().await;
-    eventually("it is counted", || mesh.metrics().papers_refused == refused + 1).await;
-    assert!(mesh.view().node(raw.node).is_none());
+    for transport in TRANSPORTS {
+        let refused = mesh.metrics().papers_refused;
+        let mut raw = Raw::connect_over(transport, 9, mesh).await;
+        let (mut stream, answer) = raw.show(mesh.mesh_id(), mesh.node_id(), shown.clone()).await;
+        let AdmissionMessage::Refused { reason: given } = &answer else {
+            panic!("{answer:?}, where refused was expected: {reason}");
+        };
+        assert!(given.contains(reason), "{given}");
+        secrets.are_kept(&framed(&answer));
+        assert_eq!(rest(&mut stream).await, b"", "more than the verdict");
+        let _ = stream.close().await;
+        raw.until_closed().await;
+        eventually("it is counted", || mesh.metrics().papers_refused == refused + 1).await;
+        assert!(mesh.view().node(raw.node).is_none());
+    }
     assert_eq!(mesh.metrics().connections_opened, 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_certificates_are_refused_and_nothing_else_is_exchanged() {
     let world = World::new();
-    let mut config = world.config(1);
+    let mut config = world.with_tcp(1);
     let secrets = Secrets::of(&mut config);
     let mesh = start(config).await;
     let rogue = SigningKey::generate().unwrap();
@@ -95,7 +97,7 @@ async fn bad_certificates_are_refused_and_nothing_else_is_exchanged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stranger_gets_the_same_refusal_whatever_it_sends() {
     let world = World::new();
-    let mut config = world.config(1);
+    let mut config = world.with_tcp(1);
     let secrets = Secrets::of(&mut config);
     let mesh = start(config).await;
     let (ours, node, unknown_mesh) = (world.mesh(), mesh.node_id(), Raw::id(9));
@@ -115,11 +117,12 @@ async fn a_stranger_gets_the_same_refusal_whatever_it_sends() {
         ("a long refusal", refusal(&"because".repeat(1000))),
         ("rubbish", vec![0xff; 1000]),
     ];
-    for (what, bytes) in said {
+    for ((what, bytes), transport) in said.iter().flat_map(|one| TRANSPORTS.map(|over| (one, over)))
+    {
         let refused = mesh.metrics().papers_refused;
-        let mut raw = Raw::connect(9, &mesh).await;
+        let mut raw = Raw::connect_over(transport, 9, &mesh).await;
         let mut stream = raw.open().await;
-        stream.write_all(&bytes).await.unwrap();
+        stream.write_all(bytes).await.unwrap();
         stream.flush().await.unwrap();
         let heard = rest(&mut stream).await;
         assert_eq!(heard, framed(&AdmissionMessage::unknown_mesh()), "{what}");
@@ -179,21 +182,23 @@ async fn a_responder_that_does_not_know_the_mesh_never_sees_a_certificate() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_that_knows_the_mesh_learns_of_a_version_mismatch() {
     let world = World::new();
-    let mut config = world.config(1);
+    let mut config = world.with_tcp(1);
     let secrets = Secrets::of(&mut config);
     let mesh = start(config).await;
-    let mut raw = Raw::connect(9, &mesh).await;
-    let mut stream = raw.open().await;
-    let proof = MeshIdProof::new(world.mesh(), raw.node, mesh.node_id());
-    say(&mut stream, &AdmissionMessage::MeshIdProof(MeshIdProof { version: 99, ..proof }))
-        .await
-        .unwrap();
-    let answer: AdmissionMessage = hear(&mut stream).await.unwrap();
-    let AdmissionMessage::Refused { reason } = &answer else { panic!("{answer:?}") };
-    assert!(reason.contains("version 99"), "{reason}");
-    assert!(reason.contains(&format!("version {}", wire::NEWEST)), "{reason}");
-    secrets.are_kept(&framed(&answer));
-    assert_eq!(rest(&mut stream).await, b"");
+    for transport in TRANSPORTS {
+        let mut raw = Raw::connect_over(transport, 9, &mesh).await;
+        let mut stream = raw.open().await;
+        let proof = MeshIdProof::new(world.mesh(), raw.node, mesh.node_id());
+        say(&mut stream, &AdmissionMessage::MeshIdProof(MeshIdProof { version: 99, ..proof }))
+            .await
+            .unwrap();
+        let answer: AdmissionMessage = hear(&mut stream).await.unwrap();
+        let AdmissionMessage::Refused { reason } = &answer else { panic!("{answer:?}") };
+        assert!(reason.contains("version 99"), "{reason}");
+        assert!(reason.contains(&format!("version {}", wire::NEWEST)), "{reason}");
+        secrets.are_kept(&framed(&answer));
+        assert_eq!(rest(&mut stream).await, b"");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -220,33 +225,38 @@ async fn another_stream_before_the_certificate_ends_the_connection() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_or_silence_before_admission_closes_the_connection_soon() {
     let world = World::new();
-    let mut config = world.config(1);
+    let mut config = world.with_tcp(1);
     config.timing.admission = Duration::from_millis(300);
     let mesh = start(config).await;
 
-    let mut rubbish = Raw::connect(9, &mesh).await;
-    let mut stream = rubbish.open().await;
-    stream.write_all(&[0xff; 1000]).await.unwrap();
-    assert!(matches!(hear(&mut stream).await.unwrap(), AdmissionMessage::Refused { .. }));
-    drop(stream);
-    rubbish.until_closed().await;
+    for transport in TRANSPORTS {
+        let mut rubbish = Raw::connect_over(transport, 9, &mesh).await;
+        let mut stream = rubbish.open().await;
+        stream.write_all(&[0xff; 1000]).await.unwrap();
+        stream.flush().await.unwrap();
+        assert!(matches!(hear(&mut stream).await.unwrap(), AdmissionMessage::Refused { .. }));
+        drop(stream);
+        rubbish.until_closed().await;
 
-    let mut silent = Raw::connect(8, &mesh).await;
-    let ended = tokio::time::timeout(Duration::from_secs(5), silent.until_closed()).await;
-    ended.expect("the silent one is still there");
-    eventually("it is counted", || mesh.metrics().papers_refused == 1).await;
-    eventually("so is the silent one", || mesh.metrics().admissions_failed == 1).await;
+        let mut silent = Raw::connect_over(transport, 8, &mesh).await;
+        let ended = tokio::time::timeout(Duration::from_secs(5), silent.until_closed()).await;
+        ended.expect("the silent one is still there");
+    }
+    eventually("it is counted", || mesh.metrics().papers_refused == 2).await;
+    eventually("so is the silent one", || mesh.metrics().admissions_failed == 2).await;
     assert_eq!(mesh.view().nodes.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn good_certificates_are_enough() {
     let world = World::new();
-    let mesh = start(world.config(1)).await;
-    let certificate = certificate(&world.authority, Raw::id(9), now(), None);
-    let raw = Raw::admitted(9, &mesh, certificate).await;
-    eventually("it is a connection", || mesh.metrics().connections_opened == 1).await;
-    drop(raw);
+    let mesh = start(world.with_tcp(1)).await;
+    let mut admitted = Vec::new();
+    for (number, transport) in (8..).zip(TRANSPORTS) {
+        let certificate = certificate(&world.authority, Raw::id(number), now(), None);
+        admitted.push(Raw::admitted_over(transport, number, &mesh, certificate).await);
+    }
+    eventually("each is a connection", || mesh.metrics().connections_opened == 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -37,19 +37,21 @@ fn revocation(world: &World, what: Revoked) -> Record {
     write(&world.authority, now(), RecordKey::Revocation(what), body)
 }
 
-async fn push(control: &mut libp2p::quic::Stream, current: Vec<Record>) {
+async fn push(control: &mut raw::Stream, current: Vec<Record>) {
     let message = RecordMessage::Push { current, lost: vec![] };
     raw::say(control, &Control::Records(message)).await.unwrap();
 }
 
 /// Presents a hello, and expects a refusal for this reason.
 async fn is_refused(number: u8, mesh: &Mesh, shown: &Hello, why: &str) {
-    let raw = Raw::connect(number, mesh).await;
-    raw.expect_refused(mesh.mesh_id(), mesh.node_id(), shown.clone(), why).await;
+    for transport in TRANSPORTS {
+        let raw = Raw::connect_over(transport, number, mesh).await;
+        raw.expect_refused(mesh.mesh_id(), mesh.node_id(), shown.clone(), why).await;
+    }
 }
 
 /// Waits until the other side has closed a connection, whatever it opened before.
-async fn is_closed(mut stream: libp2p::quic::Stream) {
+async fn is_closed(mut stream: raw::Stream) {
     let mut rest = Vec::new();
     let ended = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut rest)).await;
     let _ = ended.expect("the connection still stands");
@@ -58,7 +60,7 @@ async fn is_closed(mut stream: libp2p::quic::Stream) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_captured_handshake_cannot_be_replayed() {
     let world = World::new();
-    let mesh = start(world.config(1)).await;
+    let mesh = start(world.with_tcp(1)).await;
     // An honest member's hello, and the node's own response.
     let honest = hello(certificate(&world.authority, Raw::id(8), now(), None));
     let mut raw = Raw::connect(8, &mesh).await;
@@ -94,7 +96,7 @@ async fn a_member_that_is_revoked_is_cut_off_and_whatever_it_had_signed_is_void(
 
     // Another member relays records that the revoked node signed, dated in the past, present and future.
     let shown = certificate(&world.authority, Raw::id(8), now(), None);
-    let mut friend = Raw::admitted(8, &two, shown).await;
+    let mut friend = Raw::admitted_over(Transport::Tcp, 8, &two, shown).await;
     let mut control = friend.open_for(CONTROL).await;
     let refused = two.metrics().records_refused;
     let late = [now() - 86_400_000, now(), now() + 1000];
@@ -104,6 +106,10 @@ async fn a_member_that_is_revoked_is_cut_off_and_whatever_it_had_signed_is_void(
     eventually("the friend is listened to", || two.records().get(&fine).is_some()).await;
     assert_eq!(two.metrics().records_refused, refused + 3);
     assert!(two.records().get(&theirs).is_none());
+
+    one.take_record(revocation(&world, Revoked::Node(Raw::id(8)))).await.unwrap();
+    is_closed(control).await;
+    eventually("it is cut off on TCP too", || two.metrics().cut_off == 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -197,7 +203,7 @@ async fn an_invited_node_is_recorded_and_has_the_rights_of_its_invitation() {
         NodeCertificate::by_invitation(invitation, &key, &Raw::key(number), UnixMillis(now()))
             .unwrap()
     };
-    let one = start(world.config(1)).await;
+    let one = start(world.with_tcp(1)).await;
     let mut config = world.joining(2, &one);
     config.certificate = NodeCertificate::by_invitation(
         invitation(&world, &key, 1, labels.clone()),

@@ -14,22 +14,25 @@ use crate::common::*;
 const CALLS: &str = "/wattle/call/1";
 const CONTROL: &str = "/wattle/control/1";
 
-/// Sends `bytes` on a stream. Expects the stream to be closed and counted, and the node to keep working.
+/// Sends `bytes` on a stream of each transport. Expects the stream to be closed and counted, and the node to keep working.
 async fn is_closed(world: &World, protocol: &str, bytes: &[u8], then_close: bool) {
     let (one, two, _) = pair(world).await;
-    let certificate = certificate(&world.authority, Raw::id(9), WallClock::default().now().0, None);
-    let mut raw = Raw::admitted(9, &two, certificate).await;
-    let mut stream = raw.open_for(protocol).await;
-    stream.write_all(bytes).await.unwrap();
-    if then_close {
-        stream.close().await.unwrap();
+    for (count, transport) in (1..).zip(TRANSPORTS) {
+        let (number, now) = (10 - count, WallClock::default().now().0);
+        let certificate = certificate(&world.authority, Raw::id(number), now, None);
+        let mut raw = Raw::admitted_over(transport, number, &two, certificate).await;
+        let mut stream = raw.open_for(protocol).await;
+        stream.write_all(bytes).await.unwrap();
+        if then_close {
+            stream.close().await.unwrap();
+        }
+        let closed = async {
+            let mut rest = Vec::new();
+            let _ = stream.read_to_end(&mut rest).await;
+        };
+        tokio::time::timeout(PATIENCE, closed).await.expect("the stream is still open");
+        eventually("it is counted", || two.metrics().malformed_streams == u64::from(count)).await;
     }
-    let closed = async {
-        let mut rest = Vec::new();
-        let _ = stream.read_to_end(&mut rest).await;
-    };
-    tokio::time::timeout(PATIENCE, closed).await.expect("the stream is still open");
-    eventually("it is counted", || two.metrics().malformed_streams == 1).await;
     lives(&one, &two).await;
 }
 
@@ -142,7 +145,7 @@ fn question(world: &World, id: &ChitchatId, heartbeat: u64, version: u64) -> Vec
 }
 
 /// The ids in the first greeting that arrives.
-async fn greeted(control: &mut libp2p::quic::Stream) -> Vec<ChitchatId> {
+async fn greeted(control: &mut raw::Stream) -> Vec<ChitchatId> {
     loop {
         let Control::Gossip(message) = raw::hear(control).await.unwrap() else { continue };
         let [_, _, _, 0 | 1, digest @ ..] = message.as_slice() else { continue };
@@ -161,8 +164,8 @@ async fn greeted(control: &mut libp2p::quic::Stream) -> Vec<ChitchatId> {
 
 /// A member with a valid certificate that sends arbitrary gossip.
 struct Liar {
-    control: libp2p::quic::Stream,
-    _calls: libp2p::quic::Stream,
+    control: raw::Stream,
+    _calls: raw::Stream,
     _raw: Raw,
 }
 

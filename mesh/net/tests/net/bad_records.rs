@@ -49,14 +49,14 @@ fn signed(number: u8, name: &str, millis: u64) -> Record {
     Record::sign(&Raw::key(number), key(name), at, app(name, 10)).unwrap()
 }
 
-async fn unknown_mesh(world: &World, to: &Mesh) -> (Raw, libp2p::quic::Stream) {
+async fn unknown_mesh(world: &World, to: &Mesh) -> (Raw, raw::Stream) {
     let certificate = certificate(&world.authority, Raw::id(9), now(), None);
     let mut raw = Raw::admitted(9, to, certificate).await;
     let control = raw.open_for(CONTROL).await;
     (raw, control)
 }
 
-async fn push(control: &mut libp2p::quic::Stream, records: Vec<Record>) {
+async fn push(control: &mut raw::Stream, records: Vec<Record>) {
     let message = RecordMessage::Push { current: records, lost: vec![] };
     raw::say(control, &Control::Records(message)).await.unwrap();
 }

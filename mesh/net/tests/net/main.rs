@@ -20,3 +20,4 @@ mod messages;
 mod records;
 mod relay;
 mod renewal;
+mod tcp;

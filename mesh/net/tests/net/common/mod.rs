@@ -6,12 +6,15 @@ pub mod post;
 pub mod raw;
 
 use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use libp2p::Multiaddr;
+use libp2p::multiaddr::Protocol;
 use tempfile::TempDir;
 use tokio::sync::watch;
 use wattle_contracts::call::{
@@ -21,6 +24,7 @@ use wattle_contracts::id::{Digest, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{Record, RecordKey, Version};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
+pub use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::records::{Stored, Write};
 use wattle_mesh_net::{
     ArtifactSource, BodyStream, HostDirectory, LoadedRecords, Mesh, MeshConfig, NodeStatus,
@@ -29,6 +33,8 @@ use wattle_mesh_net::{
 
 /// Long enough for a busy machine. Only failing tests wait this long.
 pub const PATIENCE: Duration = Duration::from_secs(30);
+
+pub const TRANSPORTS: [Transport; 2] = [Transport::Quic, Transport::Tcp];
 
 /// One mesh, and the machine on which its nodes run.
 pub struct World {
@@ -68,6 +74,13 @@ impl World {
         config
     }
 
+    /// A configuration that is sure to listen on TCP: another test may have the number of its UDP port.
+    pub fn with_tcp(&self, number: u8) -> MeshConfig {
+        let mut config = self.config(number);
+        config.listen.push("/ip4/127.0.0.1/tcp/0".parse().unwrap());
+        config
+    }
+
     /// A configuration that uses the host-local directory.
     pub fn on_machine(&self, number: u8) -> MeshConfig {
         let mut config = self.config(number);
@@ -80,6 +93,20 @@ impl World {
         let mut config = self.config(number);
         config.join = vec![other.listen_addresses()[0].to_string().parse().unwrap()];
         config
+    }
+}
+
+/// The first listen address of `mesh` over `transport`.
+pub fn address(mesh: &Mesh, transport: Transport) -> Multiaddr {
+    let is_tcp = |address: &Multiaddr| address.iter().any(|part| matches!(part, Protocol::Tcp(_)));
+    let mut addresses = mesh.listen_addresses().into_iter();
+    addresses.find(|address| is_tcp(address) == (transport == Transport::Tcp)).unwrap()
+}
+
+pub fn socket_address(mesh: &Mesh, transport: Transport) -> SocketAddr {
+    match address(mesh, transport).iter().nth(1) {
+        Some(Protocol::Udp(port) | Protocol::Tcp(port)) => (Ipv4Addr::LOCALHOST, port).into(),
+        other => panic!("{other:?}"),
     }
 }
 
@@ -276,7 +303,8 @@ impl PeerService for Echo {
 /// Two nodes that are connected, and the service of the second.
 pub async fn pair(world: &World) -> (Mesh, Mesh, Arc<Echo>) {
     let service = Arc::<Echo>::default();
-    let two = Mesh::start(world.config(2), Arc::<Disk>::default(), service.clone()).await.unwrap();
+    let two =
+        Mesh::start(world.with_tcp(2), Arc::<Disk>::default(), service.clone()).await.unwrap();
     let one = start(world.joining(1, &two)).await;
     all_connected(&[&one, &two]).await;
     (one, two, service)

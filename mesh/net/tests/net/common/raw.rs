@@ -1,24 +1,64 @@
-//! A mock peer: QUIC and libp2p's negotiation, followed by whatever a test sends.
+//! A mock peer: QUIC or TCP, and libp2p's negotiation, followed by whatever a test sends.
 
 use std::future::poll_fn;
 use std::io;
+use std::sync::Arc;
+use std::task::Poll;
 
-use futures::{AsyncReadExt as _, AsyncWriteExt as _};
+use futures::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use libp2p::core::Endpoint;
 use libp2p::core::muxing::StreamMuxerExt as _;
 use libp2p::core::transport::{DialOpts, ListenerId, PortUse, Transport as _, TransportEvent};
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, quic};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::compat::TokioAsyncReadCompatExt as _;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::NodeCertificate;
 use wattle_contracts::wire::{self, AdmissionMessage, Hello, MeshIdProof};
 use wattle_mesh_net::{Mesh, Multiaddr};
 
+use super::{Transport, address, socket_address};
+
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+pub type Stream = Box<dyn Duplex>;
+
 pub struct Raw {
     pub node: NodeId,
-    connection: quic::Connection,
+    connection: Connection,
+}
+
+enum Connection {
+    Quic(quic::Connection),
+    /// TCP before admission: its only stream until that is taken, and another handle of its socket.
+    Tls(Option<Stream>, TcpStream),
+    /// TCP after admission: requests for streams.
+    Yamux(mpsc::Sender<oneshot::Sender<Stream>>),
+}
+
+/// Runs yamux on `stream` until the sender is dropped. The other side's streams get no response.
+fn multiplex(stream: Stream) -> mpsc::Sender<oneshot::Sender<Stream>> {
+    let (sender, mut requests) = mpsc::channel::<oneshot::Sender<Stream>>(1);
+    let mut yamux = yamux::Connection::new(stream, yamux::Config::default(), yamux::Mode::Client);
+    let mut inbound = Vec::new();
+    tokio::spawn(poll_fn(move |cx| {
+        while let Poll::Ready(request) = requests.poll_recv(cx) {
+            let Some(request) = request else { return Poll::Ready(()) };
+            let Poll::Ready(Ok(stream)) = yamux.poll_new_outbound(cx) else { panic!("no stream") };
+            let _ = request.send(Box::new(stream));
+        }
+        while let Some(Ok(stream)) = std::task::ready!(yamux.poll_next_inbound(cx)) {
+            inbound.push(stream);
+        }
+        Poll::Ready(())
+    }));
+    sender
 }
 
 impl Raw {
@@ -32,7 +72,23 @@ impl Raw {
 
     /// Connects without sending anything.
     pub async fn connect(number: u8, to: &Mesh) -> Self {
-        Self::connect_at(number, to.listen_addresses()[0].clone()).await
+        Self::connect_over(Transport::Quic, number, to).await
+    }
+
+    pub async fn connect_over(transport: Transport, number: u8, to: &Mesh) -> Self {
+        if transport == Transport::Quic {
+            return Self::connect_at(number, address(to, transport)).await;
+        }
+        let keypair = Keypair::ed25519_from_bytes([number; 32]).unwrap();
+        let config = Arc::new(libp2p::tls::make_client_config(&keypair, None).unwrap());
+        let socket = TcpStream::connect(socket_address(to, transport)).await.unwrap();
+        socket.set_nodelay(true).unwrap();
+        let socket = socket.into_std().unwrap();
+        let [socket, handle] =
+            [socket.try_clone().unwrap(), socket].map(|one| TcpStream::from_std(one).unwrap());
+        let tls = tokio_rustls::TlsConnector::from(config).connect("l".try_into().unwrap(), socket);
+        let stream: Stream = Box::new(tls.await.unwrap().compat());
+        Self { node: Self::id(number), connection: Connection::Tls(Some(stream), handle) }
     }
 
     pub async fn connect_at(number: u8, address: Multiaddr) -> Self {
@@ -41,16 +97,28 @@ impl Raw {
         let options = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
         let dial = transport.dial(address, options).unwrap();
         let (_, connection) = dial.await.unwrap();
-        Self { node: Self::id(number), connection }
+        Self { node: Self::id(number), connection: Connection::Quic(connection) }
     }
 
     /// Connects, and is admitted.
     pub async fn admitted(number: u8, to: &Mesh, certificate: NodeCertificate) -> Self {
-        let mut raw = Self::connect(number, to).await;
+        Self::admitted_over(Transport::Quic, number, to, certificate).await
+    }
+
+    pub async fn admitted_over(
+        transport: Transport,
+        number: u8,
+        to: &Mesh,
+        certificate: NodeCertificate,
+    ) -> Self {
+        let mut raw = Self::connect_over(transport, number, to).await;
         let (mut stream, answer) =
             raw.show(certificate.body.mesh, to.node_id(), hello(certificate)).await;
         assert!(matches!(answer, AdmissionMessage::Hello(_)), "{answer:?}");
         say(&mut stream, &AdmissionMessage::Admitted).await.unwrap();
+        if transport == Transport::Tcp {
+            raw.connection = Connection::Yamux(multiplex(stream));
+        }
         raw
     }
 
@@ -61,7 +129,7 @@ impl Raw {
         mesh: MeshId,
         to: NodeId,
         hello: Hello,
-    ) -> (quic::Stream, AdmissionMessage) {
+    ) -> (Stream, AdmissionMessage) {
         let mut stream = self.open().await;
         say(&mut stream, &AdmissionMessage::MeshIdProof(MeshIdProof::new(mesh, self.node, to)))
             .await
@@ -84,12 +152,22 @@ impl Raw {
     }
 
     /// Opens a substream without negotiating a protocol.
-    pub async fn open(&mut self) -> quic::Stream {
-        poll_fn(|cx| self.connection.poll_outbound_unpin(cx)).await.unwrap()
+    pub async fn open(&mut self) -> Stream {
+        match &mut self.connection {
+            Connection::Quic(quic) => {
+                Box::new(poll_fn(|cx| quic.poll_outbound_unpin(cx)).await.unwrap())
+            }
+            Connection::Tls(stream, _) => stream.take().expect("there is only one"),
+            Connection::Yamux(requests) => {
+                let (request, opened) = oneshot::channel();
+                assert!(requests.send(request).await.is_ok(), "the connection is closed");
+                opened.await.unwrap()
+            }
+        }
     }
 
     /// A substream for `protocol` (multistream-select 1.0).
-    pub async fn open_for(&mut self, protocol: &str) -> quic::Stream {
+    pub async fn open_for(&mut self, protocol: &str) -> Stream {
         let mut stream = self.open().await;
         let line = |text: &str| [&[text.len() as u8 + 1], text.as_bytes(), b"\n"].concat();
         let expected = [line("/multistream/1.0.0"), line(protocol)].concat();
@@ -102,8 +180,14 @@ impl Raw {
 
     /// Waits until the other side has closed the connection. It never opens a stream before.
     pub async fn until_closed(&mut self) {
-        let opened = poll_fn(|cx| self.connection.poll_inbound_unpin(cx)).await;
-        assert!(opened.is_err(), "it opened a stream");
+        match &mut self.connection {
+            Connection::Quic(quic) => {
+                let opened = poll_fn(|cx| quic.poll_inbound_unpin(cx)).await;
+                assert!(opened.is_err(), "it opened a stream");
+            }
+            Connection::Tls(_, socket) => drop(socket.read_to_end(&mut Vec::new()).await),
+            Connection::Yamux(requests) => requests.closed().await,
+        }
     }
 }
 
@@ -159,7 +243,7 @@ pub fn hello(certificate: NodeCertificate) -> Hello {
 }
 
 /// Reads a stream until it ends or fails.
-pub async fn rest(stream: &mut quic::Stream) -> Vec<u8> {
+pub async fn rest(stream: &mut impl Duplex) -> Vec<u8> {
     let (mut received, mut part) = (Vec::new(), [0; 1024]);
     while let Ok(bytes @ 1..) = stream.read(&mut part).await {
         received.extend_from_slice(&part[..bytes]);
@@ -173,12 +257,12 @@ pub fn framed<T: serde::Serialize>(message: &T) -> Vec<u8> {
     [(body.len() as u32).to_le_bytes().as_slice(), &body].concat()
 }
 
-pub async fn say<T: serde::Serialize>(stream: &mut quic::Stream, message: &T) -> io::Result<()> {
+pub async fn say<T: serde::Serialize>(stream: &mut impl Duplex, message: &T) -> io::Result<()> {
     stream.write_all(&framed(message)).await?;
     stream.flush().await
 }
 
-pub async fn hear<T: serde::de::DeserializeOwned>(stream: &mut quic::Stream) -> io::Result<T> {
+pub async fn hear<T: serde::de::DeserializeOwned>(stream: &mut impl Duplex) -> io::Result<T> {
     let mut length = [0; 4];
     stream.read_exact(&mut length).await?;
     let mut body = vec![0; u32::from_le_bytes(length) as usize];
