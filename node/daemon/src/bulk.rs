@@ -110,7 +110,8 @@ impl BulkTransfer {
         let (size, mut resends) = (message.len(), 0);
         let parcel = pack(message, self.packing()).await?;
         loop {
-            let outcome = match self.upload(&parcel, size).await {
+            // Bytes that are sent again are no progress.
+            let outcome = match self.upload(&parcel, if resends == 0 { size } else { 0 }).await {
                 Ok(mut lease) => {
                     let id = lease.id;
                     let outcome = self.retry(|| deliver(id)).await;

@@ -92,6 +92,7 @@ mod site_stores;
 mod site_updates;
 mod sql_replicas;
 mod store_backups;
+mod store_transfers;
 mod stores;
 mod streaming;
 mod telemetry;

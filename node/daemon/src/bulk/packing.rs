@@ -61,7 +61,12 @@ impl Packing {
 
     /// The size that a message should have, in bytes.
     pub(crate) fn size(self) -> usize {
-        self.size.clamp(MIN_MESSAGE_BYTES, MAX_MESSAGE_BYTES)
+        self.size_among(1)
+    }
+
+    /// Like [`Self::size`], for one of `count` messages in flight.
+    pub(crate) fn size_among(self, count: usize) -> usize {
+        (self.size / count).clamp(MIN_MESSAGE_BYTES, MAX_MESSAGE_BYTES)
     }
 }
 

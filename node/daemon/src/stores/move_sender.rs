@@ -30,7 +30,7 @@ const ROW_RANGE_BYTES: usize = 8 << 10;
 const FILE_RANGE_BYTES: usize = 32 << 10;
 
 /// The age from which an interrupted move leaves its copy for the next one.
-const KEEP_AFTER: Duration = Duration::from_secs(10);
+const KEEP_AFTER: Duration = Duration::from_secs(5);
 
 /// The sending end of one move.
 pub(super) struct MoveSender {
@@ -208,7 +208,9 @@ impl MoveSender {
     }
 
     fn message_bytes(&self) -> usize {
-        self.bulk.as_ref().map_or(MESSAGE_BYTES, |bulk| bulk.packing().size().min(MESSAGE_BYTES))
+        self.bulk.as_ref().map_or(MESSAGE_BYTES, |bulk| {
+            bulk.packing().size_among(MESSAGES_AT_ONCE).min(MESSAGE_BYTES)
+        })
     }
 
     fn unexpected(&self, answer: &Answer) -> String {

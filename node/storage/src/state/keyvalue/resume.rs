@@ -129,3 +129,6 @@ impl KeyValueTables {
         Ok(kept)
     }
 }
+
+#[cfg(test)]
+mod tests;
