@@ -24,6 +24,8 @@ pub(super) struct Machine {
     pub(super) name: &'static str,
     pub(super) place: Place,
     pub(super) clock: Clock,
+    /// The value of `HTTPS_PROXY`.
+    pub(super) proxy: Option<String>,
     home: PathBuf,
     /// The home folder with the admin's keys, which every command but `wattle up` uses.
     admin_home: PathBuf,
@@ -45,7 +47,7 @@ impl Machine {
         let home = folder.join(name);
         fs::create_dir_all(&home).unwrap();
         let clock = Clock::new(folder, name);
-        Self { name, place, clock, home, admin_home: folder.join(admin), node: None }
+        Self { name, place, clock, proxy: None, home, admin_home: folder.join(admin), node: None }
     }
 
     pub(super) fn data(&self) -> PathBuf {
@@ -143,6 +145,7 @@ impl Machine {
     fn prepare(&self, mut command: Command, home: &Path, args: &[&str]) -> Command {
         command.args(args).current_dir(home).env_clear().env("PATH", "/usr/sbin:/usr/bin:/bin");
         command.env("HOME", home).env("XDG_RUNTIME_DIR", &self.home);
+        command.envs(self.proxy.iter().map(|url| ("HTTPS_PROXY", url)));
         self.clock.apply_to(&mut command);
         command
     }

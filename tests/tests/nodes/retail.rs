@@ -7,9 +7,10 @@ use rustix::process::Signal;
 use serde_json::Value;
 use wattle_tests::clock::Clock;
 use wattle_tests::command::{Answer, wattle};
-use wattle_tests::network::{Network, Place};
+use wattle_tests::network::{Network, Place, Shape};
 use wattle_tests::project::copy_retail;
-use wattle_tests::requirement::networks;
+use wattle_tests::requirement::{networks, programs};
+use wattle_tests::servers::Tinyproxy;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use crate::machine::Machine;
@@ -30,13 +31,12 @@ impl Office {
 
     /// Invites a till into the shop `cell`, and starts it.
     async fn add_till(&self, name: &'static str, cell: &str, place: Place) -> Machine {
-        self.invite(
-            name,
-            &["--labels", &format!("cell={cell},role=till")],
-            &["--name", name],
-            place,
-        )
-        .await
+        self.join_till(Machine::new(&self.folder, name, "office", place), cell).await
+    }
+
+    /// Invites the machine `till` into the shop `cell`, and starts it.
+    async fn join_till(&self, till: Machine, cell: &str) -> Machine {
+        self.invite(till, &["--labels", &format!("cell={cell},role=till")], &[]).await
     }
 
     /// Starts a machine in the place of the dead till `old`.
@@ -48,23 +48,17 @@ impl Office {
         .await;
         let data = self.machine.data();
         let invite = ["--replaces", old, "--data", data.to_str().unwrap()];
-        self.invite(name, &invite, &["--replaces", old, "--name", name], place).await
+        let till = Machine::new(&self.folder, name, "office", place);
+        self.invite(till, &invite, &["--replaces", old]).await
     }
 
     /// Runs `wattle invite` here, and `wattle up` on a new machine, each with its flags.
-    async fn invite(
-        &self,
-        name: &'static str,
-        invite: &[&str],
-        up: &[&str],
-        place: Place,
-    ) -> Machine {
+    async fn invite(&self, mut till: Machine, invite: &[&str], up: &[&str]) -> Machine {
         let office = self.machine.place.join_address();
         let invitation =
             self.machine.run(&[&["invite", "--join", &office], invite].concat()).await.ok();
         let token = invitation.split_whitespace().find(|word| word.starts_with("wattle-invite:"));
-        let mut till = Machine::new(&self.folder, name, "office", place);
-        till.up(&[up, &["--invite", token.unwrap()]].concat()).await;
+        till.up(&[up, &["--name", till.name, "--invite", token.unwrap()]].concat()).await;
         till
     }
 
@@ -255,6 +249,38 @@ async fn a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_on
         receipts += &succeeds(till, "GET", "/").await;
     }
     eventually("the books equal the receipts", PATIENCE, async || {
+        let books = succeeds(&office.machine, "GET", "/office").await;
+        holds(books == receipts, format!("{books} against {receipts}"))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn shops_behind_a_proxy_and_on_a_slow_lossy_line_join_sell_and_are_updated() {
+    let test = "shops_behind_a_proxy_and_on_a_slow_lossy_line_join_sell_and_are_updated";
+    if !networks(test) || !Clock::is_available(test) || !programs(test, &["tinyproxy"]) {
+        return;
+    }
+    let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
+    let mut network = Network::new();
+    let office = Office::start(folder.path(), network.place()).await;
+    let (proxy_place, slow) = (network.place(), network.place());
+    let proxy = Tinyproxy::start(folder.path(), &proxy_place).await;
+    let mut north = Machine::new(folder.path(), "north-1", "office", network.place());
+    north.place.line().only_to(proxy.address());
+    north.proxy = Some(proxy.url());
+    slow.line().shape(Shape::new(256, 200, 2));
+    let (north, south) =
+        tokio::join!(office.join_till(north, "north"), office.add_till("south-1", "south", slow));
+    assert_eq!(node_named(&office.machine, north.name).await["transport"], "tcp");
+
+    for (tax_percent, cents) in [("19", 238), ("20", 240)] {
+        office.deploy(tax_percent).await.ok();
+        succeeds(&office.machine, "POST", "/office/price/tea/200").await;
+        tokio::join!(sells_tea_for(&north, cents), sells_tea_for(&south, cents));
+    }
+    eventually("the books equal the receipts", PATIENCE, async || {
+        let receipts = succeeds(&north, "GET", "/").await + &succeeds(&south, "GET", "/").await;
         let books = succeeds(&office.machine, "GET", "/office").await;
         holds(books == receipts, format!("{books} against {receipts}"))
     })
