@@ -164,11 +164,21 @@ pub fn verify_all(
     component: &[u8],
     trusted: &[PublisherKey],
 ) -> Result<Vec<PublisherKey>, ArtifactError> {
-    let (found, rest) = split(component)?;
+    verify_start(component, Digest::of(unsigned(component)?), trusted)
+}
+
+/// Like [`verify_all`], for a file that is not in memory. `start` includes its signatures, and `signed` is the digest of
+/// all bytes after them.
+pub fn verify_start(
+    start: &[u8],
+    signed: Digest,
+    trusted: &[PublisherKey],
+) -> Result<Vec<PublisherKey>, ArtifactError> {
+    let (found, _) = split(start)?;
     let section = found
         .filter(|section| !section.signatures.is_empty())
         .ok_or_else(|| ArtifactError::Unsigned { trusted: trusted.to_vec() })?;
-    let intact = Digest::of(rest) == section.digest;
+    let intact = signed == section.digest;
     let message = section.message();
     let (mut genuine, mut altered) = (Vec::new(), None);
     for (signer, signature) in &section.signatures {

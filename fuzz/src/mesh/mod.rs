@@ -16,6 +16,7 @@ pub mod exchange;
 pub mod gossip;
 pub mod inventory;
 pub mod mux;
+pub mod patch;
 pub mod signed_statement;
 #[path = "../target.rs"]
 pub mod target;
@@ -35,6 +36,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "gossip", holds: gossip::holds, seeds: gossip::seeds },
     Target { name: "inventory", holds: inventory::holds, seeds: inventory::seeds },
     Target { name: "mux", holds: mux::holds, seeds: mux::seeds },
+    Target { name: "patch", holds: patch::holds, seeds: patch::seeds },
 ];
 
 /// The key of a member.

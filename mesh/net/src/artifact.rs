@@ -1,245 +1,153 @@
 //! Artifact transfer. Each artifact has its own stream, so a large one never blocks a call.
 //!
-//! The request is the 32-byte digest followed by the 32-byte id of the node that holds the
-//! artifact. The response is a status byte, an 8-byte size (little-endian), and the artifact. If
-//! the fetcher can't reach the holder, a common neighbour forwards the request and the response. It
-//! can't forge anything, because the fetcher verifies the digest. A node of another cell does not
-//! know the holder, so the node at which its request enters the cell forwards it to one.
+//! The fetcher names the digest, the holder, the number of bytes that it has already, and some files that may serve as
+//! the base of a patch. The holder sends the rest as compressed segments, as fast as the fetcher grants credit. With
+//! Wattle 0.1 or 0.2 anywhere on the way, the whole file is sent as it is.
+//!
+//! If the fetcher can't reach the holder, a common neighbour forwards the stream. It can't forge anything, because the
+//! fetcher verifies the digest. A node of another cell does not know the holder, so the node at which its request
+//! enters the cell forwards it to one.
 
+mod credit;
+mod faults;
 mod forwarding;
+mod messages;
+mod receive;
+mod send;
+mod serve;
 mod turns;
 
-use std::io;
-use std::pin::Pin;
+use std::io::{self, SeekFrom};
+use std::ops::Range;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures::{AsyncRead as _, AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::Stream;
-use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
+use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio::sync::{mpsc, oneshot};
-use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::wire::RELEASE_0_3;
+use wattle_mesh_core::line;
 
+use super::bulk::Pacers;
+use super::cell_directory::CellDirectory;
 use super::driver::Command;
-use super::error::FetchError;
+use super::line::{Counted, Line, TrafficKind};
 use super::metrics::Metrics;
-use super::service::{ArtifactSource, PeerService};
-use super::streams::{Opened, StreamError};
-pub(super) use forwarding::ArtifactForwarder;
+use super::peers::Peers;
+use super::progress::TransferRegistry;
+use super::service::{ArtifactReader, PeerService};
+use super::streams::StreamError;
+pub(super) use faults::Faults;
+pub use receive::{Artifact, WantedArtifact};
+pub(super) use send::Compressors;
+pub(super) use serve::serve_busy;
 pub use turns::ArtifactClaim;
 pub(super) use turns::Fetches;
-
-const HERE: u8 = 0;
-const NOT_HERE: u8 = 1;
-const BUSY: u8 = 2;
-/// Sent by a forwarding node that can't reach the holder either.
-const UNREACHABLE: u8 = 3;
-/// Sent to a neighbour by a node that is fetching the artifact itself.
-const PENDING: u8 = 4;
-
-const FORGED: &str = "the received data does not match the digest";
 
 /// Size of one read or write, in bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Timeout for a peer that neither reads nor writes.
-const ARTIFACT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for a peer that neither reads nor writes, on a local network.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// An artifact that is being fetched. The last read fails if the content does not match the digest.
-pub struct Artifact {
-    size: u64,
-    left: u64,
-    digest: Digest,
-    hash: ring::digest::Context,
-    stream: Stream,
-    metrics: Arc<Metrics>,
-    silence: Pin<Box<tokio::time::Sleep>>,
+/// Fetches, serves and forwards artifacts.
+pub(super) struct ArtifactExchange {
+    pub(super) me: NodeId,
+    /// Weak, so that the mesh stops when its last handle is dropped.
+    pub(super) commands: mpsc::WeakSender<Command>,
+    pub(super) service: Arc<dyn PeerService>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) cell_directory: Arc<CellDirectory>,
+    pub(super) fetches: Arc<Fetches>,
+    pub(super) transfers: Arc<TransferRegistry>,
+    pub(super) pacers: Arc<Pacers>,
+    pub(super) compressors: Compressors,
+    pub(super) faults: Faults,
 }
 
-impl Artifact {
-    /// Its size, in bytes.
-    pub fn size(&self) -> u64 {
-        self.size
+impl ArtifactExchange {
+    /// Opens a new stream to a connected node.
+    async fn open(&self, node: NodeId) -> Result<ArtifactStream, StreamError> {
+        let (answer, opened) = oneshot::channel();
+        let commands = self.commands.upgrade().ok_or(StreamError::ShuttingDown)?;
+        let sent = commands.send(Command::OpenArtifact { node, answer }).await;
+        drop(commands);
+        sent.map_err(|_| StreamError::ShuttingDown)?;
+        let (version, stream) = opened.await.map_err(|_| StreamError::ShuttingDown)??;
+        let line = self.peers.line(node).ok_or(StreamError::NotConnected)?;
+        Ok(ArtifactStream::new(stream, version, line))
     }
 }
 
-impl std::fmt::Debug for Artifact {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Artifact")
-            .field("digest", &self.digest)
-            .field("size", &self.size)
-            .finish_non_exhaustive()
+/// The stream of one artifact.
+pub(super) struct ArtifactStream {
+    io: Counted,
+    /// Whether the peer knows segments.
+    has_segments: bool,
+    /// The timeout of each read and write.
+    timeout: Duration,
+}
+
+impl ArtifactStream {
+    pub(super) fn new(stream: Stream, version: u16, line: Arc<Line>) -> Self {
+        Self {
+            timeout: line::timeout(SILENCE_TIMEOUT, line.read().round_trip),
+            io: Counted::new(stream, line, TrafficKind::Files),
+            has_segments: version >= RELEASE_0_3,
+        }
+    }
+
+    async fn read_exact(&mut self, into: &mut [u8]) -> io::Result<()> {
+        within(self.timeout, futures::AsyncReadExt::read_exact(&mut self.io, into)).await
+    }
+
+    async fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
+        write(&mut self.io, bytes, self.timeout).await
+    }
+
+    async fn close(&mut self) -> io::Result<()> {
+        within(self.timeout, futures::AsyncWriteExt::close(&mut self.io)).await
     }
 }
 
-impl AsyncRead for Artifact {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.left == 0 {
-            return Poll::Ready(Ok(()));
+/// Writes and flushes `bytes`. Fails only if nothing at all is accepted for `timeout`.
+async fn write(
+    to: &mut (impl futures::AsyncWrite + Unpin),
+    mut bytes: &[u8],
+    timeout: Duration,
+) -> io::Result<()> {
+    use futures::AsyncWriteExt as _;
+    while !bytes.is_empty() {
+        match within(timeout, to.write(bytes)).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => bytes = bytes.get(written..).unwrap_or_default(),
         }
-        let wanted = into.remaining().min(usize::try_from(self.left).unwrap_or(usize::MAX));
-        let space = into.initialize_unfilled_to(wanted);
-        let Poll::Ready(read) = Pin::new(&mut self.stream).poll_read(cx, space) else {
-            ready!(self.silence.as_mut().poll(cx));
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-        };
-        let read = read?;
-        if read == 0 {
-            return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
-        }
-        self.silence.as_mut().reset(tokio::time::Instant::now() + ARTIFACT_RESPONSE_TIMEOUT);
-        self.hash.update(space.get(..read).unwrap_or_default());
-        self.left = self.left.saturating_sub(read as u64);
-        if self.left == 0 {
-            let found = self.hash.clone().finish();
-            if found.as_ref() != self.digest.as_bytes() {
-                return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, FORGED)));
-            }
-            self.metrics.artifacts_fetched.one();
-        }
-        into.advance(read);
-        Poll::Ready(Ok(()))
     }
+    within(timeout, to.flush()).await
 }
 
-/// Opens a new stream to a connected node.
-pub(super) async fn open(commands: &mpsc::Sender<Command>, node: NodeId) -> Opened {
-    let (answer, opened) = oneshot::channel();
-    let command = Command::OpenArtifact { node, answer };
-    commands.send(command).await.map_err(|_| StreamError::ShuttingDown)?;
-    opened.await.map_err(|_| StreamError::ShuttingDown)?
+async fn within<T>(timeout: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::time::timeout(timeout, work).await.unwrap_or_else(|_| Err(stalled(timeout)))
 }
 
-/// Requests an artifact of at most `limit` bytes from `node`, on a new stream to that node or to
-/// one of its neighbours.
-pub(super) async fn fetch(
-    node: NodeId,
-    mut stream: Stream,
-    digest: Digest,
-    limit: u64,
-    metrics: Arc<Metrics>,
-) -> Result<Artifact, FetchError> {
-    let asked = with_timeout(send_request(&mut stream, digest, node));
-    let (status, size) = asked.await.map_err(|source| FetchError::Io { node, digest, source })?;
-    match status {
-        // An empty artifact is never read, so verify its digest here.
-        HERE if size == 0 && digest != Digest::of(b"") => {
-            let source = io::Error::new(io::ErrorKind::InvalidData, FORGED);
-            Err(FetchError::Io { node, digest, source })
-        }
-        HERE if size > limit => Err(FetchError::TooLarge { digest, size, limit }),
-        HERE => Ok(Artifact {
-            size,
-            left: size,
-            digest,
-            hash: ring::digest::Context::new(&ring::digest::SHA256),
-            stream,
-            metrics,
-            silence: Box::pin(tokio::time::sleep(ARTIFACT_RESPONSE_TIMEOUT)),
-        }),
-        BUSY => Err(FetchError::Overloaded(node)),
-        PENDING => Err(FetchError::Pending(node)),
-        UNREACHABLE => Err(FetchError::Unreachable(node)),
-        _ => Err(FetchError::NotFound { node, digest }),
-    }
+fn stalled(timeout: Duration) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("the transfer has stalled for {timeout:.0?}"))
 }
 
-/// Sends the request, and reads the status and size of the response.
-async fn send_request(
-    stream: &mut Stream,
-    digest: Digest,
-    holder: NodeId,
-) -> io::Result<(u8, u64)> {
-    stream.write_all(&[digest.as_bytes().as_slice(), holder.as_bytes()].concat()).await?;
-    stream.flush().await?;
-    let mut answer = [0; 9];
-    stream.read_exact(&mut answer).await?;
-    let [status, size @ ..] = answer;
-    Ok((status, u64::from_le_bytes(size)))
+/// Appends a range of `file` to `bytes`.
+async fn read_range(
+    file: &mut dyn ArtifactReader,
+    range: Range<u64>,
+    bytes: &mut Vec<u8>,
+) -> io::Result<()> {
+    let start = bytes.len();
+    bytes.resize(start + length(range.end.saturating_sub(range.start)), 0);
+    file.seek(SeekFrom::Start(range.start)).await?;
+    file.read_exact(bytes.get_mut(start..).unwrap_or_default()).await.map(drop)
 }
 
-/// Reads a peer's request.
-async fn read_request(stream: &mut Stream) -> io::Result<(Digest, NodeId)> {
-    let (mut digest, mut holder) = ([0; 32], [0; 32]);
-    stream.read_exact(&mut digest).await?;
-    stream.read_exact(&mut holder).await?;
-    Ok((Digest::from_bytes(digest), NodeId::from_bytes(holder)))
-}
-
-/// Serves the artifact that the peer requests on this stream, locally or by forwarding to its holder.
-pub(super) async fn serve(
-    peer: NodeId,
-    mut stream: Stream,
-    service: Arc<dyn PeerService>,
-    artifact_forwarder: ArtifactForwarder,
-) {
-    let served = async {
-        let (digest, holder) = with_timeout(read_request(&mut stream)).await?;
-        let is_for_me = holder == artifact_forwarder.me;
-        // Before the disk is checked, since a fetch may end in between.
-        let is_pending = is_for_me
-            && artifact_forwarder.cell_directory.is_near(peer)
-            && artifact_forwarder.fetches.handle_request(peer, digest);
-        match service.artifact(digest).await {
-            Some(ArtifactSource { size, reader }) => {
-                with_timeout(stream.write_all(&head(HERE, size))).await?;
-                send(&mut stream, reader.take(size)).await?;
-                with_timeout(stream.close()).await?;
-                artifact_forwarder.metrics.artifacts_served.one();
-            }
-            None if is_pending => refuse(&mut stream, PENDING).await?,
-            None => {
-                match service.artifact_holder(peer, digest).or((!is_for_me).then_some(holder)) {
-                    Some(holder) => {
-                        artifact_forwarder.pass_on(peer, &mut stream, digest, holder).await?;
-                    }
-                    None => refuse(&mut stream, NOT_HERE).await?,
-                }
-            }
-        }
-        io::Result::Ok(())
-    };
-    if let Err(error) = served.await {
-        tracing::debug!(%peer, %error, "failed to serve an artifact completely");
-    }
-}
-
-/// Tells the peer that it has too many concurrent fetches.
-pub(super) async fn serve_busy(mut stream: Stream) {
-    let refused = async {
-        with_timeout(read_request(&mut stream)).await?;
-        refuse(&mut stream, BUSY).await
-    };
-    let _ = refused.await;
-}
-
-async fn refuse(stream: &mut Stream, status: u8) -> io::Result<()> {
-    with_timeout(stream.write_all(&head(status, 0))).await?;
-    with_timeout(stream.close()).await
-}
-
-fn head(status: u8, size: u64) -> Vec<u8> {
-    [&[status], size.to_le_bytes().as_slice()].concat()
-}
-
-async fn send(stream: &mut Stream, mut reader: impl AsyncRead + Unpin) -> io::Result<()> {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        let read = reader.read(&mut chunk).await?;
-        if read == 0 {
-            return Ok(());
-        }
-        with_timeout(stream.write_all(chunk.get(..read).unwrap_or_default())).await?;
-    }
-}
-
-async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    tokio::time::timeout(ARTIFACT_RESPONSE_TIMEOUT, work)
-        .await
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+fn length(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }

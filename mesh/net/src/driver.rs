@@ -38,7 +38,7 @@ use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::versions::Versions;
 
-use super::artifact::ArtifactForwarder;
+use super::artifact::ArtifactExchange;
 use super::behaviour::Behaviour;
 use super::calls::{LinkConfig, PeerLink};
 use super::cell_directory::CellDirectory;
@@ -98,7 +98,7 @@ pub(super) struct Driver {
     lines: Arc<Lines>,
     metrics: Arc<Metrics>,
     link_config: LinkConfig,
-    artifact_forwarder: ArtifactForwarder,
+    artifacts: Arc<ArtifactExchange>,
     inbound: Inbound,
     connections: Connections,
     dialling: Dialling,

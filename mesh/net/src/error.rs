@@ -72,8 +72,15 @@ pub enum FetchError {
         digest: Digest,
     },
     /// That node is fetching it, and can be asked again.
-    #[error("node {0} is still fetching the file")]
-    Pending(NodeId),
+    #[error("node {node} is still fetching the file")]
+    Pending {
+        /// The node that was asked.
+        node: NodeId,
+        /// The number of bytes that it has.
+        done: u64,
+        /// The size of the file, in bytes; 0 if unknown.
+        total: u64,
+    },
     /// That node is serving too many artifacts.
     #[error("node {0} is serving too many artifacts")]
     Overloaded(NodeId),
@@ -87,7 +94,7 @@ pub enum FetchError {
         /// The limit, in bytes.
         limit: u64,
     },
-    /// The stream failed, or the content does not match the digest.
+    /// The stream failed. The next attempt continues the transfer.
     #[error("fetching {digest} from {node} failed: {source}")]
     Io {
         /// The node that was asked.
@@ -97,6 +104,43 @@ pub enum FetchError {
         /// The underlying error.
         source: io::Error,
     },
+    /// That node has sent wrong data, which was discarded.
+    #[error(
+        "node {node} sent wrong data for {digest}: {why}. It is asked again after {} s; \
+         if that fails too, run `wattle store check` on it", .pause.as_secs()
+    )]
+    Wrong {
+        /// The node that was asked.
+        node: NodeId,
+        /// The requested artifact.
+        digest: Digest,
+        /// The fault.
+        why: WrongData,
+        /// The time for which that node is not asked for this artifact.
+        pause: std::time::Duration,
+    },
+    /// This node's disk failed.
+    #[error("can't write {}: {source}", .path.display())]
+    Disk {
+        /// The partial file.
+        path: std::path::PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
+}
+
+/// A fault in the data of an artifact.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum WrongData {
+    /// The header of a segment is malformed, or exceeds a limit.
+    #[error("the header of a segment is invalid")]
+    Header,
+    /// A segment can't be decompressed, for this reason.
+    #[error("a patch can't be applied ({0})")]
+    Patch(String),
+    /// The complete file has another digest.
+    #[error("the file does not match its digest")]
+    Digest,
 }
 
 /// A failure to publish a statement of this node.

@@ -29,7 +29,7 @@ use wattle_mesh_core::routing::relay::from_relay;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::transfers::{TransferKey, TransferProgress};
 
-use super::artifact::{self, Artifact, ArtifactClaim, Fetches};
+use super::artifact::{Artifact, ArtifactClaim, ArtifactExchange, WantedArtifact};
 use super::body::BodyStream;
 use super::bulk::{BulkPermit, Pacers};
 use super::config::{MeshConfig, Timing, WallClock};
@@ -91,8 +91,8 @@ pub(super) struct Inner {
     pub(super) registry: Arc<MemberRegistry>,
     pub(super) dialler: Arc<Dialler>,
     pub(super) refusals: Arc<Refusals>,
-    pub(super) fetches: Arc<Fetches>,
-    pub(super) pacers: Pacers,
+    pub(super) artifacts: Arc<ArtifactExchange>,
+    pub(super) pacers: Arc<Pacers>,
     pub(super) split_cells: watch::Receiver<Vec<SplitCell>>,
 }
 
@@ -225,44 +225,27 @@ impl Mesh {
         self.inner.pacers.of(peer).permit(Pacing::Pipelined).await
     }
 
-    /// Fetches an artifact of at most `limit` bytes from node `from`, through a common neighbour if
-    /// necessary. The content is verified against the digest when it has been read to the end.
+    /// Requests an artifact from node `from`, through a common neighbour if necessary.
     pub async fn fetch_artifact(
         &self,
         from: NodeId,
-        digest: Digest,
-        limit: u64,
+        wanted: &WantedArtifact,
     ) -> Result<Artifact, FetchError> {
         if let Some(PeerRoute::Through(link)) = self.inner.peers.route(from) {
-            match self.request_artifact(link.peer(), from, digest, limit).await {
+            match self.inner.artifacts.request(link.peer(), from, wanted).await {
                 // A bridge of an older release forwards only to the nodes that it is connected to.
                 Err(FetchError::Unreachable(_)) => {}
                 outcome => return outcome,
             }
         }
         // A node of another cell must be connected first.
-        let _ = self.inner.peers.link_soon(from, DIAL_FOR_ARTIFACT).await;
-        self.request_artifact(from, from, digest, limit).await
+        let _ = self.inner.peers.link_soon(from, self.timeout(from, DIAL_FOR_ARTIFACT)).await;
+        self.inner.artifacts.request(from, from, wanted).await
     }
 
     /// Registers this node's intent to fetch an artifact, once no other task of it does.
     pub async fn claim_artifact(&self, digest: Digest) -> ArtifactClaim {
-        self.inner.fetches.claim(digest).await
-    }
-
-    /// Sends a request for an artifact of `from` to the connected node `asked`.
-    async fn request_artifact(
-        &self,
-        asked: NodeId,
-        from: NodeId,
-        digest: Digest,
-        limit: u64,
-    ) -> Result<Artifact, FetchError> {
-        let stream = artifact::open(&self.inner.commands, asked).await.map_err(|why| {
-            tracing::debug!(node = %from, %asked, %why, "failed to open a stream for an artifact");
-            FetchError::Unreachable(from)
-        })?;
-        artifact::fetch(from, stream, digest, limit, self.inner.metrics.clone()).await
+        self.inner.artifacts.fetches.claim(digest).await
     }
 
     /// Registers an attempt at a transfer of `total` bytes (0 if unknown) from or to `peer`.

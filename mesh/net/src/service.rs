@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use tokio::io::AsyncRead;
+use tokio::io::{AsyncRead, AsyncSeek};
 use wattle_contracts::call::{CallError, CallHeader};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_mesh_core::records::{Stored, Write};
@@ -59,8 +59,13 @@ pub struct ArtifactSource {
     /// Its size, in bytes.
     pub size: u64,
     /// Its bytes.
-    pub reader: Box<dyn AsyncRead + Send + Unpin>,
+    pub reader: Box<dyn ArtifactReader>,
 }
+
+/// Random access to the bytes of an artifact.
+pub trait ArtifactReader: AsyncRead + AsyncSeek + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncSeek + Send + Unpin> ArtifactReader for T {}
 
 impl std::fmt::Debug for ArtifactSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

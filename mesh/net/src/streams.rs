@@ -42,7 +42,9 @@ impl Kind {
                 ("/wattle/control/1", VERSION),
             ],
             Kind::Calls => &[("/wattle/call/1", VERSION)],
-            Kind::Artifact => &[("/wattle/artifact/1", VERSION)],
+            Kind::Artifact => {
+                &[("/wattle/artifact/2", RELEASE_0_3), ("/wattle/artifact/1", VERSION)]
+            }
         };
         protocols.iter().map(|(name, version)| (StreamProtocol::new(name), *version))
     }
@@ -66,8 +68,8 @@ pub(super) enum Event {
     Failed { peer: PeerId, connection: ConnectionId, kind: Kind, why: String },
 }
 
-/// The outcome of opening a stream on demand.
-pub(super) type Opened = Result<Stream, StreamError>;
+/// The outcome of opening a stream on demand, with the negotiated version.
+pub(super) type Opened = Result<(u16, Stream), StreamError>;
 
 /// A failure to open a stream on demand.
 #[derive(Debug, thiserror::Error)]

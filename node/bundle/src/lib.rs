@@ -1,4 +1,4 @@
-//! The files of a bundle: frames, their compression and encryption, patches, and the folder on a stick.
+//! The files of a bundle: frames, their compression and encryption, and the folder on a stick.
 //!
 //! The node encodes and decodes; the command line, which can reach the stick, copies and verifies. Neither holds more than
 //! a frame in memory, and no path comes from a bundle: parts are named by their digests.
@@ -6,7 +6,6 @@
 mod deframer;
 mod event;
 mod frame;
-pub mod patch;
 mod reader;
 mod stick;
 #[cfg(test)]

@@ -132,17 +132,6 @@ fn an_interrupted_bundle_leaves_the_old_one_and_a_finished_one_replaces_it() {
 }
 
 #[test]
-fn a_patch_is_small_and_expands_only_up_to_the_limit() {
-    let base = noise(1, 100_000);
-    let file = [&base[..50_000], b"another string", &base[50_000..]].concat();
-    let made = patch::make(&base, &file, patch::Effort::Final).unwrap();
-    assert!(made.len() < 100, "{}", made.len());
-    assert_eq!(patch::apply(&base, &made, file.len()).unwrap(), file);
-    assert!(patch::apply(&base, &made, file.len() - 1).is_err());
-    assert!(patch::apply(&[], &made, file.len()).is_err());
-}
-
-#[test]
 fn a_frame_that_expands_beyond_the_limit_is_refused() {
     let bomb = [&[1][..], &zstd::bulk::compress(&vec![0; MAX_FRAME + 1], 1).unwrap()].concat();
     assert!(matches!(frame::decode(bomb[..].into(), None), Err(FrameError::TooLong(_))));

@@ -3,6 +3,7 @@
 mod compiling;
 mod components;
 mod fetch;
+mod holders;
 mod migrations;
 mod models;
 mod policy;
@@ -18,9 +19,9 @@ use wattle_node_storage::state::{ArtifactStore, StoreArtifactError};
 use wattle_runtime::{Allocator, Engine};
 
 use self::compiling::Compiling;
-pub(crate) use self::components::{Adapters, NotLoaded, limits, load, obtain};
-use self::fetch::ArtifactFetchError;
-pub(crate) use self::fetch::{FailedSources, fetch, wait_for_holder};
+pub(crate) use self::components::{Adapters, NotLoaded, Obtaining, limits, load, obtain};
+pub(crate) use self::fetch::{ArtifactFetchError, fetch};
+pub(crate) use self::holders::{FailedSources, wait_for_holder};
 pub(crate) use self::models::model_file_of;
 pub(crate) use self::policy::PublisherPolicy;
 pub(crate) use self::programs::{

@@ -17,7 +17,9 @@ use wattle_node_providers::backends::processes::Processes;
 use wattle_node_storage::state::ArtifactStore;
 
 use crate::apps::Replicas;
-use crate::artifacts::{FailedSources, PublisherPolicy, fetch, model_file_of, program_file_of};
+use crate::artifacts::{
+    ArtifactFetchError, FailedSources, PublisherPolicy, fetch, model_file_of, program_file_of,
+};
 use crate::pace::Pace;
 use crate::refresh::StateRefresher;
 use crate::state::{NodeState, homes};
@@ -65,16 +67,25 @@ pub(crate) async fn run(prefetcher: Prefetcher, mesh: Mesh, stop: CancellationTo
                 fetch(&prefetcher.artifacts, &mesh, &failed_sources, &id, digest, &publishers);
             let fetched = tokio::select! {
                 () = stop.cancelled() => return,
+                () = unwanted(&prefetcher, &mesh, digest) => {
+                    pause = Duration::ZERO;
+                    break;
+                }
                 fetched = fetched => fetched,
             };
             match fetched {
                 Ok(()) => tracing::debug!(%id, %digest, "prefetched a file"),
                 Err(why) => {
+                    let is_cancelled = matches!(why, ArtifactFetchError::Cancelled(_));
                     if logged.insert(digest) {
                         let why = why.to_string();
                         tracing::info!(%id, why, "can't prefetch a file; trying again");
                     }
                     pause = RETRY_DELAY;
+                    // The rest of the list may be outdated.
+                    if is_cancelled {
+                        break;
+                    }
                 }
             }
         }
@@ -82,6 +93,16 @@ pub(crate) async fn run(prefetcher: Prefetcher, mesh: Mesh, stop: CancellationTo
             () = stop.cancelled() => return,
             changed = records.changed() => if changed.is_err() { return },
             () = tokio::time::sleep(pause) => {}
+        }
+    }
+}
+
+/// Completes once this node no longer wants a file, for example because a newer version has replaced it.
+async fn unwanted(prefetcher: &Prefetcher, mesh: &Mesh, digest: Digest) {
+    loop {
+        tokio::time::sleep(RETRY_DELAY).await;
+        if missing(prefetcher, mesh).iter().all(|wanted| wanted.digest != digest) {
+            return;
         }
     }
 }

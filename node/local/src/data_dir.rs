@@ -289,6 +289,8 @@ pub const PROVIDERS: &str = "providers";
 /// The folder in a data folder for process providers. They write there at any time, so it can't be copied
 /// consistently.
 pub const PROCESSES: &str = "processes";
+/// The folder of the artifacts that are still arriving.
+pub const DOWNLOADS: &str = "downloads";
 
 /// The folder in a data folder for the releases of Wattle that an upgrade has brought.
 pub const PROGRAM: &str = "program";

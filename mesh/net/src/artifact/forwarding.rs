@@ -1,73 +1,47 @@
 //! Forwards artifacts between two nodes that can't reach each other.
 //!
 //! A request is forwarded to the holder itself, or along the route between cells. The
-//! limits of both sides apply, and only one chunk is buffered here.
+//! limits of both sides apply, and only one chunk is buffered here. Credit passes from end to end.
 
 use std::io;
-use std::sync::Arc;
+use std::pin::pin;
 
 use futures::{AsyncReadExt as _, AsyncWriteExt as _};
-use libp2p::Stream;
-use tokio::sync::mpsc;
-use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::id::NodeId;
 
-use super::{
-    CHUNK_BYTES, Fetches, HERE, UNREACHABLE, head, open, refuse, send_request, with_timeout,
-};
-use crate::cell_directory::CellDirectory;
-use crate::driver::Command;
-use crate::metrics::Metrics;
-use crate::peers::{PeerRoute, Peers};
+use super::messages::{Request, Response};
+use super::{ArtifactExchange, ArtifactStream, CHUNK_BYTES, within, write};
+use crate::peers::PeerRoute;
 
-/// Forwards artifact requests to other nodes.
-#[derive(Debug, Clone)]
-pub(crate) struct ArtifactForwarder {
-    pub(crate) me: NodeId,
-    /// Weak, so that the mesh stops when its last handle is dropped.
-    pub(crate) commands: mpsc::WeakSender<Command>,
-    pub(crate) metrics: Arc<Metrics>,
-    pub(crate) peers: Arc<Peers>,
-    pub(crate) cell_directory: Arc<CellDirectory>,
-    pub(crate) fetches: Arc<Fetches>,
-}
+/// Size of the buffer for grants of credit, in bytes.
+const GRANT_BUFFER_BYTES: usize = 256;
 
-impl ArtifactForwarder {
-    /// Fetches an artifact from `holder`, for the `peer` on `stream`.
-    pub(super) async fn pass_on(
+impl ArtifactExchange {
+    /// Passes the request of `peer` on to `holder`, and connects the two streams.
+    pub(super) async fn forward(
         &self,
         peer: NodeId,
-        stream: &mut Stream,
-        digest: Digest,
+        mut stream: ArtifactStream,
+        request: Request,
         holder: NodeId,
     ) -> io::Result<()> {
-        let Some(mut source) = self.open(self.next_hop(peer, holder)).await else {
-            return refuse(stream, UNREACHABLE).await;
+        let asked = async {
+            let opened = self.open(self.next_hop(peer, holder)).await;
+            let mut source = opened.map_err(io::Error::other)?;
+            let response = source.request(&Request { holder, ..request }).await?;
+            io::Result::Ok((source, response))
         };
-        let (status, size) = match with_timeout(send_request(&mut source, digest, holder)).await {
-            Ok(answer) => answer,
+        match asked.await {
+            Ok((source, response @ (Response::Whole { .. } | Response::Segments { .. }))) => {
+                stream.respond(response).await?;
+                self.connect(stream, source).await
+            }
+            Ok((_, refusal)) => stream.refuse(refusal).await,
             Err(error) => {
                 tracing::debug!(%holder, %error, "failed to forward an artifact");
-                return refuse(stream, UNREACHABLE).await;
+                stream.refuse(Response::Unreachable).await
             }
-        };
-        if status != HERE {
-            return refuse(stream, status).await;
         }
-        with_timeout(stream.write_all(&head(HERE, size))).await?;
-        let mut left = size;
-        let mut chunk = vec![0; CHUNK_BYTES];
-        while left > 0 {
-            let most = usize::try_from(left).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
-            let read = with_timeout(source.read(chunk.get_mut(..most).unwrap_or_default())).await?;
-            if read == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            with_timeout(stream.write_all(chunk.get(..read).unwrap_or_default())).await?;
-            left = left.saturating_sub(read as u64);
-        }
-        with_timeout(stream.close()).await?;
-        self.metrics.artifacts_relayed.one();
-        Ok(())
     }
 
     /// The node to which a request of `peer` is forwarded.
@@ -83,14 +57,32 @@ impl ArtifactForwarder {
         }
     }
 
-    async fn open(&self, holder: NodeId) -> Option<Stream> {
-        let commands = self.commands.upgrade()?;
-        match with_timeout(async { Ok(open(&commands, holder).await) }).await.ok()? {
-            Ok(stream) => Some(stream),
-            Err(why) => {
-                tracing::debug!(%holder, why = why.to_string(), "failed to open a stream to forward an artifact");
-                None
+    /// Copies the file one way and the credit the other, until the fetcher leaves.
+    async fn connect(&self, fetcher: ArtifactStream, source: ArtifactStream) -> io::Result<()> {
+        let timeout = fetcher.timeout.max(source.timeout);
+        let (mut from_fetcher, mut to_fetcher) = fetcher.io.split();
+        let (mut from_source, mut to_source) = source.io.split();
+        let mut credit = pin!(async {
+            let mut grants = [0; GRANT_BUFFER_BYTES];
+            while let Ok(read @ 1..) = from_fetcher.read(&mut grants).await {
+                // A source that has sent everything may be gone.
+                let _ =
+                    write(&mut to_source, grants.get(..read).unwrap_or_default(), timeout).await;
             }
+        });
+        let file = async {
+            let mut chunk = vec![0; CHUNK_BYTES];
+            while let read @ 1.. = within(timeout, from_source.read(&mut chunk)).await? {
+                write(&mut to_fetcher, chunk.get(..read).unwrap_or_default(), timeout).await?;
+            }
+            within(timeout, to_fetcher.close()).await
+        };
+        self.metrics.artifacts_relayed.one();
+        tokio::select! {
+            () = &mut credit => return Ok(()),
+            copied = file => copied?,
         }
+        let _ = tokio::time::timeout(timeout, credit).await;
+        Ok(())
     }
 }

@@ -213,7 +213,7 @@ impl Driver {
                 self.swarm.close_connection(id);
                 return;
             }
-            Kind::Artifact => return self.serve_artifact(id, node, stream),
+            Kind::Artifact => return self.serve_artifact(id, node, version, stream),
         }
         if connection.usable().is_some() {
             let (now, wall) = (self.now(), self.config.clock.now());
@@ -233,14 +233,14 @@ impl Driver {
         self.is_view_stale = true;
     }
 
-    fn serve_artifact(&mut self, id: ConnectionId, node: NodeId, stream: Stream) {
+    fn serve_artifact(&mut self, id: ConnectionId, node: NodeId, version: u16, stream: Stream) {
         let Some(connection) = self.connections.get(&id) else { return };
-        let (service, artifact_forwarder) =
-            (self.link_config.service.clone(), self.artifact_forwarder.clone());
+        let stream = artifact::ArtifactStream::new(stream, version, connection.line.clone());
+        let exchange = self.artifacts.clone();
         match connection.artifacts.clone().try_acquire_owned() {
             Ok(permit) => {
                 self.streams.spawn(async move {
-                    artifact::serve(node, stream, service, artifact_forwarder).await;
+                    exchange.serve(node, stream).await;
                     drop(permit);
                     StreamEnd::Artifact
                 });

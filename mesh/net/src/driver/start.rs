@@ -29,8 +29,9 @@ use super::slow_links::SlowLinkWatch;
 use super::view::{RemoteViews, Shown};
 use super::{Driver, Inputs};
 use crate::admission::AdmissionHandler;
-use crate::artifact::{ArtifactForwarder, Fetches};
+use crate::artifact::{ArtifactExchange, Fetches};
 use crate::behaviour::Behaviour;
+use crate::bulk::Pacers;
 use crate::calls::LinkConfig;
 use crate::cell_directory::CellDirectory;
 use crate::config::{HostDirectory, MeshConfig};
@@ -43,6 +44,7 @@ use crate::member_registry::MemberRegistry;
 use crate::mesh::Inner;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
+use crate::progress::TransferRegistry;
 use crate::records::{self, RecordSnapshot};
 use crate::refusals::Refusals;
 use crate::relay::Relays;
@@ -87,7 +89,7 @@ pub(crate) async fn start(
     let registry = Arc::new(MemberRegistry::new(&config, cell_directory.clone()));
     let refusals = Arc::new(Refusals::default());
     let dialler = transport::dialler(&config)?;
-    let fetches = Arc::new(Fetches::new(node));
+    let (transfers, pacers) = (TransferRegistry::new(), Arc::new(Pacers::default()));
     let remembered = config.data.as_deref().map(|data| PeersFile::new(data, config.limits.nodes));
     let publisher =
         Arc::new(StatementPublisher::new(config.key.clone(), config.clock, config.data.as_deref()));
@@ -130,14 +132,19 @@ pub(crate) async fn start(
         peers: peers.clone(),
         metrics: metrics.clone(),
         link_config: link_config(&config, &service, &relays, &registry, &metrics),
-        artifact_forwarder: ArtifactForwarder {
+        artifacts: Arc::new(ArtifactExchange {
             me: node,
             commands: commands_in.downgrade(),
+            service: service.clone(),
             metrics: metrics.clone(),
             peers: peers.clone(),
             cell_directory: cell_directory.clone(),
-            fetches: fetches.clone(),
-        },
+            fetches: Arc::new(Fetches::new(node)),
+            transfers: transfers.clone(),
+            pacers: pacers.clone(),
+            compressors: Default::default(),
+            faults: Default::default(),
+        }),
         inbound,
         connections: Connections::default(),
         dialling: Dialling::default(),
@@ -240,12 +247,12 @@ pub(crate) async fn start(
         wrong_clock: driver.wrong_clock.subscribe(),
         records,
         leaving: AtomicBool::new(false),
-        transfers: crate::progress::TransferRegistry::new(),
+        transfers,
         registry,
         dialler,
         refusals,
-        fetches,
-        pacers: Default::default(),
+        artifacts: driver.artifacts.clone(),
+        pacers,
         split_cells: driver.split_cells.subscribe(),
     };
     // The driver keeps a sender alive, because without discovery nothing else holds one.

@@ -157,7 +157,7 @@ impl ConnectionHandler for Handler {
             }) => match info {
                 Wanted::Permanent(kind) => self.out.push_back(Out::Opened(kind, version, stream)),
                 Wanted::Artifact(answer) => {
-                    let _ = answer.send(Ok(stream));
+                    let _ = answer.send(Ok((version, stream)));
                 }
             },
             ConnectionEvent::DialUpgradeError(DialUpgradeError { info, error }) => match info {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::AsyncReadExt as _;
 use wattle_contracts::call::{CallProof, ErrorKind, Relay};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::key::SigningKey;
 use wattle_mesh_net::{FetchError, NodeStatus, WallClock};
 
+use crate::artifacts::Download;
 use crate::common::raw::Raw;
 use crate::common::*;
 
@@ -206,22 +206,17 @@ async fn a_node_that_leaves_right_after_joining_is_seen_as_left_by_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_relay_forwards_an_artifact_without_storing_it_and_cannot_forge_it() {
-    const LIMIT: u64 = 64 * 1024 * 1024;
     let world = World::new();
     let service = Arc::<Echo>::default();
     let [one, two, middle] = chain(&world, service.clone()).await;
     let bytes: Bytes = (0..3 * 1024 * 1024).map(|at| (at / 7) as u8).collect();
     let digest = wattle_contracts::id::Digest::of(&bytes);
-    let fetch = |limit| one.fetch_artifact(two.node_id(), digest, limit);
-    assert!(matches!(fetch(LIMIT).await, Err(FetchError::NotFound { .. })));
+    let file = Download::of(digest);
+    let fetch = async || file.fetch(&one, &two).await;
+    assert!(matches!(fetch().await, Err(FetchError::NotFound { .. })));
     service.artifacts.lock().unwrap().insert(digest, bytes.clone());
-    assert!(matches!(fetch(999).await, Err(FetchError::TooLarge { .. })));
-    let mut artifact = fetch(LIMIT).await.unwrap();
-    let mut read = Vec::new();
-    artifact.read_to_end(&mut read).await.unwrap();
-    assert!(read == bytes);
+    assert!(fetch().await.unwrap() == bytes);
     eventually("it is counted", || middle.metrics().artifacts_relayed == 1).await;
     service.forged.lock().unwrap().insert(digest, Bytes::from(vec![0; 1000]));
-    let error = fetch(LIMIT).await.unwrap().read_to_end(&mut Vec::new()).await.unwrap_err();
-    assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
+    assert!(matches!(Download::of(digest).fetch(&one, &two).await, Err(FetchError::Wrong { .. })));
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tokio::sync::Semaphore;
 use wattle_contracts::id::{ComponentId, ContractId, Digest, PublisherKey};
 use wattle_contracts::record::{AdapterSpec, ComponentSpec, SignedComponent};
 use wattle_contracts::wire;
@@ -12,27 +13,49 @@ use wattle_mesh_net::{Mesh, WallClock};
 use wattle_runtime::{Adapter, Component, Limits};
 
 use super::ArtifactLoader;
-use super::fetch::{ArtifactFetchError, FailedSources, fetch, wait_for_holder};
+use super::fetch::{ArtifactFetchError, fetch};
+use super::holders::{FailedSources, wait_for_holder};
 use crate::apps::link_check;
 use crate::memory::memory_of_one;
+
+/// Maximum number of components that are compiled at once, and of those that are fetched at once.
+const MAX_CONCURRENT: usize = 4;
+
+/// The state that all calls of [`obtain`] share. A slow transfer does not delay a component whose files are here.
+pub(crate) struct Obtaining {
+    loads: Semaphore,
+    fetches: Semaphore,
+    failed_sources: FailedSources,
+}
+
+impl Default for Obtaining {
+    fn default() -> Self {
+        let [loads, fetches] = [MAX_CONCURRENT; 2].map(Semaphore::new);
+        Self { loads, fetches, failed_sources: FailedSources::default() }
+    }
+}
 
 /// A verified and compiled component: from this node's disk, else from nodes that hold its files.
 pub(crate) async fn obtain(
     loader: &Arc<ArtifactLoader>,
     mesh: &Mesh,
-    failed_sources: &FailedSources,
+    Obtaining { loads, fetches, failed_sources }: &Obtaining,
     id: &ComponentId,
     spec: &ComponentSpec,
 ) -> Result<Component, NotLoaded> {
     let mut fetched = BTreeSet::new();
     loop {
         let adapters = Adapters::Declared(spec.adapters.clone());
-        match load(loader, id, spec.digest, &[spec.publisher], adapters).await {
+        let place = loads.acquire().await;
+        let loaded = load(loader, id, spec.digest, &[spec.publisher], adapters).await;
+        drop(place);
+        match loaded {
             Ok(found) => return Ok(found.component),
             Err(NotLoaded::Missing(digest)) if fetched.insert(digest) => {
                 let artifact = spec.artifacts().find(|(known, _)| *known == digest);
                 let (_, publisher) =
                     artifact.ok_or_else(|| format!("{digest} is not one of its files"))?;
+                let _place = fetches.acquire().await;
                 wait_for_holder(mesh, id, digest).await;
                 fetch(&loader.artifacts, mesh, failed_sources, id, digest, &[publisher]).await?;
             }

@@ -6,7 +6,8 @@ use wattle_contracts::provider::{MigrationSet, SqlDialect};
 use wattle_mesh_core::migrations::Schema;
 
 use super::ArtifactLoader;
-use super::fetch::{FailedSources, fetch};
+use super::fetch::fetch;
+use super::holders::FailedSources;
 use super::programs::signed_file;
 use super::provider_file_error::ProviderFileError;
 

@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use wattle_contracts::id::Digest;
-use wattle_node_local::data_dir::{BACKUP, PROCESSES, PROGRAM, make_private_folder, open_private};
+use wattle_node_local::data_dir::{
+    BACKUP, DOWNLOADS, PROCESSES, PROGRAM, make_private_folder, open_private,
+};
 
 /// Names in a data folder that belong to a running node, are regenerated, are damaged, or can't be copied consistently.
-const LEFT_OUT: [&str; 7] =
-    ["state.redb.damaged", "lock.next", "api.sock", "code", PROCESSES, PROGRAM, BACKUP];
+const LEFT_OUT: [&str; 8] =
+    ["state.redb.damaged", "lock.next", "api.sock", "code", DOWNLOADS, PROCESSES, PROGRAM, BACKUP];
 
 /// Names that file systems and desktops create on an empty disk.
 const SYSTEM_NAMES: [&str; 6] = [

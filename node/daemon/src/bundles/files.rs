@@ -13,8 +13,8 @@ use wattle_contracts::record::{RecordBody, RecordKey, Upgrade};
 use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::bundles::Tags;
 use wattle_mesh_core::rights::Rights;
+use wattle_mesh_net::patch::{self, Effort};
 use wattle_node_bundle::ReadError;
-use wattle_node_bundle::patch::{self, Effort};
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_storage::state::StoreArtifactError;
 
@@ -22,8 +22,6 @@ use super::protocol::service_id;
 use crate::artifacts::{ArtifactLoader, PublisherPolicy};
 use crate::refresh::StateRefresher;
 
-/// Maximum number of bases that are tried for one file: those of the most similar size.
-const MAX_BASES: usize = 4;
 /// Size of a frame of a patch, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
 
@@ -87,18 +85,9 @@ impl Files {
         bases.sort_by_cached_key(|base| {
             (store.size(*base).unwrap_or(0).abs_diff(file.len() as u64), *base)
         });
-        let estimate =
-            |base: &[u8]| patch::make(base, &file, Effort::Estimate).map(|made| made.len());
-        let (mut best, mut smallest) = (None, if bases.is_empty() { 0 } else { estimate(&[])? });
-        for digest in bases.into_iter().take(MAX_BASES) {
-            let Ok(base) = self.read(digest) else { continue };
-            let size = estimate(&base)?;
-            if size < smallest {
-                (best, smallest) = (Some((digest, base)), size);
-            }
-        }
-        let (base, bytes) = best.unzip();
-        Ok(Patch { base, bytes: patch::make(&bytes.unwrap_or_default(), &file, Effort::Final)? })
+        let bases = bases.into_iter().filter_map(|base| Some((base, self.read(base).ok()?)));
+        let (base, bytes) = patch::best_base(&file, bases)?.unzip();
+        Ok(Patch { base, bytes: patch::make(&bytes.unwrap_or_default(), &file, Effort::Thorough)? })
     }
 
     /// The publishers whose files are accepted once `carried` is taken, with `rights`.

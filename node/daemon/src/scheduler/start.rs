@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::ComponentId;
@@ -19,14 +18,11 @@ use super::migrations::wait_for_schemas;
 use super::probe::probe;
 use super::values::RELOAD_INTERVAL;
 use crate::apps::{ComponentConfig, Running, Updates};
-use crate::artifacts::{ArtifactLoader, FailedSources, NotLoaded, limits, obtain};
+use crate::artifacts::{ArtifactLoader, NotLoaded, Obtaining, limits, obtain};
 use crate::calls::NodeHostServices;
 use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
 use crate::state::NodeState;
-
-/// Maximum number of components that are fetched and compiled at once.
-const MAX_CONCURRENT_STARTS: usize = 4;
 
 /// The reason why a component did not start.
 #[derive(Debug, thiserror::Error)]
@@ -86,8 +82,7 @@ pub(crate) struct Starter {
     updates: Arc<Updates>,
     audit: Arc<Audit>,
     host_services: NodeHostServices,
-    places: Semaphore,
-    failed_sources: FailedSources,
+    obtaining: Obtaining,
 }
 
 impl Starter {
@@ -111,8 +106,7 @@ impl Starter {
             updates,
             audit,
             host_services,
-            places: Semaphore::new(MAX_CONCURRENT_STARTS),
-            failed_sources: FailedSources::default(),
+            obtaining: Obtaining::default(),
         }
     }
 
@@ -183,12 +177,10 @@ impl Starter {
         spec: &ComponentSpec,
         config: ComponentConfig,
     ) -> Result<Started, StartError> {
-        // Released before the probe, which may call a component that has yet to start.
-        let _place = self.places.acquire().await;
         let component = match self.running.component(id, spec) {
             // Only its configuration has changed, for instance.
             Some(component) => component,
-            None => obtain(&self.loader, mesh, &self.failed_sources, id, spec).await?,
+            None => obtain(&self.loader, mesh, &self.obtaining, id, spec).await?,
         };
         let mut limits = limits(spec);
         if limits.memory > limits.memory_together {

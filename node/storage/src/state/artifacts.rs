@@ -1,5 +1,7 @@
 //! Signed components on disk, one file each, named by their digest.
 
+mod partial;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
@@ -59,8 +61,8 @@ impl ArtifactStore {
         Ok(Self { folder, opened: Instant::now(), set_aside_at: Arc::default() })
     }
 
-    /// Verifies and stores an artifact, and returns those of `trusted` that signed it. Untrusted data never touches
-    /// the disk.
+    /// Verifies and stores an artifact, and returns those of `trusted` that signed it. An untrusted file is not
+    /// written.
     pub fn put(
         &self,
         wanted: Digest,
@@ -164,6 +166,14 @@ impl ArtifactStore {
         self.named(".wasm")
     }
 
+    /// Every digest held, the most recently stored first.
+    pub fn newest(&self) -> Vec<Digest> {
+        let stored = |digest| fs::metadata(self.path(digest)).and_then(|file| file.modified()).ok();
+        let mut all = self.list();
+        all.sort_by_cached_key(|digest| std::cmp::Reverse(stored(*digest)));
+        all
+    }
+
     /// The digests of the files whose names end with `ending`.
     fn named(&self, ending: &str) -> Vec<Digest> {
         let names = fs::read_dir(&self.folder).into_iter().flatten().flatten();
@@ -195,6 +205,8 @@ impl ArtifactStore {
         kept: impl Fn(Digest) -> bool,
         grace: Duration,
     ) {
+        // Just after a start, the needs may not be known yet.
+        self.prune_partial(|digest| needed(digest) || self.opened.elapsed() < grace);
         for digest in self.named(SET_ASIDE) {
             let note = self.note_path(digest);
             let removed = if needed(digest) {
