@@ -104,7 +104,7 @@ impl ProviderFiles {
             let is_equal = read.is_ok() && Digest::of(&bytes) == digest;
             kept.push(is_equal);
             // Writing it again sets the file's length and checksums, and makes the rename durable.
-            pieces.extend(is_equal.then(|| FilePiece { bytes, ..piece }));
+            pieces.extend(is_equal.then_some(FilePiece { bytes, ..piece }));
         }
         self.write_arriving(provider, &pieces)?;
         Ok(kept)
