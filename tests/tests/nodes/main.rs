@@ -96,6 +96,7 @@ mod store_transfers;
 mod stores;
 mod streaming;
 mod telemetry;
+mod thin_line;
 mod timers;
 mod trust;
 mod tutorial;
