@@ -26,7 +26,8 @@ fn office_and_sites(hidden: &[usize]) -> SimulatedMesh {
         if number >= NORTH {
             metered::announce(&mut labels);
         }
-        NodePlan { name: format!("n{number}"), labels, join: vec![0], ..NodePlan::default() }
+        let join = if number == 0 { Vec::new() } else { vec![0] };
+        NodePlan { name: format!("n{number}"), labels, join, ..NodePlan::default() }
     };
     let plans: Vec<NodePlan> = CELLS.into_iter().enumerate().map(plan).collect();
     let links = Quality { latency: 40 * MILLI, ..Quality::default() };
@@ -37,8 +38,12 @@ fn office_and_sites(hidden: &[usize]) -> SimulatedMesh {
     mesh
 }
 
+fn status(mesh: &SimulatedMesh, by: usize, of: usize) -> Option<NodeStatus> {
+    mesh.mesh_state(by)?.status(mesh.id_of(of)?)
+}
+
 fn all_see_each_other(mesh: &SimulatedMesh) -> bool {
-    let sees_all = |by| (0..mesh.len()).all(|of| mesh.status(by, of) == Some(NodeStatus::Alive));
+    let sees_all = |by| (0..mesh.len()).all(|of| status(mesh, by, of) == Some(NodeStatus::Alive));
     (0..mesh.len()).all(sees_all)
 }
 
@@ -81,8 +86,8 @@ fn sites_behind_nats_soon_stop_dialling_each_other_but_return_after_an_outage() 
     let (site, rest) = (NodeSet::of([NORTH]), NodeSet::of([0, 1, SOUTH]));
     let blocks = [mesh.block(site.clone(), rest.clone()), mesh.block(rest, site)];
     mesh.run_for(HOUR / 4);
-    assert_eq!(mesh.status(0, NORTH), Some(NodeStatus::Unreachable));
+    assert_eq!(status(&mesh, 0, NORTH), Some(NodeStatus::Unreachable));
     blocks.into_iter().for_each(|block| mesh.undo(block));
-    let is_back = |mesh: &mut SimulatedMesh| mesh.status(0, NORTH) == Some(NodeStatus::Alive);
+    let is_back = |mesh: &mut SimulatedMesh| status(mesh, 0, NORTH) == Some(NodeStatus::Alive);
     assert!(mesh.wait_for(SECOND, HOUR / 4 / 8 + 20 * SECOND, is_back).is_some());
 }
