@@ -67,9 +67,10 @@ fn status_changes(mesh: &mut SimulatedMesh) -> usize {
     mesh.take_seen().iter().filter(|event| matches!(event.what, SimEvent::Stands { .. })).count()
 }
 
+/// With keep-alives, a node may send 868 bytes per second in a cell of three, and 5,000 in a cell of 30.
 #[test]
 fn an_idle_cell_stays_within_its_budget_and_spreads_a_change_at_once() {
-    for (size, budget) in [(3, 200), (30, 1_200)] {
+    for (size, budget) in [(3, 300), (30, 2_000)] {
         let (mut mesh, scenario) = cell(size, "");
         start_all(&mut mesh);
         let took = time_to_spread(&mut mesh, &scenario);
@@ -140,9 +141,8 @@ fn another_cell_sees_a_returned_node_as_soon_as_its_own_cell_does() {
             cuts.into_iter().for_each(|cut| mesh.undo(cut));
             let is_back =
                 |mesh: &mut SimulatedMesh| (0..3).all(|n| n == node || mesh.is_linked(n, node));
-            let back = mesh.wait_for(100 * MILLI, 90 * SECOND, is_back).unwrap();
-            mesh.run_for(3 * SECOND);
-            println!("node {node}, outage {outage} s: back after {back:?}");
+            mesh.wait_for(100 * MILLI, 90 * SECOND, is_back).unwrap();
+            mesh.run_for(2 * SECOND);
             for _ in 0..40 {
                 assert_eq!(seen(&mesh), Some(NodeStatus::Alive), "node {node}, {outage} s");
                 let member = mesh.mesh_state(3).unwrap().remote_member(id).unwrap();

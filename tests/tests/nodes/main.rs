@@ -83,6 +83,7 @@ mod renewal;
 mod replica_faults;
 mod replica_operations;
 mod retail;
+mod returned_nodes;
 mod round_trips;
 mod scaling;
 mod secrets;
