@@ -91,7 +91,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
             let nodes = match &admission.invited_to {
                 None => nodes,
                 Some(invited_to) => match joining::join(&client, nodes, invited_to).await? {
-                    Joining::GoesOn(nodes) => nodes,
+                    Joining::GoesOn(nodes) => *nodes,
                     Joining::Interrupted => {
                         background.stop();
                         bail!("interrupted: the node was stopped; to continue: wattle up -d");

@@ -28,7 +28,7 @@ const SECOND_OPINION_TIME: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) enum Joining {
     /// The node is connected, or keeps trying.
-    GoesOn(NodesReply),
+    GoesOn(Box<NodesReply>),
     /// The mesh refuses it, for this reason.
     Refused(String),
     /// The operator did not wait for it.
@@ -46,7 +46,7 @@ pub(super) async fn join(
     tokio::pin!(interrupt);
     loop {
         if nodes.nodes.iter().any(|node| node.connected) {
-            return Ok(Joining::GoesOn(nodes));
+            return Ok(Joining::GoesOn(Box::new(nodes)));
         }
         let round_trip = Duration::from_millis(nodes.handshake_rtt_millis.unwrap_or_default());
         let is_over =
@@ -58,7 +58,7 @@ pub(super) async fn join(
             }
         }
         if is_over {
-            return Ok(Joining::GoesOn(nodes));
+            return Ok(Joining::GoesOn(Box::new(nodes)));
         }
         tokio::select! {
             () = sleep(POLL_INTERVAL) => {}
