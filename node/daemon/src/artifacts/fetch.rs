@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::artifact::MAX_ARTIFACT;
@@ -66,7 +67,8 @@ pub(crate) async fn fetch(
     digest: Digest,
     publishers: &[PublisherKey],
 ) -> Result<(), ArtifactFetchError> {
-    let fetched = async {
+    // Boxed with its type erased, which keeps the futures of all callers shallow.
+    let fetched: BoxFuture<'_, Result<(), ArtifactFetchError>> = Box::pin(async {
         let claim = mesh.claim_artifact(digest).await;
         // Another task may have fetched it meanwhile.
         if artifacts.holds(digest) {
@@ -74,9 +76,9 @@ pub(crate) async fn fetch(
         }
         let wanted = wanted(artifacts, mesh, id, digest).await?;
         Download { artifacts, mesh, failed_sources, id, wanted, publishers, claim }.run().await
-    };
+    });
     tokio::select! {
-        fetched = Box::pin(fetched) => fetched,
+        fetched = fetched => fetched,
         () = app_removed(mesh, id) => Err(ArtifactFetchError::Cancelled(digest)),
     }
 }
