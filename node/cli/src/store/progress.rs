@@ -1,5 +1,6 @@
 //! Shows the progress of moving or copying a store.
 
+use std::collections::VecDeque;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
@@ -11,9 +12,12 @@ use crate::transfers::time_left;
 /// Interval between two progress lines, if the output is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The rate is the average over this many reports, a second or more apart. A resumed move begins with a leap.
+const MAX_SAMPLES: usize = 10;
+
 /// Shows progress: in one updating line on a terminal, and otherwise in occasional lines.
 pub(super) struct Progress {
-    begun: Instant,
+    samples: VecDeque<(Instant, u64)>,
     is_terminal: bool,
     told: Option<Instant>,
 }
@@ -21,13 +25,12 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn new() -> Self {
         let is_terminal = std::io::stderr().is_terminal();
-        Self { begun: Instant::now(), is_terminal, told: None }
+        Self { samples: VecDeque::from([(Instant::now(), 0)]), is_terminal, told: None }
     }
 
     /// Shows the amount copied, and the total if it is known.
     pub(super) fn show(&mut self, done: StoreSize, of: Option<StoreSize>) {
-        let millis = u64::try_from(self.begun.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
-        let rate = done.bytes.saturating_mul(1000) / millis;
+        let rate = self.rate(done.bytes);
         let left = of.and_then(|of| of.bytes.checked_sub(done.bytes)?.checked_div(rate));
         let left = left.filter(|left| *left > 0).map(|left| format!(", {}", time_left(left)));
         let rate = format!("{}/s{}", bytes(rate), left.unwrap_or_default());
@@ -45,6 +48,19 @@ impl Progress {
             ),
             None => format!("{} entries, {}, {rate}", done.entries, bytes(done.bytes)),
         });
+    }
+
+    /// The recent rate in bytes per second, now that `done` bytes are copied.
+    fn rate(&mut self, done: u64) -> u64 {
+        let (since, before) = self.samples.front().copied().unwrap_or((Instant::now(), done));
+        if self.samples.back().is_none_or(|(at, _)| at.elapsed().as_secs() > 0) {
+            self.samples.push_back((Instant::now(), done));
+        }
+        if self.samples.len() > MAX_SAMPLES || (before == 0 && self.samples.len() > 1) {
+            self.samples.pop_front();
+        }
+        let millis = u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+        done.saturating_sub(before).saturating_mul(1000) / millis
     }
 
     /// Prints a progress line, unless one was printed very recently.
