@@ -33,7 +33,7 @@ fn start_all(mesh: &mut SimulatedMesh) {
 }
 
 /// Declares a component that runs on one node.
-fn serve_at(mesh: &mut SimulatedMesh, number: usize) {
+pub(crate) fn serve_at(mesh: &mut SimulatedMesh, number: usize) {
     let app = "app = \"shop\"\n[component.prices]\nwasm = \"p.wasm\"\n";
     let text = "name = \"x\"\nrun = \"1h\"\n[[nodes]]\ngroup = \"n\"\n[[app]]\nmanifest = \"a\"\n";
     let scenario = Scenario::parse("x.toml", text, &|name| Ok((name.into(), app.into()))).unwrap();
@@ -45,7 +45,7 @@ fn serve_at(mesh: &mut SimulatedMesh, number: usize) {
 }
 
 /// Calls that component ten times a second, and returns the number of failures.
-fn failures(mesh: &mut SimulatedMesh, caller: usize, seconds: usize) -> usize {
+pub(crate) fn failures(mesh: &mut SimulatedMesh, caller: usize, seconds: usize) -> usize {
     let call = CallPlan {
         from: None,
         to: Some("shop/prices".parse().unwrap()),

@@ -10,6 +10,7 @@ use wattle_sim::simulated_mesh::nodes::NodeSet;
 use wattle_sim::{Settings, SimulatedMesh};
 
 use crate::common::*;
+use crate::fallback::{failures, serve_at};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const STEP: Duration = Duration::from_millis(100);
@@ -22,7 +23,7 @@ const SOUTH: usize = 3;
 /// The mesh, some minutes after its start.
 fn office_and_sites(hidden: &[usize]) -> SimulatedMesh {
     let plan = |(number, cell): (usize, &str)| {
-        let mut labels = [("cell".to_owned(), cell.to_owned())].into();
+        let mut labels = [("cell".into(), cell.into()), ("n".into(), number.to_string())].into();
         if number >= NORTH {
             metered::announce(&mut labels);
         }
@@ -72,6 +73,12 @@ fn idle_sites_exchange_few_records_stay_alive_and_get_changes_at_once() {
     mesh.run_for(2 * SECOND);
     mesh.set_record_loss(0);
     assert!(mesh.wait_for(STEP, 8 * SECOND, |mesh| holders(mesh, &key) == 4).is_some());
+
+    // A call takes the bridges instead of a connection of its own.
+    let callee = (0..2).find(|office| !mesh.is_linked(NORTH, *office)).unwrap();
+    serve_at(&mut mesh, callee);
+    assert_eq!(failures(&mut mesh, NORTH, 3), 0);
+    assert!(!mesh.is_linked(NORTH, callee));
 }
 
 #[test]

@@ -208,9 +208,12 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.cells.news = Some(records.filter(is_summary).cloned().collect());
     }
 
-    /// Records a call to a node. A node of another cell then gets a direct connection.
+    /// Records a call to a node. A node of another cell then gets a direct connection, unless the bridges are cheaper.
     pub fn handle_called(&mut self, node: NodeId) {
-        if self.remote_member(node).is_some() && !self.is_across_gap(node) {
+        if self.remote_member(node).is_some()
+            && !self.is_across_gap(node)
+            && !self.prefers_relay(node)
+        {
             self.cells.called.insert(node);
         }
     }

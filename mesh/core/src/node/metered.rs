@@ -54,15 +54,18 @@ impl Outages {
 }
 
 impl<C: Copy + Ord> MeshNode<C> {
+    /// Whether calls to `node` stay on the bridges. A connection of their own would cost as much as hours of keep-alives.
+    pub(super) fn prefers_relay(&self, node: NodeId) -> bool {
+        self.is_across_metered_link(node)
+            && !self.is_connected(node)
+            && self.cells.gateways().contains_key(&node)
+    }
+
     /// Records a failed attempt, if it has crossed a metered link.
     pub(super) fn note_outage(&mut self, now: Time, target: &DialTarget) {
-        let is_metered = |node| metered::is_announced(self.labels(node));
         let has_crossed = match target {
-            DialTarget::Node(node) => {
-                self.remote_member(*node).is_some()
-                    && (is_metered(self.config.id) || is_metered(*node))
-            }
-            DialTarget::Address(_) => is_metered(self.config.id),
+            DialTarget::Node(node) => self.is_across_metered_link(*node),
+            DialTarget::Address(_) => metered::is_announced(self.labels(self.config.id)),
         };
         let outages = &mut self.outages.0;
         if has_crossed && (outages.len() < MAX_HINTED || outages.contains_key(target)) {
@@ -82,6 +85,11 @@ impl<C: Copy + Ord> MeshNode<C> {
                 && now < outage.paused_until(is_stranded() || is_missed())
         };
         self.outages.0.iter().filter(is_paused).map(|(target, _)| target.clone())
+    }
+
+    fn is_across_metered_link(&self, node: NodeId) -> bool {
+        let is_metered = |node| metered::is_announced(self.labels(node));
+        self.remote_member(node).is_some() && (is_metered(self.config.id) || is_metered(node))
     }
 
     /// Whether `node` is in a cell to which this node had a connection, and which is no longer reached.
