@@ -135,12 +135,12 @@ impl Mesh {
         Ok(rates)
     }
 
-    /// Pulls the cable of `failed`, and returns the seconds until all others list it as unreachable.
+    /// Pulls the cable of `failed`, and returns the seconds until all others suspect it, and so stop calling it.
     async fn detect_failure(&self, failed: &Host) -> Result<f64> {
         failed.place.unplug();
         seconds_until(DETECTION_LIMIT, async || {
             for host in self.hosts.iter().filter(|host| host.name != failed.name) {
-                host.lists(failed, "unreachable").await?;
+                host.lists(failed, "suspect").await.or(host.lists(failed, "unreachable").await)?;
             }
             Ok(())
         })
