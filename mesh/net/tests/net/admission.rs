@@ -235,7 +235,7 @@ async fn garbage_or_silence_before_admission_closes_the_connection_soon() {
         stream.write_all(&[0xff; 1000]).await.unwrap();
         stream.flush().await.unwrap();
         assert!(matches!(hear(&mut stream).await.unwrap(), AdmissionMessage::Refused { .. }));
-        drop(stream);
+        let _ = stream.close().await;
         rubbish.until_closed().await;
 
         let mut silent = Raw::connect_over(transport, 8, &mesh).await;
