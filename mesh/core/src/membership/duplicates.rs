@@ -32,6 +32,10 @@ const MIN_ROUNDS: u32 = 20;
 /// Number of rounds without a heartbeat after which a start has ended.
 const MAX_SILENT_ROUNDS: u32 = 20;
 
+/// Number of rounds for which one new heartbeat of a second start raises a doubt. It spans the turns of
+/// two nodes that displace each other's connections, since each must gossip during the turn of the other.
+const DOUBT_ROUNDS: u32 = 60;
+
 /// Gossip's heartbeat count for one start of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeat {
@@ -117,8 +121,8 @@ impl DuplicateDetector {
     /// Whether two starts of a node may both be running. Gossip must then run at its full rate, since
     /// the heartbeats of an idle cell are too rare to decide that.
     pub fn is_in_doubt(&self, now: Time) -> bool {
-        let silence = self.round * MAX_SILENT_ROUNDS;
-        let beats = |start: &Start| start.arrived > 1 && now.since(start.last) <= silence;
+        let doubt = self.round * DOUBT_ROUNDS;
+        let beats = |start: &Start| start.arrived > 0 && now.since(start.last) <= doubt;
         let mut once = BTreeSet::new();
         self.starts.iter().any(|((node, _), start)| beats(start) && !once.insert(*node))
     }
@@ -160,7 +164,7 @@ mod tests {
                 detector.observe(at(turn * 15), [heartbeat(1, turn * step), heartbeat(2, turn)]);
             }
             assert_eq!(detector.is_in_doubt(at(30)), expected);
-            assert!(!detector.is_in_doubt(at(60)));
+            assert!(!detector.is_in_doubt(at(100)));
         }
     }
 
