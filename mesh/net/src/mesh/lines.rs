@@ -39,7 +39,7 @@ impl Mesh {
 
     /// The round trip to the last node that responded to a dial, which is known before admission.
     pub fn handshake_round_trip(&self) -> Option<Duration> {
-        self.inner.lines.handshake_round_trip()
+        self.inner.lines.handshake_round_trip().max(self.inner.dialler.round_trip())
     }
 
     /// The size of the largest IP packet that is known to reach `node`, if it is connected.

@@ -135,6 +135,11 @@ impl Dialler {
         self.joins.iter().any(|join| join == address)
     }
 
+    /// The round trip to the last port that accepted a connection, which is known before TLS.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        self.handshaker.round_trip()
+    }
+
     /// Connects, and completes the TLS handshake.
     ///
     /// With a proxy, the direct attempt runs at the same time: the nodes of the same site are rarely

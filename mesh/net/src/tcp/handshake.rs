@@ -1,7 +1,7 @@
 //! The TLS handshake on a TCP connection, and the diagnosis of one that fails.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use libp2p::PeerId;
@@ -37,6 +37,8 @@ pub(super) struct Handshaker {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
     pub(super) timeout: Duration,
+    /// The round trip of the latest socket that was dialled.
+    round_trip: Mutex<Option<Duration>>,
 }
 
 impl Handshaker {
@@ -46,7 +48,7 @@ impl Handshaker {
         // Session tickets would cost bytes, and be sent out of turn while the round trip is measured.
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
-        Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into(), timeout })
+        Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into(), timeout, round_trip: Mutex::default() })
     }
 
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Secured> {
@@ -70,6 +72,7 @@ impl Handshaker {
     ) -> Result<Secured, DialFailure> {
         let socket = Socket::new(stream).map_err(DialFailure::other)?;
         let meter = socket.meter();
+        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner) = Some(meter.read().round_trip);
         let connecting = self.connector.connect(name, BufReader::with_capacity(READ_BYTES, socket));
         match tokio::time::timeout(self.timeout_on(&meter), connecting).await {
             Ok(Ok(stream)) => {
@@ -79,6 +82,10 @@ impl Handshaker {
             Err(_) => Err(other_protocol(&meter.greeting())
                 .map_or(DialFailure::Silent, DialFailure::OtherProtocol)),
         }
+    }
+
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The timeout on a socket, whose round trip TCP has measured.

@@ -120,6 +120,8 @@ async fn two_that_dial_each_other_at_once_keep_one_connection() {
         let address = format!("/ip4/127.0.0.1/udp/{}/quic-v1", sockets[at].port());
         config.listen = vec![address.parse().unwrap()];
         config.join = vec![sockets[1 - at].to_string().parse().unwrap()];
+        // If the second starts late, the first would add a connection over TCP.
+        config.tcp = false;
         config
     };
     let one = start(config(1, 0)).await;

@@ -97,7 +97,7 @@ async fn a_call_that_loops_or_exceeds_the_hop_limit_is_not_relayed() {
     let relay = |path: &[_]| Relay { to: elsewhere, call: 1, path: path.to_vec(), proof: None };
     assert_eq!(ask(relay(&[])).await, ErrorKind::Unreachable);
     assert_eq!(ask(relay(&[me])).await, ErrorKind::NotAllowed);
-    assert_eq!(ask(relay(&[member.node, to])).await, ErrorKind::NotAllowed);
+    assert_eq!(ask(relay(&[member.node; Relay::MAX])).await, ErrorKind::NotAllowed);
     // Back to where it came from.
     let back = Relay { to: me, call: 1, path: Vec::new(), proof: None };
     assert_eq!(ask(back).await, ErrorKind::NotAllowed);
