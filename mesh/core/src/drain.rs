@@ -19,7 +19,7 @@ use crate::time::Time;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The least and the most time to wait for calls that were sent before their caller read the drain message.
-const CROSSING_TIME: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+const CROSSING_TIME: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(6));
 
 /// The time for which a node that has said goodbye waits for its peers to close their connections.
 pub const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -116,10 +116,7 @@ mod tests {
 
     #[test]
     fn an_idle_node_waits_for_two_round_trips_within_bounds() {
-        assert_eq!(
-            [1, 300, 9000].map(|round_trip| run(round_trip, &[(0, 0)]).0),
-            [250, 600, 10_000]
-        );
+        assert_eq!([1, 300, 9000].map(|round_trip| run(round_trip, &[(0, 0)]).0), [250, 600, 6000]);
     }
 
     #[test]

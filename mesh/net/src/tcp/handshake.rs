@@ -48,7 +48,12 @@ impl Handshaker {
         // Session tickets would cost bytes, and be sent out of turn while the round trip is measured.
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
-        Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into(), timeout, round_trip: Mutex::default() })
+        Ok(Self {
+            connector: Arc::new(client).into(),
+            acceptor: Arc::new(server).into(),
+            timeout,
+            round_trip: Mutex::default(),
+        })
     }
 
     pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Secured> {
@@ -72,7 +77,8 @@ impl Handshaker {
     ) -> Result<Secured, DialFailure> {
         let socket = Socket::new(stream).map_err(DialFailure::other)?;
         let meter = socket.meter();
-        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner) = Some(meter.read().round_trip);
+        *self.round_trip.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(meter.read().round_trip);
         let connecting = self.connector.connect(name, BufReader::with_capacity(READ_BYTES, socket));
         match tokio::time::timeout(self.timeout_on(&meter), connecting).await {
             Ok(Ok(stream)) => {
