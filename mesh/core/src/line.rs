@@ -54,6 +54,16 @@ pub fn timeout(base: Duration, round_trip: Duration) -> Duration {
     base.saturating_add(round_trip.min(MAX_ROUND_TRIP) * ROUND_TRIPS)
 }
 
+/// Whether the join address `text` names the socket of `multiaddress`, in that form or as `HOST:PORT`.
+pub(crate) fn names(text: &str, multiaddress: &str) -> bool {
+    let mut parts = multiaddress.split('/').skip(2).step_by(2);
+    let Some((host, port)) = parts.next().zip(parts.next()) else { return text == multiaddress };
+    text.strip_prefix(multiaddress).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        || text
+            .rsplit_once(':')
+            .is_some_and(|(named, at)| (named.trim_matches(['[', ']']), at) == (host, port))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -382,15 +382,10 @@ impl Redial {
         self.targets.get(target).is_some_and(|entry| self.is_allowed(target, entry))
     }
 
-    /// Whether there is no connection to `target`. An invitation names several addresses of one
-    /// node, so an address also counts as connected if a connected node announces it.
+    /// Whether there is no connection to `target`, nor to a node that announces it.
     pub fn is_missing(&self, target: &DialTarget) -> bool {
-        let is_announced = |address: &str| {
-            let entry = |node: &NodeId| self.targets.get(&DialTarget::Node(*node));
-            self.linked.iter().filter_map(entry).any(|entry| entry.knows(address))
-        };
         self.targets.get(target).is_some_and(|entry| !self.is_linked(target, entry))
-            && !matches!(target, DialTarget::Address(address) if is_announced(address))
+            && !self.is_spare(target)
     }
 
     /// Whether all of these addresses are known for `node`.
@@ -423,6 +418,14 @@ impl Redial {
         }
     }
 
+    /// Whether `target` is a further address of a connected node. An invitation has several, and a firewall may let
+    /// only one through.
+    fn is_spare(&self, target: &DialTarget) -> bool {
+        let DialTarget::Address(text) = target else { return false };
+        let entry = |node: &NodeId| self.targets.get(&DialTarget::Node(*node));
+        self.linked.iter().filter_map(entry).any(|entry| entry.is_at(text))
+    }
+
     fn is_allowed(&self, target: &DialTarget, entry: &Entry) -> bool {
         let leads_to = match target {
             DialTarget::Node(node) => Some(*node),
@@ -436,6 +439,7 @@ impl Redial {
             && !self.is_linked(target, entry)
             && entry.has_addresses()
             && !self.dialling.contains(target)
+            && !(entry.has_failed() && self.is_spare(target))
     }
 
     /// After unreachable nodes have returned, retries the nodes that were lost at about the same

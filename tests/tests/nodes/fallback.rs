@@ -66,7 +66,7 @@ async fn calls_move_to_tcp_while_udp_is_blocked_and_back_without_a_failure() {
     let failed = call_until_on(&shop, &office, "tcp").await;
     assert!(failed.len() <= 2, "{failed:?}");
     let table = office.verb(["nodes"]).await.ok();
-    assert!(table.contains("tcp"), "{table}");
+    assert!(table.contains("alive (over TCP)"), "{table}");
 
     there.line().unblock_udp();
     assert_eq!(call_until_on(&shop, &office, "quic").await, [""; 0]);

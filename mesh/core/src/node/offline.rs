@@ -8,6 +8,7 @@ use wattle_contracts::trust::UnixMillis;
 
 use super::{MeshNode, RemoteMember};
 use crate::cells::listing;
+use crate::line::names;
 use crate::redial::{DialTarget, HintSource};
 use crate::time::Time;
 
@@ -49,14 +50,4 @@ impl<C: Copy + Ord> MeshNode<C> {
             .collect();
         self.dialling.bar(barred);
     }
-}
-
-/// Whether the join address `text` names the socket of `multiaddress`, in that form or as `HOST:PORT`.
-fn names(text: &str, multiaddress: &str) -> bool {
-    let mut parts = multiaddress.split('/').skip(2).step_by(2);
-    let Some((host, port)) = parts.next().zip(parts.next()) else { return text == multiaddress };
-    text.starts_with(multiaddress)
-        || text
-            .rsplit_once(':')
-            .is_some_and(|(named, at)| (named.trim_matches(['[', ']']), at) == (host, port))
 }

@@ -7,7 +7,7 @@ use rand::Rng;
 use wattle_contracts::id::NodeId;
 
 use super::{Config, MAX_ADDRESS, MAX_ADDRESSES, jittered};
-use crate::line::Transport;
+use crate::line::{self, Transport};
 use crate::time::Time;
 
 /// A target to dial.
@@ -143,6 +143,15 @@ impl Entry {
 
     pub(super) fn knows(&self, address: &str) -> bool {
         self.addresses.contains_key(address)
+    }
+
+    /// Whether one of its addresses is the join address `text`, in either form.
+    pub(super) fn is_at(&self, text: &str) -> bool {
+        self.addresses.keys().any(|address| line::names(text, address))
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failures > 0
     }
 
     pub(super) fn has_addresses(&self) -> bool {

@@ -388,3 +388,17 @@ fn a_thousand_fake_addresses_do_not_starve_real_ones() {
     assert!(dials.len() > 1, "the others are tried as well");
     assert!(dials.iter().any(|dial| dial.target == named), "{dials:?}");
 }
+
+#[test]
+fn a_blocked_join_address_is_not_retried_while_its_node_is_connected_at_another() {
+    let (mut redial, blocked) = (redial(), DialTarget::Address("192.0.2.1:4747".into()));
+    redial.hint(at(0), blocked.clone(), [], HintSource::Flag);
+    attempts(&mut redial, at(0), 1);
+    redial.connected(at(1), node(9), Some("/ip4/192.0.2.1/tcp/443".into()));
+    assert!(redial.is_missing(&blocked) && redial.wake_at() < Time::NEVER);
+    let announced = addresses("/ip4/192.0.2.1/udp/4747/quic-v1");
+    redial.hint(at(2), DialTarget::Node(node(9)), announced, HintSource::Told);
+    assert!(!redial.is_missing(&blocked) && redial.wake_at() == Time::NEVER);
+    redial.disconnected(at(3), node(9), &mut rng());
+    assert!(redial.due(at(9_000), &mut rng()).iter().any(|dial| dial.target == blocked));
+}

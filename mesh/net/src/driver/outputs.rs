@@ -73,8 +73,12 @@ impl Driver {
             }
             Output::Use { peer, connection } => {
                 let used = connection.and_then(|id| self.connections.get(&id)?.usable());
-                if used.is_some() {
+                if let Some(used) = &used {
                     self.peers.set_dialling(peer, false);
+                    let transport = used.line.transport();
+                    if self.peers.line(peer).is_some_and(|old| old.transport() != transport) {
+                        tracing::info!(node = %peer, %transport, "switched to another transport");
+                    }
                 }
                 self.peers.set(peer, used);
                 self.send_time(peer);

@@ -1,10 +1,12 @@
-//! The values of `--listen` and `--advertise`.
+//! The values of `--listen`, `--advertise` and `--join`.
 
 use std::net::SocketAddr;
 
 use anyhow::{Result, anyhow, ensure};
 use libp2p::Multiaddr;
 use libp2p::multiaddr::Protocol;
+use wattle_mesh_core::line::Transport;
+use wattle_mesh_net::JoinTarget;
 
 /// An address of this node.
 #[derive(Debug, Clone)]
@@ -57,6 +59,15 @@ pub(super) fn to_advertise(addresses: &[Address], has_tcp: bool) -> Result<Vec<M
     Ok(all)
 }
 
+/// Fails if a node without TCP could dial none of its join addresses.
+pub(super) fn check_join_without_tcp(join: &[JoinTarget]) -> Result<()> {
+    ensure!(
+        join.is_empty() || join.iter().any(|target| target.transport() != Some(Transport::Tcp)),
+        "--join has only TCP addresses, but --no-tcp is set; remove --no-tcp, or give HOST:PORT"
+    );
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,5 +85,7 @@ mod tests {
         assert!(advertised(tcp, false).unwrap_err().to_string().contains("--no-tcp"));
         assert!(parse("/ip4/1.2.3.4/udp/1").unwrap_err().to_string().contains("QUIC"));
         assert!(parse("192.0.2.1").is_err());
+        assert!(check_join_without_tcp(&[tcp.parse().unwrap()]).is_err());
+        check_join_without_tcp(&[tcp.parse().unwrap(), "[::1]:7".parse().unwrap()]).unwrap();
     }
 }

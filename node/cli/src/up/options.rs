@@ -228,6 +228,9 @@ impl Options {
         for warning in warnings.into_iter().chain(ignored) {
             tracing::warn!("{warning}");
         }
+        if self.no_tcp {
+            addresses::check_join_without_tcp(&self.join)?;
+        }
         let host_directory = match self.host_directory {
             None => HostDirectory::Default,
             Some(folder) if folder.as_os_str() == "off" => HostDirectory::Off,
