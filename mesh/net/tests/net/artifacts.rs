@@ -12,13 +12,13 @@ use wattle_mesh_net::{FetchError, Mesh, TrafficKind, WantedArtifact, WrongData};
 use crate::common::*;
 
 /// An artifact to fetch into a temporary folder.
-pub struct Download {
+pub(crate) struct Download {
     wanted: WantedArtifact,
     _folder: tempfile::TempDir,
 }
 
 impl Download {
-    pub fn of(digest: Digest) -> Self {
+    pub(crate) fn of(digest: Digest) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (limit, partial) = (64 * 1024 * 1024, folder.path().join("partial"));
         Self {
@@ -27,7 +27,7 @@ impl Download {
         }
     }
 
-    pub async fn fetch(&self, to: &Mesh, from: &Mesh) -> Result<Vec<u8>, FetchError> {
+    pub(crate) async fn fetch(&self, to: &Mesh, from: &Mesh) -> Result<Vec<u8>, FetchError> {
         to.fetch_artifact(from.node_id(), &self.wanted).await?.receive().await?;
         Ok(fs::read(&self.wanted.partial).unwrap())
     }
