@@ -15,7 +15,7 @@ const KB_PER_CELL: usize = 600;
 const BUDGET_KB: usize = 3000;
 
 /// The idle traffic of a connection between cells that is not metered.
-const UNMETERED_COST: &str = "about 20 MB a day";
+const UNMETERED_COST: &str = "10 to 20 MB a day";
 
 /// Maximum number of nodes or cells that are named for one cause.
 const MAX_NAMED: usize = 3;
@@ -46,7 +46,7 @@ pub(super) fn link_warnings(view: &View) -> Vec<LinkWarning> {
     let metered = || cells.iter().filter(|(_, nodes)| nodes.iter().any(|it| it.has_metered_link));
     warnings.extend(metered().filter_map(|(cell, nodes)| mixed(cell, nodes)).take(MAX_NAMED));
     warnings.extend(metered().filter_map(|(cell, _)| costly(view, &cells, cell)).take(MAX_NAMED));
-    let older = alive().filter(|node| node.reads < RELEASE_0_3 && !node.about.version.is_empty());
+    let older = alive().filter(|node| node.reads < RELEASE_0_3 && is_described(node));
     warnings.extend(names(older).map(|older| {
         let text = format!(
             "--metered has little effect on connections to {older}: each uses {UNMETERED_COST}"
@@ -58,8 +58,7 @@ pub(super) fn link_warnings(view: &View) -> Vec<LinkWarning> {
 
 /// The warning for a metered cell in which some nodes lack the setting.
 fn mixed(cell: &CellName, nodes: &[&NodeView]) -> Option<LinkWarning> {
-    // A node that has just joined is listed before it has described itself.
-    let others = nodes.iter().copied().filter(|node| node.name.is_some() && !node.has_metered_link);
+    let others = nodes.iter().copied().filter(|node| is_described(node) && !node.has_metered_link);
     let remedy = format!(
         "if {} shares the metered link, set it there too: each of its connections to another cell \
          uses {UNMETERED_COST}. Otherwise give the metered site a cell of its own",
@@ -84,6 +83,11 @@ fn costly(view: &View, cells: &Cells<'_>, cell: &CellName) -> Option<LinkWarning
         "the metered cell {cell} is connected to {count} cells, which uses about {megabytes} MB a day while idle"
     );
     (count * KB_PER_CELL > BUDGET_KB).then(|| warning(text, remedy))
+}
+
+/// A node that has just joined is listed before it has described itself.
+fn is_described(node: &NodeView) -> bool {
+    node.name.is_some() || !node.about.version.is_empty()
 }
 
 fn warning(text: String, remedy: &str) -> LinkWarning {
