@@ -183,7 +183,15 @@ impl Mesh {
         let at = |name: String| self.folder.path().join(name);
         let data = at(format!("n{number}"));
         let mut command = self.namespace.command(&self.wattle);
-        command.args(["up", "--no-mdns", "--label", &format!("cell=c{cell}"), "--listen"]);
+        // Only UDP is counted.
+        command.args([
+            "up",
+            "--no-mdns",
+            "--no-tcp",
+            "--label",
+            &format!("cell=c{cell}"),
+            "--listen",
+        ]);
         command.arg(format!("127.0.0.1:{}", FIRST_PORT + number));
         command.arg("--data").arg(&data).arg("--mesh-key").arg(key);
         command.arg("--host-directory").arg(at(format!("cell{cell}")));
