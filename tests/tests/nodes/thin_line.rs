@@ -52,7 +52,7 @@ async fn a_file_crosses_once_despite_a_removal_and_a_restart_and_its_update_is_a
     let [mut office, one, two] =
         Up::start_all([office, till("one", &places[0]), till("two", &places[1])]).await;
     let tills = [&one, &two];
-    one.sees(&[&two], PATIENCE).await;
+    one.sees(&[&two, &office], PATIENCE).await;
     office.sees(&tills, PATIENCE).await;
     let manifest = app(&mesh, 1).await;
     let apply = ["apply", manifest.to_str().unwrap(), "--wait", "0"];
