@@ -139,8 +139,8 @@ pub(super) fn mtu(diagnosis: &Diagnosis) -> Option<Finding> {
 
 pub(super) fn names(diagnosis: &Diagnosis) -> Vec<Finding> {
     let is_proxied = |join: &String| {
-        let peers = diagnosis.peers.iter().filter(|peer| peer.join.as_ref() == Some(join));
-        peers.flat_map(|peer| &peer.probes).any(|one| one.through_proxy && one.error.is_none())
+        let mut probes = diagnosis.peers.iter().flat_map(|peer| &peer.probes);
+        probes.any(|one| one.address == *join && one.through_proxy && one.error.is_none())
     };
     let lookup = |NameLookup { join, error }: &NameLookup| match error {
         None => Finding::ok("names", format!("{join} resolves")),
