@@ -46,7 +46,12 @@ fn nothing_is_reported_for_a_healthy_peer_one_behind_nat_or_one_without_tcp() {
         peer["reads"] = 7.into();
         fail(diagnosis, &[1]);
     });
-    for found in [findings(|_, _| {}), behind_nat, older] {
+    let resolved_by_proxy = findings(|_, diagnosis| {
+        diagnosis["names"] = json!([{ "join": "office.test:443", "error": "no such host" }]);
+        let probe = json!({ "address": "office.test:443", "transport": "tcp", "through_proxy": true });
+        diagnosis["peers"][0]["probes"][1] = probe;
+    });
+    for found in [findings(|_, _| {}), behind_nat, older, resolved_by_proxy] {
         assert!(found.iter().all(|finding| finding.level == Level::Ok), "{}", describe(&found));
     }
 }
