@@ -4,6 +4,9 @@
 //! and random rounds, which repeat what it may already have. Instead, it is offered every new record once, and fetches
 //! those that it lacks. Comparisons only repair what that misses, so they follow a change and then become rare (Levis et
 //! al., "The Trickle Algorithm", RFC 6206).
+//!
+//! A remote peer with a long round trip is treated the same. Its line is thin or congested, or records change faster than
+//! a comparison with it ends, so that each one would send them again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,6 +22,9 @@ use crate::time::Time;
 /// The waits before the comparisons that follow a change. The last one repeats.
 const WAITS: [Duration; 3] =
     [Duration::from_secs(4), Duration::from_secs(60), Duration::from_secs(15 * 60)];
+
+/// The round trip from which a remote peer is treated as metered.
+const LONG_ROUND_TRIP: Duration = Duration::from_millis(500);
 
 /// The metered peers of one node.
 #[derive(Debug, Default)]
@@ -85,7 +91,7 @@ impl Records {
             if has_changed {
                 schedule.restart(now);
             }
-            if schedule.due <= now {
+            if schedule.due <= now && self.round_trips.begin_comparison(now, *peer) {
                 schedule.advance(now);
                 due.push(*peer);
             }
@@ -117,7 +123,9 @@ impl Records {
         };
         let is_own = lists(&self.leaves.cell, self.me);
         let is_metered = |peer: &NodeId| {
-            (is_own || self.leaves.cells.get(peer).is_some_and(|cell| lists(cell, *peer)))
+            (is_own
+                || self.round_trips.of(*peer) >= LONG_ROUND_TRIP
+                || self.leaves.cells.get(peer).is_some_and(|cell| lists(cell, *peer)))
                 && !self.is_leaf_peer(*peer)
         };
         let come: Vec<NodeId> = self.remote_peers.iter().copied().filter(is_metered).collect();

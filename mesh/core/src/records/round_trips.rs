@@ -20,6 +20,11 @@ impl RoundTrips {
         self.0.remove(&peer);
     }
 
+    /// The round trip to a peer; zero if it is not known.
+    pub(super) fn of(&self, peer: NodeId) -> Duration {
+        self.0.get(&peer).map_or(Duration::ZERO, |(round_trip, _)| *round_trip)
+    }
+
     pub(super) fn timeout(&self, peer: NodeId, base: Duration) -> Duration {
         self.0.get(&peer).map_or(base, |(round_trip, _)| line::timeout(base, *round_trip))
     }
@@ -41,6 +46,7 @@ impl Records {
         if self.peers.contains(&peer)
             || self.remote_peers.contains(&peer)
             || self.leaves.peers.contains(&peer)
+            || self.metered.contains(peer)
         {
             self.round_trips.0.entry(peer).or_insert((round_trip, Time::ZERO)).0 = round_trip;
         }

@@ -48,7 +48,8 @@ fn nothing_is_reported_for_a_healthy_peer_one_behind_nat_or_one_without_tcp() {
     });
     let resolved_by_proxy = findings(|_, diagnosis| {
         diagnosis["names"] = json!([{ "join": "office.test:443", "error": "no such host" }]);
-        let probe = json!({ "address": "office.test:443", "transport": "tcp", "through_proxy": true });
+        let probe =
+            json!({ "address": "office.test:443", "transport": "tcp", "through_proxy": true });
         diagnosis["peers"][0]["probes"][1] = probe;
     });
     for found in [findings(|_, _| {}), behind_nat, older, resolved_by_proxy] {

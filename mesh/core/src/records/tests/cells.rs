@@ -49,6 +49,24 @@ fn changes_go_to_both_local_and_remote_peers() {
 }
 
 #[test]
+fn changes_are_offered_instead_of_pushed_while_the_round_trip_is_long() {
+    let mut records = empty(Limits::default());
+    records.remote_peer_up(Time::ZERO, node(100), &mut Vec::new());
+    for (round, millis, is_long) in [(1, 600, true), (2, 20, false)] {
+        let now = Time::ZERO.plus(u32::from(round) * 10 * SYNC_INTERVAL);
+        records.set_round_trip(node(100), Duration::from_millis(millis));
+        records.tick(now, WALL, &mut rng(), &mut Vec::new());
+        let mut out = Vec::new();
+        records.handle(now, WALL, node(7), push(vec![record(1, round, 0)]), &mut rng(), &mut out);
+        match sent(&out).as_slice() {
+            [(_, RecordMessage::Have(_))] => assert!(is_long),
+            [(_, RecordMessage::Push { .. })] => assert!(!is_long),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+#[test]
 fn records_are_compared_with_peers_periodically() {
     let mut records = holding(0, [record(1, 1, 0)]);
     let mut out = Vec::new();
