@@ -66,7 +66,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "ADDRESS", value_parser = addresses::parse)]
     listen: Vec<Address>,
     /// Also accept other nodes on this TCP port, such as 443 for sites behind a strict firewall or a proxy. Repeatable.
-    #[arg(long = "tcp-port", value_name = "PORT", conflicts_with_all = ["no_tcp", "dev"], value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(long = "tcp-port", value_name = "PORT", conflicts_with = "dev", value_parser = clap::value_parser!(u16).range(1..))]
     tcp_ports: Vec<u16>,
     /// Connect to other nodes only over QUIC: don't listen on TCP, and don't fall back to it.
     #[arg(long)]
@@ -229,6 +229,10 @@ impl Options {
             tracing::warn!("{warning}");
         }
         if self.no_tcp {
+            anyhow::ensure!(
+                self.tcp_ports.is_empty(),
+                "--tcp-port can't be used with --no-tcp; remove one with --tcp-port=off or --no-tcp=off"
+            );
             addresses::check_join_without_tcp(&self.join)?;
         }
         let host_directory = match self.host_directory {
