@@ -21,7 +21,7 @@ pub(super) use wattle_node_local::timestamp::rfc3339;
 pub(super) fn start_log(verb: &Verb) {
     let default = match verb {
         Verb::Up(up) if up.is_node() => {
-            "info,libp2p_mdns=error,chitchat=warn,quinn=warn,libp2p_swarm=warn,async_nats=off,lapin=off"
+            "info,libp2p_mdns=error,chitchat=warn,quinn=warn,quinn_udp=error,libp2p_swarm=warn,async_nats=off,lapin=off"
         }
         _ => "error",
     };

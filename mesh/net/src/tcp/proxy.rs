@@ -26,9 +26,9 @@ pub struct Proxy {
 pub enum ProxyError {
     /// It can't be parsed.
     #[error(
-        "the proxy's URL is not valid; expected http://HOST:PORT or \
-         http://USER:PASSWORD@HOST:PORT, with special characters of the login percent-encoded \
-         (%40 for @, %2F for /, %23 for #, %3F for ?)"
+        "the proxy's URL is not valid; expected http://HOST:PORT, with an optional USER:PASSWORD@ \
+         before the host, in which special characters are percent-encoded (%40 for @, %2F for /, \
+         %23 for #, %3F for ?)"
     )]
     Invalid,
     /// It is a SOCKS proxy, or is itself reached over TLS.
