@@ -126,7 +126,7 @@ enum Verb {
     Inspect(inspect::Inspect),
     /// List the nodes of the mesh and their connectivity.
     Nodes(nodes::Nodes),
-    /// Check the network, clock, certificates and disk, and say what to do.
+    /// Check the network, clock, certificates and disk for problems.
     Doctor(doctor::Doctor),
     /// Show which failures of machines and lines the apps survive.
     Survive(survive::Survive),
