@@ -78,6 +78,9 @@ impl Records {
         };
         let wait = if self.is_settled() { Duration::ZERO } else { RUMOUR_BATCH_DELAY };
         self.rumours.hear(now, &news, times, wait);
+        if let Some(from) = from {
+            self.rumours.exchange(now, from, &news);
+        }
         self.tell(now, from, rng, out);
     }
 
@@ -102,20 +105,23 @@ impl Records {
         peers.truncate(count as usize);
         remote_peers.truncate(count as usize);
         for to in peers.into_iter().chain(remote_peers) {
-            self.send(to, told.iter().copied(), out);
+            let news = self.rumours.exchange(now, to, &told);
+            self.send(to, news, out);
         }
     }
 
     /// Sends the recently received records to a peer whose hash differs, since they are the likely
     /// difference.
-    pub(super) fn send_fresh(&self, now: Time, to: NodeId, out: &mut Vec<Output>) {
+    pub(super) fn send_fresh(&mut self, now: Time, to: NodeId, out: &mut Vec<Output>) {
         let mut bytes = 0;
         let fresh = self.rumours.fresh(now).filter(|id| self.set.compared().get(id).is_some());
         let fresh = fresh.copied().take_while(|id| {
             bytes += self.set.ranges.get(id).map_or(0, |element| self.cost(element));
             bytes <= FRESH_BYTES
         });
-        self.send(to, fresh.collect::<Vec<_>>(), out);
+        let fresh: Vec<_> = fresh.collect();
+        let news = self.rumours.exchange(now, to, &fresh);
+        self.send(to, news, out);
     }
 
     fn bytes_of<'a>(&self, ids: impl Iterator<Item = &'a ElementId>) -> usize {

@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::control::ElementId;
+use wattle_contracts::id::NodeId;
 
 use crate::time::Time;
 
@@ -26,6 +27,10 @@ const RUMOUR_INTERVAL_AMONG_FEW: Duration = Duration::from_millis(20);
 
 /// Time for which a rumour is sent to a peer whose hash differs.
 const RUMOUR_FRESHNESS: Duration = Duration::from_secs(8);
+
+/// Time for which a rumour is not repeated to a peer that has sent it or was sent it. With few peers, all of its messages
+/// would otherwise cross the same line.
+const REPEAT_DELAY: Duration = Duration::from_secs(2);
 
 /// Maximum number of stored rumours.
 const MAX_RUMOURS: usize = 256;
@@ -47,6 +52,8 @@ struct Rumour {
     /// Number of peers to which it must still be sent.
     left: u32,
     fresh_until: Time,
+    /// The peers with which it was exchanged within [`REPEAT_DELAY`], and when.
+    exchanged: Vec<(NodeId, Time)>,
 }
 
 impl Rumours {
@@ -58,10 +65,27 @@ impl Rumours {
         }
         for id in ids {
             if self.heard.len() < MAX_RUMOURS || self.heard.contains_key(id) {
-                self.heard
-                    .insert(*id, Rumour { left: times, fresh_until: now.plus(RUMOUR_FRESHNESS) });
+                let fresh_until = now.plus(RUMOUR_FRESHNESS);
+                self.heard.insert(*id, Rumour { left: times, fresh_until, exchanged: Vec::new() });
             }
         }
+    }
+
+    /// Records that these are exchanged with `peer` now, and returns those for which that is no repetition.
+    pub(super) fn exchange(
+        &mut self,
+        now: Time,
+        peer: NodeId,
+        ids: &[ElementId],
+    ) -> Vec<ElementId> {
+        let is_new = |id: &ElementId| {
+            let Some(Rumour { exchanged, .. }) = self.heard.get_mut(id) else { return true };
+            exchanged.retain(|(_, at)| now.since(*at) < REPEAT_DELAY);
+            let is_new = exchanged.iter().all(|(other, _)| *other != peer);
+            exchanged.extend(is_new.then_some((peer, now)));
+            is_new
+        };
+        ids.iter().copied().filter(is_new).collect()
     }
 
     /// Sets whether there are only a few peers.
@@ -211,6 +235,20 @@ mod tests {
             now = now.plus(2 * RUMOUR_INTERVAL_AMONG_FEW);
             assert_eq!(rumours.tell(now, 1).1, [id(number)]);
         }
+    }
+
+    #[test]
+    fn a_rumour_is_repeated_to_a_peer_only_after_a_delay_or_a_change() {
+        let (mut rumours, both) = (Rumours::default(), [id(1), id(2)]);
+        let [one, two] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
+        let now = Time::since_start(Duration::from_secs(9));
+        rumours.hear(now, &both, 7, Duration::ZERO);
+        assert_eq!(rumours.exchange(now, one, &both), both);
+        assert_eq!(rumours.exchange(now, one, &both), []);
+        assert_eq!(rumours.exchange(now, two, &both), both);
+        rumours.hear(now, &[id(2)], 7, Duration::ZERO);
+        assert_eq!(rumours.exchange(now, one, &both), [id(2)]);
+        assert_eq!(rumours.exchange(now.plus(REPEAT_DELAY), one, &both), both);
     }
 
     #[test]
