@@ -253,6 +253,9 @@ impl SimulatedMesh {
             Ok(id) => {
                 if id == new {
                     self.next_pipe = new;
+                    if self.machine(to).is_some_and(|machine| machine.is_draining()) {
+                        return self.quic_close(to, id);
+                    }
                     self.schedule_timeout(to, id, from);
                 }
                 self.pump(to, id);

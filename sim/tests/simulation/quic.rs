@@ -63,8 +63,7 @@ fn a_one_way_partition_ends_connections_on_both_sides_by_idle_timeout() {
             events.node == node && matches!(events.what, SimEvent::Unlinked(of) if of == ids[peer])
         });
         let after = unlinked.unwrap_or_else(|| panic!("{node} is linked to {peer}")).at.since(cut);
-        // One side times out 5 s after its last packet. The other still receives, but gets no acknowledgements
-        // and no close, so it also times out by itself.
+        // One side times out 5 s after its last packet. The other still receives, and gets its close.
         assert!(after >= Duration::from_secs(3), "{node} {peer} {after:?}");
         assert!(after <= Duration::from_secs(25), "{node} {peer} {after:?}");
     }
