@@ -91,7 +91,17 @@ impl TransferSearch {
                     && info.providers.iter().any(|one| carries(&node.about.labels, &one.on)))
         };
         let sites = || info.health.iter().flat_map(|health| &health.sites);
-        nodes.extend(info.providers.iter().flat_map(|one| one.home.iter().chain(&one.replicas)));
+        let holders = || info.providers.iter().flat_map(|one| one.home.iter().chain(&one.replicas));
+        nodes.extend(holders().take(MAX_NODES / 2));
+        // A replica is not listed before it serves.
+        for store in
+            info.providers.iter().filter(|one| one.replication == Some(ReplicationMode::EachSide))
+        {
+            let eligible = view.alive().filter(|node| carries(&node.about.labels, &store.on));
+            nodes
+                .extend(eligible.map(|node| node.id).filter(|node| !store.replicas.contains(node)));
+        }
+        nodes.extend(holders());
         nodes.extend(view.alive().filter(may_fetch).map(|node| node.id));
         nodes.extend(sites().flat_map(|site| site.stores.values()));
         if let Some((label, name)) = site.map(|site| site.split_once('=').unwrap_or_default()) {

@@ -25,6 +25,9 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(16);
 /// The number of timeouts in a row after which a copy may begin again.
 const MAX_TIMEOUTS: u32 = 2;
 
+/// The interval of offers to a member that has been sent a piece. One with each tick would fill a thin line.
+const OFFER_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The maximum number of pieces that wait to be written.
 const MAX_WAITING: usize = 2;
 
@@ -40,6 +43,7 @@ pub(super) struct Copier {
     /// The cursor after the last piece that is written and not flushed.
     pub(super) written: Option<Option<Vec<u8>>>,
     fetch: Option<Fetch>,
+    next_offer: Time,
 }
 
 #[derive(Debug, Clone)]
@@ -64,10 +68,15 @@ struct Fetch {
 impl Replica {
     /// Offers a copy to the members that need entries which the log no longer has.
     pub(super) fn offer_copies(&mut self, now: Time) {
+        let is_due = now >= self.copy.next_offer;
+        if is_due {
+            self.copy.next_offer = now.plus(OFFER_INTERVAL);
+        }
         for member in self.others() {
             let next = self.raft.raft.prs().get(member.id).map(|progress| progress.next_idx);
             if next.is_some_and(|next| next <= self.log().base().index)
                 && self.is_responsive(now, member.id)
+                && (is_due || !self.copy.reported.contains_key(&member.id))
             {
                 self.offer_copy((member.node, member.id));
             }
