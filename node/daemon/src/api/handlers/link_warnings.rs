@@ -9,7 +9,7 @@ use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::LinkWarning;
 
 /// The idle traffic of a metered site for each cell to which it is connected, in kB a day.
-const KB_PER_CELL: usize = 600;
+const KB_PER_CELL: usize = 700;
 
 /// The idle traffic above which a metered site is reported, in kB a day.
 const BUDGET_KB: usize = 3000;
