@@ -129,6 +129,8 @@ async fn two_that_dial_each_other_at_once_keep_one_connection() {
     let two = start(config(2, 1)).await;
     let opened = |mesh: &Mesh| mesh.metrics().connections_opened;
     eventually("both dials succeed", || opened(&one) == 2 && opened(&two) == 2).await;
+    let is_usable = |mesh: &Mesh| mesh.view().connected() == 1;
+    eventually("the streams are open", || is_usable(&one) && is_usable(&two)).await;
     // Calls keep working during and after the choice of the connection to keep.
     let is_single = |mesh: &Mesh| mesh.metrics().connections_closed == 1;
     let calls = async {
