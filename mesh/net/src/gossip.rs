@@ -21,7 +21,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use chitchat::ChitchatHandle;
+use chitchat::{ChitchatHandle, Deserializable as _, Heartbeat, NodeState};
 use futures::FutureExt as _;
 use tokio::sync::mpsc;
 use wattle_contracts::id::NodeId;
@@ -290,6 +290,7 @@ impl Gossip {
                 self.own.insert(topic, text);
             }
             GossipCommand::Exchange(peer) => {
+                beat(chitchat.chitchat().lock().await.self_node_state());
                 self.carrier.allow(peer);
                 let _ = chitchat.gossip(synthetic(peer));
             }
@@ -312,5 +313,14 @@ impl Gossip {
             tracing::debug!(%node, topic, "ignored a signed statement that can't be read");
         }
         self.heard.send(GossipUpdate { statements, duplicates, is_in_doubt }).await.map_err(|_| ())
+    }
+}
+
+/// Advances this node's heartbeat. Between its own rounds, chitchat does that only when a message
+/// arrives, and a node gets none while a copy with its key has displaced its connection.
+fn beat(own: &mut NodeState) {
+    let next = u64::from(own.heartbeat()).saturating_add(1).to_le_bytes();
+    if let Ok(next) = Heartbeat::deserialize(&mut next.as_slice()) {
+        own.try_set_heartbeat(next);
     }
 }

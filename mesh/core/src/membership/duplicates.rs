@@ -29,8 +29,9 @@ const MIN_HEARTBEATS: u32 = 10;
 /// Number of gossip rounds that those heartbeats must span: more than it takes to reach everybody.
 const MIN_ROUNDS: u32 = 20;
 
-/// Number of rounds without a heartbeat after which a start has ended.
-const MAX_SILENT_ROUNDS: u32 = 20;
+/// Number of rounds without a heartbeat after which a start has ended. Each of two copies hears
+/// nothing during the turn of the other.
+const MAX_SILENT_ROUNDS: u32 = 40;
 
 /// Number of rounds for which one new heartbeat of a second start raises a doubt. It spans the turns of
 /// two nodes that displace each other's connections, since each must gossip during the turn of the other.
