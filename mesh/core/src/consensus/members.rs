@@ -85,6 +85,13 @@ impl Replica {
         self.members.reconsider();
     }
 
+    /// Whether the leader ignores the member `id`: a learner of a store that is not declared. Its copy waits.
+    pub(super) fn is_suspended(&self, id: u64) -> bool {
+        self.members.placement.is_none()
+            && self.is_leader()
+            && self.membership.get(id).is_some_and(|member| !member.is_voter)
+    }
+
     /// Passes the leadership to the member `to`, if that is a current voter. For reasons that only the driver knows.
     pub fn step_down_for(&mut self, now: Time, to: u64) {
         let is_able =

@@ -59,7 +59,7 @@ impl Replica {
             }
             _ => {}
         }
-        if from != 0 && from != self.meta.id && to != 0 {
+        if from != 0 && from != self.meta.id && to != 0 && !self.is_suspended(from) {
             self.handle_from_replica(now, sender, body);
         }
     }

@@ -239,7 +239,7 @@ impl Replica {
         self.timing.next_tick = Time::NEVER;
         let Position { term, index } = self.log().last();
         for member in self.others() {
-            if self.matched(member.id) < index {
+            if self.matched(member.id) < index && !self.is_suspended(member.id) {
                 let heartbeat = convert::plain(RaftKind::Heartbeat, term, 0, 0);
                 self.send((member.node, member.id), Body::Raft(heartbeat));
                 self.timing.next_tick = now.plus(SLOW_INTERVAL);

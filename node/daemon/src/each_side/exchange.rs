@@ -1,11 +1,13 @@
 //! The calling end of the exchanges with another replica.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use wattle_contracts::call::CallError;
+use tokio::time::sleep;
+use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::merge::{Difference, Part, Summary, Vector};
 use wattle_node_providers::each_side::{MergingBlobs, Stored};
@@ -16,6 +18,9 @@ use crate::bulk::BulkTransfer;
 
 /// Maximum number of blobs that one pull fetches at once.
 const MAX_FETCHES: usize = 8;
+
+/// Interval between two checks that a download is still needed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A transfer from a node.
 type Source = (NodeId, Arc<BulkTransfer>);
@@ -187,6 +192,15 @@ impl LocalReplica {
         (node, transfer): &Source,
         request: &Request,
     ) -> Result<(Response, Bytes), CallError> {
-        download(&self.state, (*node, &**transfer), &self.instance.store, request).await
+        let cancelled = async {
+            sleep(CHECK_INTERVAL).await;
+            while self.plan().layout.as_ref().is_some_and(|it| it.is_chosen || !it.is_surplus) {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            outcome = download(&self.state, (*node, &**transfer), &self.instance.store, request) => outcome,
+            () = cancelled => Err(CallError::new(ErrorKind::Cancelled, "this node no longer needs a replica")),
+        }
     }
 }

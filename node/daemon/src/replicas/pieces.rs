@@ -59,7 +59,7 @@ pub(super) async fn send(
         if is_whole && let Some(total) = size.await {
             transfer.set_total(total);
         }
-        while group.has_member(node) {
+        while group.has_member(node) && group.placement.borrow().is_some() {
             sleep(CHECK_INTERVAL).await;
         }
     };
