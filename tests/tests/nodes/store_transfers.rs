@@ -1,5 +1,7 @@
 //! Stores that travel over a thin line, and the progress that commands show. These tests are skipped without root.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use serde_json::Value;
@@ -93,8 +95,8 @@ async fn a_move_to_another_cell_shows_its_progress_and_resumes_after_restarts() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apply_reports_the_copy_for_a_new_replica_which_is_compressed() {
-    if !networks("apply_reports_the_copy_for_a_new_replica_which_is_compressed") {
+async fn the_copy_for_a_new_replica_is_compressed_reported_and_stops_with_its_app() {
+    if !networks("the_copy_for_a_new_replica_is_compressed_reported_and_stops_with_its_app") {
         return;
     }
     let (mesh, mut network) = (TestMesh::new().await, Network::new());
@@ -109,13 +111,23 @@ async fn apply_reports_the_copy_for_a_new_replica_which_is_compressed() {
     let [spare, shop] = Up::start_all([node("spare", &near), node("shop", &there)]).await;
     meet(&[&office, &spare, &shop], PATIENCE).await;
 
-    there.line().shape(Shape::new(1200, 40, 0));
+    there.line().shape(Shape::new(200, 40, 0));
     let app = app().with("[provider.photos]", "[provider.photos]\nreplicas = 3");
     let app = app.write(&mesh, "replicated.toml").await;
-    let mut apply = spare.command(["apply"]);
-    apply.arg(app);
-    let mut apply = Process::start(apply.into_std(), &mesh.folder().join("apply.log"));
+    let app = app.to_str().unwrap();
+    spare.verb(["apply", "--wait", "0", app]).await.ok();
     shows_progress(&spare, shop.id(), 0).await;
+    spare.verb(["rm", "album"]).await.ok();
+    eventually("the line is quiet", PATIENCE, async || {
+        let before = sent(&office, &shop).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        holds(sent(&office, &shop).await == before && before < SIZE / 2, before)
+    })
+    .await;
+
+    there.line().shape(Shape::new(1600, 40, 0));
+    let apply = spare.command(["apply", app]).into_std();
+    let mut apply = Process::start(apply, &mesh.folder().join("apply.log"));
     assert!(apply.end(3 * PATIENCE).await.success(), "{}", apply.log());
     assert!(apply.log().contains("wattle: album/photos from "), "{}", apply.log());
     let sent = sent(&office, &shop).await;
