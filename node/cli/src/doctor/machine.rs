@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use indicatif::HumanBytes;
 use wattle_contracts::id::NodeId;
+use wattle_contracts::wire::RELEASE_0_3;
 use wattle_node_api::{ClientError, Diagnosis, MemberStatus, NodeInfo, NodesReply};
 use wattle_node_storage::state::Reserve;
 
@@ -90,8 +91,14 @@ pub(super) fn disk(left: Option<u64>) -> Finding {
 
 pub(super) fn versions(nodes: &NodesReply) -> Finding {
     let mut by_version = BTreeMap::<&str, Vec<NodeId>>::new();
-    for node in members(nodes).filter(|node| !node.version.is_empty()) {
-        by_version.entry(&node.version).or_default().push(node.id);
+    for node in members(nodes) {
+        let version = match node.version.as_str() {
+            // The summaries of older releases don't name the release. A node that has just joined has no name yet.
+            "" if node.name.is_some() && node.reads < Some(RELEASE_0_3) => "before 0.3",
+            "" => continue,
+            version => version,
+        };
+        by_version.entry(version).or_default().push(node.id);
     }
     let own = env!("CARGO_PKG_VERSION");
     if by_version.keys().all(|version| *version == own) {

@@ -81,6 +81,9 @@ fn each_fault_is_found_once_with_its_remedy() {
     finds(Problem, "it is full", |_, diagnosis| diagnosis["disk_left_bytes"] = 0.into());
     finds(Warning, "only 1.00 MiB", |_, diagnosis| diagnosis["disk_left_bytes"] = (1 << 20).into());
     finds(Warning, "0.2.0: office", |peer, _| peer["version"] = "0.2.0".into());
+    finds(Warning, "before 0.3: office", |peer, _| {
+        (peer["version"], peer["reads"]) = ("".into(), 7.into());
+    });
 }
 
 #[test]
