@@ -56,8 +56,7 @@ impl Host {
 
     /// A text field of `other` in this node's list of nodes.
     pub(super) async fn field(&self, other: &Self, field: &str) -> Result<String> {
-        let reply = self.node.get("/v1/nodes").await?;
-        let nodes = reply.get("nodes").and_then(Value::as_array).context("no list of nodes")?;
+        let nodes = self.nodes().await?;
         let is_it =
             |node: &&Value| node.pointer("/labels/role").is_some_and(|it| *it == other.name);
         let found = nodes.iter().find(is_it).and_then(|node| node.get(field)?.as_str());
@@ -71,6 +70,17 @@ impl Host {
         let found = self.field(other, "standing").await?;
         ensure!(found == status, "{} lists {} as {found}", self.name, other.name);
         Ok(())
+    }
+
+    /// The number of nodes that this one lists as alive, including itself.
+    pub(super) async fn count_alive(&self) -> Result<usize> {
+        let is_alive = |node: &&Value| node.get("standing").is_some_and(|it| *it == "alive");
+        Ok(self.nodes().await?.iter().filter(is_alive).count())
+    }
+
+    async fn nodes(&self) -> Result<Vec<Value>> {
+        let reply = self.node.get("/v1/nodes").await?;
+        reply.get("nodes").and_then(Value::as_array).cloned().context("no list of nodes")
     }
 
     async fn start(site: &Site, name: &str, place: Place, flags: &[&str]) -> Result<Self> {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use tokio::time::sleep;
 use wattle_tests::network::Network;
 
@@ -15,7 +15,7 @@ use crate::statistics::grouped;
 /// Time for the traffic of joining to end.
 const REST: Duration = Duration::from_secs(45);
 
-/// The measured time. It must include the slowest periodic traffic.
+/// The measured time.
 const WINDOW: Duration = Duration::from_secs(300);
 
 /// The longest wait for a failure to be noticed.
@@ -108,9 +108,8 @@ impl Mesh {
 
     async fn check_alive(&self) -> Result<()> {
         for host in &self.hosts {
-            for other in &self.hosts {
-                host.lists(other, "alive").await?;
-            }
+            let (alive, all) = (host.count_alive().await?, self.hosts.len());
+            ensure!(alive == all, "{} lists {alive} of {all} nodes as alive", host.name);
         }
         Ok(())
     }
@@ -140,7 +139,8 @@ impl Mesh {
         failed.place.unplug();
         seconds_until(DETECTION_LIMIT, async || {
             for host in self.hosts.iter().filter(|host| host.name != failed.name) {
-                host.lists(failed, "suspect").await.or(host.lists(failed, "unreachable").await)?;
+                let status = host.field(failed, "standing").await?;
+                ensure!(status == "suspect" || status == "unreachable", "it is still {status}");
             }
             Ok(())
         })
