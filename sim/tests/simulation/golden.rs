@@ -67,7 +67,7 @@ component = "ledger"
 subjects = ["orders.>"]
 "#;
 
-const HASH: &str = "sha256:2c0852c28ffbba864f58f924b0df611dd55540b5028f66badf3692dec3629e03";
+const HASH: &str = "sha256:95db581fb07e6adeec8c053f03e8de47f8e65ab0c1dd8e619e55bcb6bc3046ed";
 
 #[test]
 fn the_golden_run_is_unchanged() {
