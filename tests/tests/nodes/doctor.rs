@@ -34,7 +34,9 @@ async fn doctor_names_what_is_blocked_and_the_traffic_adds_up_to_the_packets() {
     })
     .await;
     let table = shop.verb(["nodes", "--traffic"]).await.ok();
-    assert!(table.contains("office") && table.contains(" a day"), "{table}");
+    let (_, short_id) = office.id().split_at(office.id().len() - 8);
+    let row = table.lines().find(|line| line.contains(short_id));
+    assert!(row.is_some_and(|row| row.contains(" quic ") && row.contains(" kB")), "{table}");
 
     there.line().block_udp();
     eventually("the nodes are on TCP", PATIENCE, async || {
