@@ -316,8 +316,14 @@ fn row(node: &NodeInfo, names: &Names) -> [String; 9] {
         labels(&node.labels),
         dash(runs.join(",")),
         dash(node.http.clone().unwrap_or_default()),
-        dash(node.addresses.first().cloned().unwrap_or_default()),
+        dash(address(node).cloned().unwrap_or_default()),
     ]
+}
+
+/// The most promising address of a node, over the transport that is in use if it has one.
+fn address(node: &NodeInfo) -> Option<&String> {
+    let is_used = |address: &&String| Some(Transport::of_address(address)) == node.transport;
+    node.addresses.iter().find(is_used).or(node.addresses.first())
 }
 
 #[cfg(test)]
@@ -334,7 +340,7 @@ mod tests {
             json!({
                 "id": id, "name": name, "self": false, "cell": "default", "told": false, "ambassador": false,
                 "standing": "alive", "connected": true, "transport": "tcp", "one_way": false, "sees": {}, "rtt_micros": 1200,
-                "addresses": ["/ip4/192.0.2.1/udp/4747/quic-v1"], "found_by": "peer", "labels": { "role": "store" },
+                "addresses": ["/ip4/192.0.2.1/udp/4747/quic-v1", "/ip4/192.0.2.1/tcp/443"], "found_by": "peer", "labels": { "role": "store" },
                 "version": "0.3.0", "http": "0.0.0.0:8080", "runs": ["shop/basket"], "busy": 0, "memory_bytes": 0,
             })
         };
@@ -351,7 +357,7 @@ mod tests {
         assert_eq!(
             first_row(&text),
             format!(
-                "office {short} default alive tcp 1.2 ms 1 192.0.2.1:4747 0.0.0.0:8080 role=store"
+                "office {short} default alive tcp 1.2 ms 1 192.0.2.1:443 0.0.0.0:8080 role=store"
             )
         );
         let [id, name, cell, ..] = row(&reply.nodes[1], &reply.names());
