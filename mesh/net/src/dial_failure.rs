@@ -224,14 +224,24 @@ struct Kept {
 impl DialFailures {
     /// Records a failure.
     pub(super) fn record(&self, address: &str, failure: &DialFailure) {
-        self.insert(address, failure, false);
+        let mut kept = self.kept();
+        let is_logged = is_logged(&kept, failure);
+        kept.retain(|old| old.dial.address != address);
+        if kept.len() >= MAX_FAILURES {
+            // The private addresses of other sites must not displace what needs attention.
+            let is_ordinary =
+                |old: &Kept| !old.is_logged && !old.dial.failure.is_misconfiguration();
+            let ordinary = kept.iter().position(is_ordinary);
+            kept.remove(ordinary.unwrap_or_default());
+        }
+        let dial = FailedDial { address: address.to_owned(), failure: failure.clone() };
+        kept.push(Kept { dial, at: Instant::now(), is_logged });
     }
 
-    /// Records a failure. A misconfiguration, or any failure at a join address, is logged once for
-    /// all retries and addresses.
-    pub(super) fn record_and_log(&self, address: &str, failure: &DialFailure, is_join: bool) {
-        if self.insert(address, failure, is_join || failure.is_misconfiguration()) {
-            tracing::warn!("can't connect to {address} over TCP: {failure}");
+    /// Logs a misconfiguration, or any failure at a join address, once for all retries and addresses.
+    pub(super) fn log(&self, dial: &FailedDial, is_join: bool) {
+        if (is_join || dial.failure.is_misconfiguration()) && self.mark_logged(&dial.failure) {
+            tracing::warn!("can't connect to {} over TCP: {}", dial.address, dial.failure);
         }
     }
 
@@ -245,19 +255,14 @@ impl DialFailures {
         self.kept().iter().map(|kept| kept.dial.clone()).collect()
     }
 
-    /// Returns whether the failure is to be logged now.
-    fn insert(&self, address: &str, failure: &DialFailure, logs: bool) -> bool {
+    /// Returns whether the cause was not logged before.
+    fn mark_logged(&self, failure: &DialFailure) -> bool {
         let mut kept = self.kept();
-        let was_logged = kept.iter().any(|old| old.is_logged && old.dial.failure == *failure);
-        kept.retain(|old| old.dial.address != address);
-        if kept.len() >= MAX_FAILURES {
-            // The private addresses of other sites must not displace what needs attention.
-            let ordinary = kept.iter().position(|old| !old.is_logged);
-            kept.remove(ordinary.unwrap_or_default());
+        let is_new = !is_logged(&kept, failure);
+        for old in kept.iter_mut().filter(|old| old.dial.failure == *failure) {
+            old.is_logged = true;
         }
-        let dial = FailedDial { address: address.to_owned(), failure: failure.clone() };
-        kept.push(Kept { dial, at: Instant::now(), is_logged: was_logged || logs });
-        logs && !was_logged
+        is_new
     }
 
     fn kept(&self) -> MutexGuard<'_, Vec<Kept>> {
@@ -265,6 +270,10 @@ impl DialFailures {
         kept.retain(|old| old.at.elapsed() < RETENTION);
         kept
     }
+}
+
+fn is_logged(kept: &[Kept], failure: &DialFailure) -> bool {
+    kept.iter().any(|old| old.is_logged && old.dial.failure == *failure)
 }
 
 #[cfg(test)]
@@ -276,15 +285,17 @@ mod tests {
         let failures = DialFailures::default();
         let login = DialFailure::Proxy { proxy: "proxy:1".into(), why: ProxyFailure::NeedsLogin };
         failures.record("a:1", &login);
-        assert!(failures.insert("a:1", &login, true));
+        assert!(failures.mark_logged(&login));
         failures.record("a:1", &login);
         for port in 0..2 * MAX_FAILURES {
-            failures.record_and_log(&format!("c:{port}"), &DialFailure::Refused, false);
+            failures.record(&format!("c:{port}"), &DialFailure::Refused);
         }
         assert_eq!(failures.all().len(), MAX_FAILURES);
-        assert!(!failures.insert("a:1", &login, true) && !failures.insert("b:1", &login, true));
+        failures.record("b:1", &login);
         failures.clear("a:1");
+        assert!(!failures.mark_logged(&login));
         failures.clear("b:1");
-        assert!(failures.insert("a:1", &login, true));
+        failures.record("a:1", &login);
+        assert!(failures.mark_logged(&login));
     }
 }

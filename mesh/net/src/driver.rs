@@ -54,6 +54,7 @@ use super::records::{Put, RecordSnapshot};
 use super::refusals::Refusals;
 use super::statement::{AboutStatement, Topic};
 use super::streams::{Opened, StreamError};
+use super::tcp::Dialler;
 use super::view::View;
 use clocks::Clocks;
 use connections::{Connections, HostState, StreamEnd};
@@ -102,6 +103,7 @@ pub(super) struct Driver {
     inbound: Inbound,
     connections: Connections,
     dialling: Dialling,
+    dialler: Arc<Dialler>,
     refusals: Arc<Refusals>,
     streams: JoinSet<StreamEnd>,
     says: mpsc::Sender<GossipCommand>,

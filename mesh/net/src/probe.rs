@@ -15,9 +15,9 @@ use super::discovery::{JoinTarget, node_of};
 use super::line::Gauge as _;
 use super::mesh::Mesh;
 use super::quic::QuicTransport;
-use super::tcp::Target;
+use super::tcp::{Dialler, Target};
 use super::transport::keypair;
-use super::view::NodeStatus;
+use super::view::{NodeStatus, View};
 
 /// A node that has responded at an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,27 +55,7 @@ impl Mesh {
     /// The failed TCP dials that explain a missing connection, oldest first. While any node is
     /// connected, only misconfigurations count: most addresses of other sites are private.
     pub fn failed_dials(&self) -> Vec<FailedDial> {
-        let (dialler, view) = (&self.inner.dialler, self.view());
-        let mut failed = dialler.failures.all();
-        if failed.is_empty() {
-            return failed;
-        }
-        let mut is_missing = BTreeMap::new();
-        for node in view.others() {
-            let is_needed = !node.is_reachable() && node.status != NodeStatus::Left;
-            for target in node.addresses.iter().filter_map(Target::of) {
-                *is_missing.entry(target.to_string()).or_insert(true) &= is_needed;
-            }
-        }
-        let is_alone = view.connected() == 0;
-        // An invitation has several addresses of one node, of which one is enough.
-        let has_tcp = view.others().any(|node| node.transport == Some(Transport::Tcp));
-        failed.retain(|FailedDial { address, failure }| {
-            let is_wanted = is_missing.get(address).copied();
-            is_wanted.unwrap_or(dialler.is_join(address) && !has_tcp)
-                && (is_alone || failure.is_misconfiguration())
-        });
-        failed
+        failed_dials(&self.inner.dialler, &self.view())
     }
 
     /// Dials from a socket of its own, so that the peer does not take it for a connection of this node.
@@ -94,6 +74,30 @@ impl Mesh {
         })?;
         probed(&peer, Transport::Quic, connection.line().read().round_trip, false)
     }
+}
+
+/// See [`Mesh::failed_dials`].
+pub(super) fn failed_dials(dialler: &Dialler, view: &View) -> Vec<FailedDial> {
+    let mut failed = dialler.failures.all();
+    if failed.is_empty() {
+        return failed;
+    }
+    let mut is_missing = BTreeMap::new();
+    for node in view.others() {
+        let is_needed = !node.is_reachable() && node.status != NodeStatus::Left;
+        for target in node.addresses.iter().filter_map(Target::of) {
+            *is_missing.entry(target.to_string()).or_insert(true) &= is_needed;
+        }
+    }
+    let is_alone = view.connected() == 0;
+    // An invitation has several addresses of one node, of which one is enough.
+    let has_tcp = view.others().any(|node| node.transport == Some(Transport::Tcp));
+    failed.retain(|FailedDial { address, failure }| {
+        let is_wanted = is_missing.get(address).copied();
+        is_wanted.unwrap_or(dialler.is_join(address) && !has_tcp)
+            && (is_alone || failure.is_misconfiguration())
+    });
+    failed
 }
 
 fn probed(

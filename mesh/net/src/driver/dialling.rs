@@ -1,5 +1,7 @@
 //! Performs dials. The state machine decides which nodes to dial, and when.
 
+mod queue;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
@@ -12,6 +14,8 @@ use wattle_mesh_core::redial::DialTarget;
 
 use super::Driver;
 use crate::discovery::{JoinTarget, canonical, node_of, peer_id, transport_of};
+use crate::probe::failed_dials;
+use queue::DialQueue;
 
 /// Maximum number of addresses dialled per host name.
 const MAX_RESOLVED: usize = 4;
@@ -44,6 +48,7 @@ pub(super) struct Resolved {
 pub(super) struct Dialling {
     attempts: BTreeMap<ConnectionId, Attempt>,
     resolving: JoinSet<Resolved>,
+    queue: DialQueue,
     /// Join addresses that have already been logged as unresponsive.
     silent: BTreeSet<String>,
 }
@@ -61,10 +66,15 @@ impl Dialling {
     }
 
     /// Ends the attempt that produced this connection and returns its target, if this node dialled.
-    pub(super) fn connected(&mut self, connection: ConnectionId) -> Option<DialTarget> {
+    pub(super) fn connected(
+        &mut self,
+        connection: ConnectionId,
+        node: NodeId,
+    ) -> Option<DialTarget> {
         let target = self.attempts.remove(&connection)?.target;
         if let DialTarget::Address(text) = &target {
             self.silent.remove(text);
+            self.queue.set_owner(text, node);
         }
         Some(target)
     }
@@ -73,6 +83,15 @@ impl Dialling {
     fn failed(&mut self, connection: ConnectionId) -> Option<Attempt> {
         let attempt = self.attempts.remove(&connection)?;
         (!self.attempts.values().any(|other| *other == attempt)).then_some(attempt)
+    }
+
+    /// Whether a join address may be about to respond over TCP.
+    fn is_joining_over_tcp(&self) -> bool {
+        let is_it = |attempt: &Attempt| {
+            matches!(attempt.target, DialTarget::Address(_))
+                && attempt.transport() == Transport::Tcp
+        };
+        !self.resolving.is_empty() || self.attempts.values().any(is_it)
     }
 
     /// Ends an attempt on a join address, and returns that address.
@@ -129,12 +148,15 @@ impl Driver {
             let own = self.listening.borrow();
             addresses.retain(|address| !own.contains(address));
         }
+        if self.dialling.queue.enqueue(&attempt, &addresses) {
+            return;
+        }
         let dials = match node.map(peer_id) {
             _ if addresses.is_empty() => Vec::new(),
-            Some(Some(peer)) => vec![to_node(peer, addresses, attempt.over.is_some())],
+            Some(Some(peer)) => vec![to_node(peer, addresses.clone(), attempt.over.is_some())],
             Some(None) => Vec::new(),
             None => {
-                let addresses = addresses.into_iter().take(MAX_RESOLVED);
+                let addresses = addresses.iter().take(MAX_RESOLVED).cloned();
                 addresses.map(|a| DialOpts::unknown_peer_id().address(a).build()).collect()
             }
         };
@@ -146,6 +168,7 @@ impl Driver {
                     under_way = true;
                     self.metrics.dials.one();
                     self.dialling.attempts.insert(connection, attempt.clone());
+                    self.dialling.queue.begin(connection, &attempt, &addresses);
                 }
                 Err(error) => tracing::debug!(?attempt, %error, "failed to start a dial"),
             }
@@ -155,15 +178,56 @@ impl Driver {
         }
     }
 
+    /// Ends or resumes the waiting attempts after a new connection, whichever side has dialled it.
+    pub(super) fn settle_waiting(
+        &mut self,
+        connection: ConnectionId,
+        node: NodeId,
+        over: Transport,
+    ) {
+        for attempt in self.dialling.queue.take_needless(node, over) {
+            // The connection itself ends the redial loop's attempt on its node.
+            if attempt != (Attempt { target: DialTarget::Node(node), over: None }) {
+                self.give_up(&attempt);
+            }
+        }
+        self.resume_waiting(connection);
+    }
+
+    fn resume_waiting(&mut self, dial: ConnectionId) {
+        for attempt in self.dialling.queue.end(dial) {
+            let addresses = self.machine.addresses().addresses_of(&attempt.target);
+            self.begin_attempt(attempt, addresses);
+        }
+    }
+
     /// Handles a failed dial.
     pub(super) fn on_dial_failed(&mut self, connection: ConnectionId, error: &DialError) {
-        if self.on_own_key_dialled(connection, error) {
-            return;
+        if !self.on_own_key_dialled(connection, error) {
+            self.fail_attempt(connection, error);
+            self.log_tcp_failures();
         }
+        self.resume_waiting(connection);
+    }
+
+    /// Logs the causes that `wattle nodes` shows, once it is clear that no other address of an invitation responds.
+    fn log_tcp_failures(&self) {
+        let view = self.view.borrow().clone();
+        let is_shown = |node| view.node(node).is_some_and(|node| node.connected);
+        if !self.dialling.is_joining_over_tcp()
+            && self.connections.values().all(|connection| is_shown(connection.node))
+        {
+            for dial in failed_dials(&self.dialler, &view) {
+                self.dialler.failures.log(&dial, self.dialler.is_join(&dial.address));
+            }
+        }
+    }
+
+    fn fail_attempt(&mut self, connection: ConnectionId, error: &DialError) {
         self.metrics.dials_failed.one();
         tracing::debug!(%error, "a dial failed");
         let Some(attempt) = self.dialling.failed(connection) else { return };
-        // The TCP transport logs its failures itself, with their cause.
+        // Failures over TCP are logged separately, with their cause.
         if let DialTarget::Address(address) = &attempt.target
             && attempt.transport() == Transport::Quic
             && self.machine.addresses().is_missing(&attempt.target)

@@ -136,7 +136,7 @@ impl Driver {
         self.metrics.connections_opened.one();
         let remote = endpoint.get_remote_address();
         let address = texts([remote]).pop().unwrap_or_default();
-        let target = self.dialling.connected(id);
+        let target = self.dialling.connected(id, node);
         let dialled = matches!(endpoint, ConnectedPoint::Dialer { .. })
             .then(|| Dialled { target: target.as_ref(), address: &address });
         let cell = self.cell_directory.of(node);
@@ -144,6 +144,7 @@ impl Driver {
         let is_tcp = transport_of(remote) == Transport::Tcp;
         let observed = if is_tcp { remote.to_string() } else { address.clone() };
         self.machine.handle_connected(now, id, (node, &cell, observed), dialled);
+        self.settle_waiting(id, node, transport_of(remote));
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.report_received(now, id, &mut self.machine);
         }

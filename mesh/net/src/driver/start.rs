@@ -148,6 +148,7 @@ pub(crate) async fn start(
         inbound,
         connections: Connections::default(),
         dialling: Dialling::default(),
+        dialler: dialler.clone(),
         refusals: refusals.clone(),
         streams: JoinSet::new(),
         says,

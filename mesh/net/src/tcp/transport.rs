@@ -84,9 +84,7 @@ impl Transport for TcpTransport {
             let dialled = dialler.dial(&target, |failure| failures.record(&address, failure)).await;
             match &dialled {
                 Ok(_) => failures.clear(&address),
-                Err(failure) => {
-                    failures.record_and_log(&address, failure, dialler.is_join(&address))
-                }
+                Err(failure) => failures.record(&address, failure),
             }
             dialled.map_err(io::Error::other)
         }))
