@@ -107,10 +107,14 @@ async fn sells_tea_for(till: &Machine, cents: u32) {
     .await;
 }
 
-/// The node `name`, as `asked` lists it.
+/// Waits until `asked` lists the node `name`, and returns that entry.
 async fn node_named(asked: &Machine, name: &str) -> Value {
-    let nodes: Value = asked.wattle(&["nodes", "--json"]).await.json();
-    nodes["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name).unwrap().clone()
+    eventually(&format!("{} lists {name}", asked.name), PATIENCE, async || {
+        let nodes: Value = asked.wattle(&["nodes", "--json"]).await.json();
+        let node = nodes["nodes"].as_array().unwrap().iter().find(|node| node["name"] == name);
+        node.cloned().ok_or_else(|| nodes.to_string())
+    })
+    .await
 }
 
 /// Waits until `till` knows `voters` reachable voters of its shop's database and a leader. Returns whether it leads.

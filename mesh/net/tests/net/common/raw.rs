@@ -157,7 +157,7 @@ impl Raw {
             Connection::Quic(quic) => {
                 Box::new(poll_fn(|cx| quic.poll_outbound_unpin(cx)).await.unwrap())
             }
-            Connection::Tls(stream, _) => stream.take().expect("there is only one"),
+            Connection::Tls(stream, _) => stream.take().unwrap(),
             Connection::Yamux(requests) => {
                 let (request, opened) = oneshot::channel();
                 assert!(requests.send(request).await.is_ok(), "the connection is closed");
