@@ -47,14 +47,15 @@ pub enum DialFailure {
     /// The port accepts connections, and does not respond.
     #[error(
         "the port accepted the connection, but did not respond to the TLS handshake; check that it \
-         is the port of a Wattle node, and that this node is not frozen or overloaded"
+         is the port of a Wattle node, that this node is not frozen or overloaded, and that nothing \
+         on the way drops large packets (MTU)"
     )]
     Silent,
     /// The connection was closed during the handshake.
     #[error(
         "the connection was closed during the TLS handshake; check that it is the port of a Wattle \
-         node, and that no firewall filters TLS. A node also does this while it is stopping or has \
-         too many new connections"
+         node, and that no firewall filters TLS or drops large packets (MTU). A node also does this \
+         while it is stopping or has too many new connections"
     )]
     Closed,
     /// The port belongs to a server that does not speak TLS.
@@ -210,6 +211,27 @@ pub struct FailedDial {
     pub failure: DialFailure,
 }
 
+impl FailedDial {
+    /// Whether the proxy forbids this address.
+    fn is_forbidden(&self) -> bool {
+        matches!(self.failure, DialFailure::Proxy { why: ProxyFailure::Refused { .. }, .. })
+    }
+}
+
+/// Drops each refusal by the proxy whose host has another address, among `known` or `failed`, that it has not refused.
+pub(super) fn drop_spare_refusals(failed: &mut Vec<FailedDial>, known: &[&str]) {
+    fn host(address: &str) -> Option<&str> {
+        address.rsplit_once(':').map(|(host, _)| host)
+    }
+    let is_allowed =
+        |address: &&str| !failed.iter().any(|dial| dial.address == *address && dial.is_forbidden());
+    let all = failed.iter().map(|dial| dial.address.as_str()).chain(known.iter().copied());
+    let hosts: Vec<String> = all.filter(is_allowed).filter_map(host).map(String::from).collect();
+    let has_other =
+        |dial: &FailedDial| hosts.iter().any(|one| Some(one.as_str()) == host(&dial.address));
+    failed.retain(|dial| !(dial.is_forbidden() && has_other(dial)));
+}
+
 /// The addresses whose latest dial failed.
 #[derive(Debug, Default)]
 pub(crate) struct DialFailures(Mutex<Vec<Kept>>);
@@ -279,6 +301,20 @@ fn is_logged(kept: &[Kept], failure: &DialFailure) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_of_one_port_is_not_blamed_while_the_proxy_allows_another() {
+        let dial = |address: &str, why| FailedDial {
+            address: address.into(),
+            failure: DialFailure::Proxy { proxy: "proxy:1".into(), why },
+        };
+        let refused = |address| dial(address, ProxyFailure::Refused { status: 403 });
+        let down = dial("a:443", ProxyFailure::NoRoute { status: 503 });
+        let mut failed =
+            vec![refused("a:4747"), down.clone(), refused("b:4747"), refused("c:4747")];
+        drop_spare_refusals(&mut failed, &["b:4747", "b:443", "c:4747"]);
+        assert_eq!(failed, [down, refused("c:4747")]);
+    }
 
     #[test]
     fn a_cause_is_logged_once_and_outlasts_ordinary_failures() {

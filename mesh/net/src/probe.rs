@@ -10,7 +10,7 @@ use libp2p::{Multiaddr, PeerId};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::line::Transport;
 
-use super::dial_failure::{DialFailure, FailedDial};
+use super::dial_failure::{DialFailure, FailedDial, drop_spare_refusals};
 use super::discovery::{JoinTarget, node_of};
 use super::line::Gauge as _;
 use super::mesh::Mesh;
@@ -89,6 +89,7 @@ pub(super) fn failed_dials(dialler: &Dialler, view: &View) -> Vec<FailedDial> {
             *is_missing.entry(target.to_string()).or_insert(true) &= is_needed;
         }
     }
+    drop_spare_refusals(&mut failed, &is_missing.keys().map(String::as_str).collect::<Vec<_>>());
     let is_alone = view.connected() == 0;
     // An invitation has several addresses of one node, of which one is enough.
     let has_tcp = view.others().any(|node| node.transport == Some(Transport::Tcp));

@@ -51,7 +51,11 @@ impl Doctor {
     pub(super) async fn run(self) -> Result<()> {
         let client = self.node.client()?;
         let findings = match client.get::<NodesReply>("/v1/nodes").await {
-            Ok(nodes) => check(&nodes, &client.post("/v1/diagnosis", &json!({})).await?),
+            Ok(_) => {
+                // The tests take seconds, in which connections may end.
+                let diagnosis = client.post("/v1/diagnosis", &json!({})).await?;
+                check(&client.get("/v1/nodes").await?, &diagnosis)
+            }
             Err(error) if error.is_nobody() => machine::stopped(&error, self.node.data_folder()),
             Err(error) => return Err(error.into()),
         };

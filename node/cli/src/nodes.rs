@@ -113,6 +113,7 @@ fn overview(reply: &NodesReply, names: &Names) -> String {
         let [_, name, _, status, rtt, labels, _, http, address] = row(node, names);
         let cell = format!("{}{}", node.cell, if node.bridge { " (bridge)" } else { "" });
         let address = address.parse::<JoinTarget>().map_or(address, |to| to.host_and_port());
+        let http = http.strip_prefix("0.0.0.0:").map_or(http.clone(), |port| format!("*:{port}"));
         let runs = node.runs.len().to_string();
         [name, node.id.short(), cell, status, line(node), rtt, runs, address, http, labels]
     };
@@ -356,9 +357,7 @@ mod tests {
         let short = office.short();
         assert_eq!(
             first_row(&text),
-            format!(
-                "office {short} default alive tcp 1.2 ms 1 192.0.2.1:443 0.0.0.0:8080 role=store"
-            )
+            format!("office {short} default alive tcp 1.2 ms 1 192.0.2.1:443 *:8080 role=store")
         );
         let [id, name, cell, ..] = row(&reply.nodes[1], &reply.names());
         assert_eq!([id, name, cell], [office.to_string(), "office".into(), "default".into()]);

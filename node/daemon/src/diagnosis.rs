@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::OfflineSite;
-use wattle_mesh_net::{JoinTarget, Mesh, NodeStatus, NodeView, View};
+use wattle_mesh_net::{DialFailure, JoinTarget, Mesh, NodeStatus, NodeView, View};
 use wattle_node_api::{Diagnosis, NameLookup, PeerDiagnosis, ProbeInfo, Transport};
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::state::Reserve;
@@ -20,11 +20,10 @@ pub(crate) async fn diagnose(mesh: &Mesh, data_dir: &DataDir) -> Diagnosis {
     let mut peers = peers(&view, mesh.node_id());
     let untested = peers.split_off(peers.len().min(MAX_PEERS)).len();
     let joins = if is_offline(mesh, &view) { &[] } else { mesh.join_targets() };
-    let is_tested = |join: &JoinTarget| {
-        peers.iter().flat_map(|peer| &peer.addresses).any(|address| join.is_at(address))
-    };
-    let at_peers = join_all(peers.iter().map(|peer| test_peer(mesh, peer)));
-    let others = joins.iter().filter(|join| !is_tested(join));
+    let is_at = |join: &JoinTarget, peer: &NodeView| peer.addresses.iter().any(|at| join.is_at(at));
+    let is_joined = |peer: &NodeView| joins.iter().any(|join| is_at(join, peer));
+    let at_peers = join_all(peers.iter().map(|peer| test_peer(mesh, peer, is_joined(peer))));
+    let others = joins.iter().filter(|join| !peers.iter().any(|peer| is_at(join, peer)));
     let at_joins = join_all(others.map(|join| test_join(mesh, join)));
     let names = join_all(joins.iter().filter(|join| join.is_name()).map(|join| async {
         let error = join.look_up().await.err().map(|error| error.to_string());
@@ -65,15 +64,17 @@ fn is_offline(mesh: &Mesh, view: &View) -> bool {
     own.is_some_and(|key| mesh.records().get(&key).and_then(OfflineSite::of).is_some())
 }
 
-async fn test_peer(mesh: &Mesh, peer: &NodeView) -> PeerDiagnosis {
+async fn test_peer(mesh: &Mesh, peer: &NodeView, is_joined: bool) -> PeerDiagnosis {
     let targets = peer.addresses.iter().filter_map(|address| address.to_string().parse().ok());
     let targets: Vec<JoinTarget> = targets.collect();
     let probes = [Transport::Quic, Transport::Tcp].into_iter().flat_map(|transport| {
         let targets = targets.iter().filter(move |target| target.transport() == Some(transport));
         targets.take(MAX_ADDRESSES).map(move |target| probe(mesh, target, transport, Some(peer.id)))
     });
-    let probes = join_all(probes.collect::<Vec<_>>()).await;
-    PeerDiagnosis { node: Some(peer.id), join: None, probes, mtu: mesh.mtu(peer.id) }
+    let probes = join_all(probes.collect::<Vec<_>>());
+    let (probes, responds) = tokio::join!(probes, mesh.responds(peer.id));
+    let mtu = mesh.mtu(peer.id);
+    PeerDiagnosis { node: Some(peer.id), join: None, is_joined, responds, probes, mtu }
 }
 
 async fn test_join(mesh: &Mesh, join: &JoinTarget) -> PeerDiagnosis {
@@ -81,7 +82,8 @@ async fn test_join(mesh: &Mesh, join: &JoinTarget) -> PeerDiagnosis {
         join.transport().map_or(vec![Transport::Quic, Transport::Tcp], |one| vec![one]);
     let probes = transports.into_iter().map(|transport| probe(mesh, join, transport, join.node()));
     let probes = join_all(probes.collect::<Vec<_>>()).await;
-    PeerDiagnosis { node: join.node(), join: Some(join.host_and_port()), probes, mtu: None }
+    let (node, join) = (join.node(), Some(join.host_and_port()));
+    PeerDiagnosis { node, join, probes, ..PeerDiagnosis::default() }
 }
 
 async fn probe(
@@ -102,10 +104,13 @@ async fn probe(
         address: target.host_and_port(),
         transport,
         small_mtu: target.mtu_below_quic().filter(|_| transport == Transport::Quic),
-        misconfigured: outcome
-            .as_ref()
-            .is_err_and(wattle_mesh_net::DialFailure::is_misconfiguration),
+        names_cause: outcome.as_ref().is_err_and(names_cause),
         through_proxy: outcome.is_ok_and(|found| found.through_proxy),
         error,
     }
+}
+
+fn names_cause(failure: &DialFailure) -> bool {
+    failure.is_misconfiguration()
+        || matches!(failure, DialFailure::Name { .. } | DialFailure::Silent | DialFailure::Closed)
 }

@@ -26,8 +26,9 @@ const LAYERS: &[(&str, &str, &[&str])] = &[
 const LIBRARIES: &[(&str, &str)] =
     &[("libp2p", "mesh/net"), ("wasmtime", "runtime"), ("redb", "node/storage")];
 
-/// The command line's files that use `node/storage`: they read the audit log, or lock the folder of a stopped node.
-const OFFLINE_COMMANDS: [&str; 3] = ["audit.rs", "rotate_key.rs", "store/check.rs"];
+/// The command line's files that use `node/storage`: they read the audit log, or lock or measure the folder of a stopped node.
+const OFFLINE_COMMANDS: [&str; 4] =
+    ["audit.rs", "doctor/machine.rs", "rotate_key.rs", "store/check.rs"];
 
 /// Whether the crate in `folder` is `other`, or above it.
 fn reaches(folder: &str, other: &str) -> bool {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use wattle_contracts::control::{Control, Probe};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::line;
 
@@ -12,6 +13,10 @@ use crate::discovery::JoinTarget;
 use crate::driver::Command;
 use crate::line::Traffic;
 use crate::peers::PeerRoute;
+
+/// The wait of [`Mesh::responds`] on a local network, and the interval at which it looks for a response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_POLL: Duration = Duration::from_millis(50);
 
 impl Mesh {
     /// Whether traffic to `node` leaves over a metered connection.
@@ -40,6 +45,19 @@ impl Mesh {
     /// The round trip to the last node that responded to a dial, which is known before admission.
     pub fn handshake_round_trip(&self) -> Option<Duration> {
         self.inner.lines.handshake_round_trip().max(self.inner.dialler.round_trip())
+    }
+
+    /// Pings `node` on its connection, and returns whether anything arrives. A dead connection can stay open for a minute.
+    pub async fn responds(&self, node: NodeId) -> bool {
+        let Some(line) = self.inner.peers.line(node) else { return false };
+        let before = line.read().received_bytes;
+        self.inner.peers.tell(node, Control::Probe(Probe::Ping { nonce: 0 }));
+        let response = async {
+            while line.read().received_bytes == before {
+                tokio::time::sleep(RESPONSE_POLL).await;
+            }
+        };
+        tokio::time::timeout(self.timeout(node, RESPONSE_TIMEOUT), response).await.is_ok()
     }
 
     /// The size of the largest IP packet that is known to reach `node`, if it is connected.

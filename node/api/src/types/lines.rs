@@ -46,6 +46,12 @@ pub struct PeerDiagnosis {
     pub node: Option<NodeId>,
     /// The join address, if it is one.
     pub join: Option<String>,
+    /// Whether the node is at one of this node's join addresses.
+    #[serde(default)]
+    pub is_joined: bool,
+    /// Whether it has an open connection, and has responded to a ping on it.
+    #[serde(default)]
+    pub responds: bool,
     /// One test for each address.
     pub probes: Vec<ProbeInfo>,
     /// The size of the largest IP packet that has got through on its connection, in bytes.
@@ -61,9 +67,9 @@ pub struct ProbeInfo {
     pub transport: Transport,
     /// Why it failed; `None` if the expected node responded.
     pub error: Option<String>,
-    /// Whether the error is that of a wrong setting, and not just a missing response.
+    /// Whether the error names a cause other than a closed port.
     #[serde(default)]
-    pub misconfigured: bool,
+    pub names_cause: bool,
     /// Whether it went through the HTTP proxy.
     pub through_proxy: bool,
     /// The MTU of this machine's route there, in bytes, if that is too small for QUIC.

@@ -30,9 +30,17 @@ fn peer(nodes: &NodesReply, tested: &PeerDiagnosis) -> Finding {
     let probes = |transport| tested.probes.iter().filter(move |one| one.transport == transport);
     let working = |transport| probes(transport).find(|one| one.error.is_none());
     let errors = |transport| probes(transport).filter_map(error).collect::<Vec<_>>();
+    let is_tested = |transport: &Transport| probes(*transport).next().is_some();
+    // A proxy often refuses one port of a node and allows another, so one error alone explains nothing.
+    let is_explained = |transport: &Transport| {
+        is_tested(transport) && probes(*transport).all(|one| one.names_cause)
+    };
     let open = |transport| {
-        if probes(transport).any(|one| one.misconfigured) {
+        if is_explained(&transport) {
             return format!("correct what the {transport} error above names");
+        }
+        if probes(transport).any(|one| one.small_mtu.is_some()) {
+            return "raise the MTU, as the mtu check says".into();
         }
         let protocol = if transport == Transport::Quic { "UDP" } else { "TCP" };
         let address = probes(transport).next().map_or("its port", |one| &one.address);
@@ -62,14 +70,28 @@ fn peer(nodes: &NodesReply, tested: &PeerDiagnosis) -> Finding {
             );
             Finding { details: udp_errors, ..Finding::warning("network", text, remedy) }
         }
-        (None, None) if known.is_some_and(|node| node.connected) => Finding::ok(
+        (None, None) if tested.responds && tested.is_joined => {
+            let text = format!("{name} is still connected, but this node could not connect again");
+            let remedy = "check whether a firewall has changed, or drops large packets: then lower \
+                          this machine's MTU, or have the router clamp the MSS";
+            let finding = Finding::warning("network", text, remedy);
+            Finding { details: [udp_errors, tcp_errors].concat(), ..finding }
+        }
+        (None, None) if tested.responds => Finding::ok(
             "network",
             format!(
                 "{name} is connected, and accepts no new connections from here (NAT or a firewall)"
             ),
         ),
         (None, None) => {
-            let remedy = format!("{}, or {}", open(Transport::Quic), open(Transport::Tcp));
+            let transports = [Transport::Quic, Transport::Tcp];
+            let explained = transports.into_iter().find(is_explained);
+            let ways: Vec<String> = transports.into_iter().filter(is_tested).map(open).collect();
+            let remedy = match explained {
+                Some(transport) => open(transport),
+                None if ways.is_empty() => "give this node its address with --join".into(),
+                None => ways.join(", or "),
+            };
             let has_others = nodes.nodes.iter().any(|node| node.connected);
             let finding = match known.and_then(|node| node.via) {
                 Some(via) => {
@@ -79,7 +101,7 @@ fn peer(nodes: &NodesReply, tested: &PeerDiagnosis) -> Finding {
                 None => {
                     let is_needed = tested.join.is_none() || !has_others;
                     let finding = if is_needed { Finding::problem } else { Finding::warning };
-                    if tested.probes.iter().any(|one| one.misconfigured) {
+                    if explained.is_some() {
                         finding("network", format!("{name} can't be reached"), remedy)
                     } else {
                         let remedy = format!("check that its node runs; then {remedy}");
@@ -133,8 +155,12 @@ pub(super) fn mtu(diagnosis: &Diagnosis) -> Option<Finding> {
         let remedy = "raise the MTU of that interface or tunnel to 1280 bytes or more";
         return Some(Finding::warning("mtu", text, remedy));
     }
-    let smallest = diagnosis.peers.iter().filter_map(|peer| peer.mtu).min()?;
-    Some(Finding::ok("mtu", format!("packets of {smallest} bytes reach every connected peer")))
+    // A connection keeps the size that it has once confirmed, so only a new handshake proves it.
+    let is_reached = |peer: &&PeerDiagnosis| peer.probes.iter().any(|one| one.error.is_none());
+    let smallest = diagnosis.peers.iter().filter(is_reached).filter_map(|peer| peer.mtu).min()?;
+    let text =
+        format!("packets of {smallest} bytes have reached each peer that accepts connections");
+    Some(Finding::ok("mtu", text))
 }
 
 pub(super) fn names(diagnosis: &Diagnosis) -> Vec<Finding> {

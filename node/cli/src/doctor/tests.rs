@@ -15,7 +15,7 @@ fn findings(change: impl FnOnce(&mut Value, &mut Value)) -> Vec<Finding> {
     });
     let probe = |transport| json!({ "address": "192.0.2.1:4747", "transport": transport, "through_proxy": false });
     let mut diagnosis = json!({
-        "peers": [{ "node": PEER, "probes": [probe("quic"), probe("tcp")], "mtu": 1480 }],
+        "peers": [{ "node": PEER, "responds": true, "probes": [probe("quic"), probe("tcp")], "mtu": 1480 }],
         "untested": 0, "names": [], "clock_offsets": { PEER.to_string(): -3 }, "disk_left_bytes": 1u64 << 40,
     });
     change(&mut peer, &mut diagnosis);
@@ -62,8 +62,17 @@ fn each_fault_is_found_once_with_its_remedy() {
     use Level::{Problem, Warning};
     finds(Warning, "allow UDP to 192.0.2.1:4747", |_, diagnosis| fail(diagnosis, &[0]));
     finds(Warning, "allow TCP to 192.0.2.1:4747", |_, diagnosis| fail(diagnosis, &[1]));
-    finds(Problem, "does not respond", |peer, diagnosis| {
-        peer["connected"] = false.into();
+    finds(Problem, "does not respond", |_, diagnosis| {
+        diagnosis["peers"][0]["responds"] = false.into();
+        fail(diagnosis, &[0, 1]);
+    });
+    finds(Problem, "to do: correct what the tcp error above names\n", |_, diagnosis| {
+        diagnosis["peers"][0]["responds"] = false.into();
+        diagnosis["peers"][0]["probes"][1]["names_cause"] = true.into();
+        fail(diagnosis, &[0, 1]);
+    });
+    finds(Warning, "drops large packets", |_, diagnosis| {
+        diagnosis["peers"][0]["is_joined"] = true.into();
         fail(diagnosis, &[0, 1]);
     });
     finds(Warning, "MTU of 1100", |_, diagnosis| {

@@ -18,7 +18,8 @@ const REPRESENTATIVE_SECONDS: u64 = 3_600;
 /// The table of the traffic with each peer, the busiest first. Sizes are decimal, as on a phone bill.
 pub(super) fn describe(traffic: &TrafficReply, nodes: &NodesReply) -> String {
     if traffic.peers.is_empty() {
-        return "this node has not been connected to any of them since it started\n".into();
+        return "no traffic: this node has had no connection to a listed node since it started\n"
+            .into();
     }
     let names = nodes.names();
     let both = |bytes: &TrafficInfo| bytes.sent + bytes.received;
