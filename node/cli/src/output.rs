@@ -3,6 +3,7 @@
 mod table;
 
 use std::io::{IsTerminal as _, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 use serde::Serialize;
@@ -41,11 +42,22 @@ pub(super) fn start_log(verb: &Verb) {
 }
 
 /// Standard error without secrets. The subscriber writes each log line with one call.
+///
+/// A line that can't be written (a full disk, a closed pipe) is dropped. The subscriber would report an error with
+/// `eprintln!`, which panics then, and so ends the task that has logged.
 struct RedactedStderr;
+
+/// Whether the last log line has failed, and may lack its end.
+static IS_LINE_CUT: AtomicBool = AtomicBool::new(false);
 
 impl Write for RedactedStderr {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
-        std::io::stderr().write_all(redact(&String::from_utf8_lossy(line)).as_bytes())?;
+        let text = String::from_utf8_lossy(line);
+        let text = redact(&text);
+        let mut out = std::io::stderr().lock();
+        let start: &[u8] = if IS_LINE_CUT.load(Ordering::Relaxed) { b"\n" } else { b"" };
+        let written = out.write_all(start).and_then(|()| out.write_all(text.as_bytes()));
+        IS_LINE_CUT.store(written.is_err(), Ordering::Relaxed);
         Ok(line.len())
     }
 

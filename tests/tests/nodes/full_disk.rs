@@ -1,6 +1,8 @@
 //! Declarations on a disk that is full in the middle of a write.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write as _;
 
 use wattle_tests::disk::SmallDisk;
 use wattle_tests::http::HttpConnection;
@@ -26,6 +28,9 @@ async fn a_declaration_that_does_not_fit_is_refused_and_no_acknowledged_one_is_l
     }
     let mesh = TestMesh::new().await;
     let disk = SmallDisk::new(&mesh, "filling", 32 * 1024);
+    // The log shares the disk with the data, as after `wattle up -d`.
+    let log = disk.folder().join("node.log");
+    std::os::unix::fs::symlink(&log, mesh.folder().join("a.log")).unwrap();
     let mut node = mesh.node("a").data(disk.folder().join("a")).start().await;
     let counter = ManifestText::of_example("counter").write(&mesh, "counter.toml").await;
     node.run(&counter, "counter/counter", &node).await;
@@ -41,6 +46,8 @@ async fn a_declaration_that_does_not_fit_is_refused_and_no_acknowledged_one_is_l
     }
 
     disk.fill();
+    let mut log = File::options().append(true).open(log).unwrap();
+    while log.write_all(b"\n").is_ok() {}
     let mut refused = 0;
     for number in 0..100 {
         let (name, value) = (format!("full-{number}"), letter(number % 26));
