@@ -20,9 +20,15 @@ const MIN_PAUSE_FACTOR: u32 = 10;
 
 impl ReplicaHost {
     pub(super) async fn watch_room(&self) -> Infallible {
+        let mut was_short = false;
         loop {
             let begun = Instant::now();
-            if !self.groups().by_storage.is_empty() && self.is_short_of_room() {
+            let is_short = !self.groups().by_storage.is_empty() && self.is_short_of_room();
+            if std::mem::replace(&mut was_short, is_short) != is_short {
+                // The scheduler announces the problems of replicas.
+                self.state.wake_scheduler();
+            }
+            if is_short {
                 for group in self.all() {
                     self.seek_successor(&group).await;
                 }
@@ -32,7 +38,7 @@ impl ReplicaHost {
     }
 
     /// Adds a full disk to the status that other nodes get.
-    pub(super) fn report_room(&self, status: &mut ReplicaStatus) {
+    pub(crate) fn report_room(&self, status: &mut ReplicaStatus) {
         if status.problem.is_none() && self.is_short_of_room() {
             status.problem = Some("its disk is nearly full: free some space".into());
         }
