@@ -21,7 +21,7 @@ async fn a_node_without_the_labels_of_an_each_side_store_exchanges_no_data() {
             (Source::Component(STORE.parse().unwrap()), (STORE, "wattle:node/each-side", "merge"));
         liar.call(&node, source, route, Encoding::Message, request.to_vec(), None).await
     };
-    let (status, greeting, pull) = ([0], [2, 0, 0, 0], [3, 0]);
+    let (status, greeting, pull) = ([0], [2, 0, 0, 0], [3, 0, 100, 0]);
     ask(&status).await.unwrap();
     for request in [&greeting[..], &pull] {
         assert_eq!(ask(request).await.unwrap_err().kind, ErrorKind::NotAllowed);
