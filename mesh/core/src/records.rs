@@ -330,7 +330,12 @@ impl Records {
                 }
                 self.compare_lines(moment, from, salt, lines, unknown, out);
             }
-            RecordMessage::Want(ids) => self.send(from, ids, out),
+            RecordMessage::Want(ids) => {
+                if self.is_leaf_peer(from) || self.metered.contains(from) {
+                    self.rumours.note_fetched(from, &ids);
+                }
+                self.send(from, ids, out);
+            }
             RecordMessage::Have(lines) => self.offered(moment, from, lines, out),
         }
         self.count_faults(now, from, out.get(before..).unwrap_or_default());

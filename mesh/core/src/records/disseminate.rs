@@ -114,7 +114,7 @@ impl Records {
     /// difference.
     pub(super) fn send_fresh(&mut self, now: Time, to: NodeId, out: &mut Vec<Output>) {
         let mut bytes = 0;
-        let fresh = self.rumours.fresh(now).filter(|id| self.set.compared().get(id).is_some());
+        let fresh = self.rumours.fresh(now, to).filter(|id| self.set.compared().get(id).is_some());
         let fresh = fresh.copied().take_while(|id| {
             bytes += self.set.ranges.get(id).map_or(0, |element| self.cost(element));
             bytes <= FRESH_BYTES

@@ -7,7 +7,7 @@
 //! distributed systems", 2004: rounds with a fixed fan-out reach all n nodes after about log n
 //! rounds, whatever their content.)
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wattle_contracts::control::ElementId;
@@ -54,6 +54,8 @@ struct Rumour {
     fresh_until: Time,
     /// The peers with which it was exchanged within [`REPEAT_DELAY`], and when.
     exchanged: Vec<(NodeId, Time)>,
+    /// The peers that have requested it after an offer.
+    fetched_by: BTreeSet<NodeId>,
 }
 
 impl Rumours {
@@ -66,7 +68,8 @@ impl Rumours {
         for id in ids {
             if self.heard.len() < MAX_RUMOURS || self.heard.contains_key(id) {
                 let fresh_until = now.plus(RUMOUR_FRESHNESS);
-                self.heard.insert(*id, Rumour { left: times, fresh_until, exchanged: Vec::new() });
+                let (exchanged, fetched_by) = (Vec::new(), BTreeSet::new());
+                self.heard.insert(*id, Rumour { left: times, fresh_until, exchanged, fetched_by });
             }
         }
     }
@@ -86,6 +89,15 @@ impl Rumours {
             is_new
         };
         ids.iter().copied().filter(is_new).collect()
+    }
+
+    /// Records that `peer` has requested these.
+    pub(super) fn note_fetched(&mut self, peer: NodeId, ids: &[ElementId]) {
+        for id in ids {
+            if let Some(rumour) = self.heard.get_mut(id) {
+                rumour.fetched_by.insert(peer);
+            }
+        }
     }
 
     /// Sets whether there are only a few peers.
@@ -163,9 +175,9 @@ impl Rumours {
         if self.has_active() { allowed.max(self.not_before) } else { Time::NEVER }
     }
 
-    /// The recently received elements, active or not.
-    pub(super) fn fresh(&self, now: Time) -> impl Iterator<Item = &ElementId> {
-        let is_fresh = move |rumour: &Rumour| now < rumour.fresh_until;
+    /// The recently received elements, active or not, that `peer` has not fetched.
+    pub(super) fn fresh(&self, now: Time, peer: NodeId) -> impl Iterator<Item = &ElementId> {
+        let is_fresh = move |rumour: &Rumour| now < rumour.fresh_until && !rumour.fetched_by.contains(&peer);
         self.heard.iter().filter(move |(_, rumour)| is_fresh(rumour)).map(|(id, _)| id)
     }
 
@@ -270,7 +282,7 @@ mod tests {
         assert_eq!(rumours.tell(now, 1), (1, vec![id(1), id(2)]));
         rumours.stop_rumours();
         assert_eq!((rumours.next_at(), rumours.has_active()), (Time::NEVER, false));
-        assert_eq!(rumours.fresh(now).count(), 2);
+        assert_eq!(rumours.fresh(now, NodeId::from_bytes([1; 32])).count(), 2);
         rumours.forget(now.plus(RUMOUR_FRESHNESS));
         assert_eq!(rumours.heard.len(), 0);
     }

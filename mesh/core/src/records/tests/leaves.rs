@@ -219,3 +219,21 @@ proptest! {
         prop_assert_eq!(chain.differences, 0);
     }
 }
+
+#[test]
+fn a_record_that_a_leaf_has_fetched_is_not_repeated_when_its_hash_differs() {
+    let mut chain = Chain::new();
+    chain.write(0, about(1), record(1, 1, 0).body, false);
+    assert!(chain.nodes[1].set.get(&about(1)).is_some());
+    // This one is still on its way.
+    chain.write(0, about(2), record(1, 2, 0).body, true);
+    let (wall, mut out) = (chain.wall(), Vec::new());
+    let root = RecordMessage::Root(chain.nodes[1].root());
+    chain.nodes[0].handle(chain.now, wall, id(1), root, &mut chain.rng, &mut out);
+    let pushed = sent(&out).into_iter().flat_map(|(_, message)| match message {
+        RecordMessage::Push { current, .. } => current.clone(),
+        _ => Vec::new(),
+    });
+    let pushed: Vec<RecordKey> = pushed.map(|record| record.key).collect();
+    assert_eq!(pushed, [about(2)]);
+}
