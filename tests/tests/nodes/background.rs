@@ -89,8 +89,16 @@ async fn two_commands_create_a_private_mesh_of_two_machines_that_survives_restar
     assert!(said.contains(&keys.join("mesh.key").display().to_string()), "{said}");
     assert!(!a.data().join("operator.key").exists(), "a stolen node would be the mesh");
 
-    let said = b.up(&["--invite", token(&said), "--name", "shop"]).await.ok();
+    let join = ["--invite", token(&said), "--name", "shop"];
+    let said = b.up(&join).await.ok();
     assert!(said.contains("connected to 1 node"), "{said}");
+    // The same command, as after a reboot, saves no address twice.
+    let settings = || fs::read_to_string(b.data().join("wattle.toml")).unwrap();
+    let saved = settings();
+    assert!(saved.contains("join = "), "{saved}");
+    b.wattle(&["leave"]).await.ok();
+    b.up(&join).await.ok();
+    assert_eq!(settings(), saved);
 
     // An app that the mesh's owner signs and declares runs on both nodes.
     let guest = paths::guest("echo");

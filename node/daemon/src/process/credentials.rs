@@ -74,7 +74,12 @@ pub(super) fn load_credentials(
         let certificate = data_dir.certificate()?.filter(is_as_good).unwrap_or(certificate);
         keep(data_dir, &certificate, &format!("{} is the key of", path.display()))?.into()
     } else if let Some(token) = options.invite.clone() {
-        options.join.extend(token.join.iter().filter_map(|address| address.parse().ok()));
+        for address in token.join.iter().filter_map(|address| address.parse().ok()) {
+            // An earlier start with this invitation has saved its addresses.
+            if !options.join.contains(&address) {
+                options.join.push(address);
+            }
+        }
         by_invitation(data_dir, &token, key, now)?.into()
     } else if let Some(path) = &options.certificate {
         let text = wattle_node_local::input::credential_file(path)
