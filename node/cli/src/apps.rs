@@ -28,7 +28,7 @@ impl Apps {
         let asker = Asker::new(&self.node, &client.get("/v1/nodes").await?)?;
         call_stats::name_out_of_range(&asker, &reply);
         let unanswered = call_stats::gather(&asker, &mut reply).await?;
-        name_unanswered("calls", &unanswered, &reply.names);
+        name_unanswered("call counts", &unanswered, &reply.names);
         if self.node.json {
             return print_json(&reply);
         }

@@ -103,7 +103,7 @@ impl Status {
         }
         let unanswered = call_stats::gather(&asker, &mut reply).await?;
         let names = nodes.names();
-        name_unanswered("calls", &unanswered, &names);
+        name_unanswered("call counts", &unanswered, &names);
         let HistoryReply { current, version, .. } = versions::of(&client, name).await?;
         let Some(app) = reply.apps.pop() else { bail!("{}", not_declared(name, version)) };
         let mut urls = urls::of_app(&nodes.nodes, &app);

@@ -285,5 +285,5 @@ impl QuestionService {
 }
 
 /// The error for an unsigned question to another node.
-const UNSIGNED: &str = "in a mesh with operators, requests to other nodes must be signed: provide an operator's key \
-     (--operator-key, or operator.key in the data folder)";
+const UNSIGNED: &str = "querying another node needs an operator's key: run this command as the user who created \
+     the mesh, on that machine, or provide a key (--operator-key, or operator.key in the data folder)";

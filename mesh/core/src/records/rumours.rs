@@ -177,7 +177,8 @@ impl Rumours {
 
     /// The recently received elements, active or not, that `peer` has not fetched.
     pub(super) fn fresh(&self, now: Time, peer: NodeId) -> impl Iterator<Item = &ElementId> {
-        let is_fresh = move |rumour: &Rumour| now < rumour.fresh_until && !rumour.fetched_by.contains(&peer);
+        let is_fresh =
+            move |rumour: &Rumour| now < rumour.fresh_until && !rumour.fetched_by.contains(&peer);
         self.heard.iter().filter(move |(_, rumour)| is_fresh(rumour)).map(|(id, _)| id)
     }
 
