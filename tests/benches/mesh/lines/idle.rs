@@ -79,7 +79,10 @@ pub(super) async fn metered_failure(report: &mut Report) -> Result<()> {
     sleep(REST).await;
     for site in mesh.hosts.iter().skip(1) {
         let seconds = mesh.detect_failure(site).await?;
-        report.print("an idle metered site: a pulled cable is noticed", format!("{seconds:.0} s"));
+        report.print(
+            "an idle metered site: a pulled cable is noticed (one sample; up to 31 s)",
+            format!("{seconds:.0} s"),
+        );
     }
     Ok(())
 }
