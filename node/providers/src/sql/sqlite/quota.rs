@@ -76,6 +76,8 @@ pub(super) struct Quota {
     reserve: Reserve,
     /// Shared by all connections that have the write-ahead log open.
     wal: Mutex<Weak<FileCharge>>,
+    /// Held while the log is emptied. SQLite does not wait for another checkpoint, but fails at once.
+    pub(super) checkpoint: Mutex<()>,
 }
 
 /// Charges the work of this thread to a database until it is dropped.
@@ -87,13 +89,15 @@ impl Quota {
         let above = |levels| file.ancestors().nth(levels).unwrap_or(file);
         let (app, folder) = (AppUsage::of(above(3)), above(1));
         let reserve = Reserve::of(folder);
-        Arc::new(Self { app, folder: folder.to_owned(), reserve, wal: Mutex::default() })
+        let (wal, checkpoint) = Default::default();
+        Arc::new(Self { app, folder: folder.to_owned(), reserve, wal, checkpoint })
     }
 
     /// The quota of databases that have no files. It is shared with no other.
     pub(super) fn in_memory() -> Arc<Self> {
-        let (app, folder) = (Arc::default(), PathBuf::new());
-        Arc::new(Self { app, reserve: Reserve::of(&folder), folder, wal: Mutex::default() })
+        let (app, folder, wal, checkpoint) =
+            (Arc::default(), PathBuf::new(), Mutex::default(), Mutex::default());
+        Arc::new(Self { app, reserve: Reserve::of(&folder), folder, wal, checkpoint })
     }
 
     pub(super) fn enter(self: &Arc<Self>) -> Entered {

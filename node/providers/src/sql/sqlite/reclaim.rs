@@ -13,7 +13,7 @@ use wattle_contracts::provider::SqlErrorKind;
 
 use super::connection::{BUSY_TIMEOUT, Guarded, MAX_IDLE_WAL, PAGE, size_of_database};
 use super::pool::Pool;
-use super::quota::AppUsage;
+use super::quota::{AppUsage, Quota};
 use super::statement::explain;
 
 /// The delay after a write. Writes that come meanwhile share one check.
@@ -172,6 +172,8 @@ fn free_pages(connection: &Guarded, pages: u64) -> rusqlite::Result<()> {
 
 /// Moves the log into the database and empties it. Returns false if a reader or writer is in the way.
 fn truncate_log(connection: &Guarded) -> rusqlite::Result<bool> {
+    let quota = Quota::current(Arc::clone);
+    let _alone = quota.as_ref().map(|quota| quota.checkpoint.lock());
     // This copies most of it without blocking writers.
     connection.run("PRAGMA wal_checkpoint(PASSIVE)")?;
     connection.of_component().busy_timeout(STEP_TIME)?;
