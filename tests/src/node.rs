@@ -55,6 +55,15 @@ impl TestNode {
         self.up.data_folder()
     }
 
+    /// Waits until the node has saved the addresses of `peer`, which it does shortly after they have met.
+    pub async fn has_saved(&self, peer: &Self) {
+        eventually(&format!("{} has saved {}", self.name(), peer.name()), PATIENCE, async || {
+            let saved = std::fs::read_to_string(self.data().join("peers.json")).unwrap_or_default();
+            holds(saved.contains(peer.id()), saved)
+        })
+        .await;
+    }
+
     /// Waits until the node responds. Fails the test if it exits instead.
     pub async fn ready(&mut self) {
         let name = self.name().to_owned();

@@ -102,6 +102,7 @@ async fn one_address_to_join_at_is_enough_and_is_not_needed_again() {
     assert_eq!(b.nodes().await.get(a.id()).unwrap().found_by, "join");
 
     // The node remembers its peers, even when its initial contact is gone.
+    c.has_saved(&a).await;
     c.kill();
     c.discover(alone.into_iter().chain(["--join", "off"]));
     let begun = Instant::now();

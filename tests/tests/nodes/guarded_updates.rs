@@ -119,7 +119,11 @@ async fn a_node_that_missed_an_update_keeps_the_previous_version_until_the_probe
             holds(apps.contains("/peek was answered with 503"), apps)
         })
         .await;
-        assert!(serves_marked(&late).await);
+        // Until the previous version has started there, its gateway uses the other node.
+        eventually("the previous version serves there", PATIENCE, async || {
+            holds(serves_marked(&late).await, "the new version")
+        })
+        .await;
     }
     assert!(!serves_marked(&a).await);
     std::fs::write(mesh.folder().join("values-late/bucket"), "two").unwrap();

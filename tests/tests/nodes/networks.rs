@@ -73,6 +73,7 @@ async fn without_multicast_an_address_to_join_at_does_the_same() {
     meet(&[&a, &b], rest(begun)).await;
 
     // The join address is not needed again, even after all nodes lost power.
+    b.has_saved(&a).await;
     b.discover(["--no-mdns", "--join", "off"]);
     for all in [false, true] {
         b.kill();
