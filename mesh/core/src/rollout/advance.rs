@@ -41,7 +41,7 @@ impl Rollouts {
             verdict.is_receiving = artifacts_of(app).any(mesh.is_arriving);
             // Any node counts, since one node of a cell fetches a file for the others.
             let is_awaited = self.verdicts.on(&app.name, &update.id).any(|(node, one)| {
-                one.is_receiving && (node == self.me || (mesh.labels)(node).is_some())
+                one.is_receiving && node != self.me && (mesh.labels)(node).is_some()
             });
             trial.note_arrival(now, verdict.is_receiving || is_awaited);
             trial.is_watched = true;
