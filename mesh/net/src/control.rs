@@ -1,6 +1,7 @@
 //! The control stream of one connection: gossip, records, peer addresses and leave messages.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures::io::{ReadHalf, WriteHalf};
@@ -8,11 +9,13 @@ use futures::{AsyncReadExt as _, AsyncWriteExt as _};
 use libp2p::Stream;
 use libp2p::swarm::ConnectionId;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use wattle_contracts::control::{Control, HolePunch, MAX_CONTROL, PeerHint, Probe, RecordMessage};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::signed_statement::SignedStatement;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::{self, WireError};
+use wattle_mesh_core::drain::GOODBYE_TIMEOUT;
 
 use super::line::{Line, TrafficKind};
 use super::metrics::{Counter, Metrics};
@@ -88,9 +91,14 @@ pub(super) async fn run(
 ) -> Ended {
     let (reader, writer) = stream.split();
     let metrics = (!peer.near).then_some(&*inbound.metrics);
+    let mut reading = pin!(read(&peer, reader, &inbound, metrics.map(|m| &m.cell_bytes_received)));
     tokio::select! {
-        ended = read(&peer, reader, &inbound, metrics.map(|m| &m.cell_bytes_received)) => ended,
-        ended = write(&peer, writer, queue, metrics.map(|m| &m.cell_bytes_sent)) => ended,
+        ended = &mut reading => ended,
+        ended = write(&peer, writer, queue, metrics.map(|m| &m.cell_bytes_sent)) => match ended {
+            // A peer that leaves stops reading, so a write can fail before its goodbye has been read.
+            Ended::Lost(_) => timeout(GOODBYE_TIMEOUT, reading).await.unwrap_or(ended),
+            _ => ended,
+        },
     }
 }
 
