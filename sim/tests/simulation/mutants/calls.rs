@@ -155,17 +155,17 @@ fn a_node_that_leaves_finishes_its_calls_unless_it_cuts_them_off() {
 
 /// A node that restarts dials its peer twice: at the address that it was given, and as a node that it remembers. If datagrams
 /// are reordered, the two nodes may see different connections as the newer one, and each drains the other's choice. The last
-/// one once stayed, and all calls on it were refused until the next restart. About one restart in twenty has that order.
+/// one once stayed, and all calls on it were refused until the next restart. About one seed in a hundred shows that.
 #[test]
 fn a_drained_connection_that_stays_in_use_after_a_restart_is_seen() {
     let restarts: String = (40..220).step_by(30).map(restart).collect();
     let links = "[mesh.links]\nlatency = \"5ms\"\njitter = \"10ms\"\nreorder = \"100%\"";
     let (tables, fidelity) = (format!("{links}\n{restarts}"), Fidelity::Quic);
     let mut shops =
-        (1..=60).map(|seed| Shop { tables: tables.clone(), fidelity, seed, ..Shop::default() });
+        (1..=1000).map(|seed| Shop { tables: tables.clone(), fidelity, seed, ..Shop::default() });
     let found = shops.find(|shop| {
         let counts = shop.run(Some(Mutant::KeepDrained)).counts;
         counts.answered < counts.calls
     });
-    found.unwrap().loses_calls_only_with(Mutant::KeepDrained);
+    found.expect("no seed detects the mutant").loses_calls_only_with(Mutant::KeepDrained);
 }
