@@ -11,9 +11,9 @@ use anyhow::{Result, ensure};
 use crate::programs::{Outcome, Program};
 use crate::{command, deny, guests, package, page_scripts, paths, programs, setup, skipped};
 
-/// The packages and features of a full run. Every `cargo` of the run gets the same: with other features, it would
+/// The packages of a full run. Every `cargo` of the run gets the same: with the features of fewer, it would
 /// compile half of the dependencies and the node again.
-const EVERYTHING: [&str; 3] = ["--workspace", "--features", "wattle-node/full"];
+const EVERYTHING: [&str; 1] = ["--workspace"];
 
 /// The targets that are compiled first: the node, and the tests of whole nodes, which then run beside the rest of the build.
 const FIRST_TARGETS: [&str; 6] = ["--bin", "wattle", "--test", "attacks", "--test", "nodes"];
@@ -55,14 +55,13 @@ fn everything(guests: &guests::Options) -> Result<()> {
     let (whole_nodes, prepared) = Outcome::with_value("compiling the node", || prepare(guests));
     let Some(whole_nodes) = whole_nodes else { return prepared.result };
     let (send_waiting, more_waiting) = mpsc::channel();
-    let (send_binary, binary) = mpsc::channel();
     let mut outcomes = vec![prepared];
     thread::scope(|scope| {
         let started = whole_nodes.clone();
-        let computing = scope.spawn(move || compute(&started, send_waiting, send_binary));
+        let computing = scope.spawn(move || compute(&started, send_waiting));
         outcomes.extend(programs::run(whole_nodes));
         outcomes.extend(more_waiting.into_iter().flat_map(programs::run));
-        outcomes.extend(binary.into_iter().map(|binary| Outcome::of("the demo", || demo(binary))));
+        outcomes.push(Outcome::of("the demo", demo));
         outcomes.extend(joined(computing));
     });
     conclude(outcomes)
@@ -85,12 +84,8 @@ fn prepare(guests: &guests::Options) -> Result<Vec<Program>> {
 }
 
 /// The lane that computes. It compiles the test programs that have not `started`, and sends those that mostly wait to the
-/// other lane, followed by the binary with the default features.
-fn compute(
-    started: &[Program],
-    waiting: mpsc::Sender<Vec<Program>>,
-    binary: mpsc::Sender<PathBuf>,
-) -> Vec<Outcome> {
+/// other lane.
+fn compute(started: &[Program], waiting: mpsc::Sender<Vec<Program>>) -> Vec<Outcome> {
     let (programs, compiled) = Outcome::with_value("compiling the other tests", || {
         let targets = [EVERYTHING.as_slice(), &["--all-targets"]].concat();
         programs::build(command::at_low_priority(&command::cargo_for_tests()), &targets)
@@ -104,12 +99,8 @@ fn compute(
     drop(waiting);
     thread::scope(|scope| {
         let tests = scope.spawn(|| programs::run(computing));
-        let (built, outcome) = Outcome::with_value("compiling the default features", build_default);
-        outcomes.push(outcome);
-        if let Some(built) = built {
-            outcomes.push(Outcome::of("packaging", || package::test(&built)));
-            let _ = binary.send(built);
-        }
+        outcomes.push(Outcome::of("checking the build without features", check_without_features));
+        outcomes.push(Outcome::of("packaging", || package::test(&binary())));
         outcomes.push(Outcome::of("examples in the documentation", doc_tests));
         outcomes.push(Outcome::of("cargo deny", dependencies));
         outcomes.extend(joined(tests));
@@ -121,18 +112,17 @@ fn joined<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// Builds the binary with the features that ship, and returns its path. The tests' binary has all features, and those that
-/// dev-dependencies turn on.
-fn build_default() -> Result<PathBuf> {
-    // The two builds share what they have in common. Only the binary goes elsewhere, since tests are running the other one.
-    let output = paths::target().join("default-features");
+fn binary() -> PathBuf {
+    paths::target().join("debug/wattle")
+}
+
+/// Type-checks the build for small machines. It also lacks the features that dev-dependencies turn on.
+fn check_without_features() -> Result<()> {
     let mut cargo = command::cargo_for_tests();
-    cargo.env("CARGO_BUILD_BUILD_DIR", paths::target()).env("CARGO_TARGET_DIR", &output);
     // Read by tests/xtask/rustc.
     cargo.env("WATTLE_QUICK_BUILD", "1");
-    cargo.args(["build", "--package", "wattle-node", "--bin", "wattle"]);
-    command::run(&mut command::at_low_priority(&cargo))?;
-    Ok(output.join("debug/wattle"))
+    cargo.args(["check", "--package", "wattle-node", "--no-default-features"]);
+    command::run(&mut command::at_low_priority(&cargo))
 }
 
 /// Runs the tests that these arguments of `cargo test` choose.
@@ -213,6 +203,6 @@ fn dependencies() -> Result<()> {
 const DEMO: Duration = Duration::from_secs(600);
 
 /// Runs the README's first command.
-fn demo(binary: PathBuf) -> Result<()> {
-    command::run_within(DEMO, Command::new(binary).arg("demo"))
+fn demo() -> Result<()> {
+    command::run_within(DEMO, Command::new(binary()).arg("demo"))
 }
