@@ -24,12 +24,14 @@ mod offline_site;
 mod open;
 mod open_app;
 mod operator;
+mod path_pattern;
 mod publisher;
 mod queue_limits;
 mod replica_range;
 mod replication;
 mod resealed_keys;
 mod revocation;
+mod route;
 mod secret;
 mod site_update;
 mod summary;
@@ -42,7 +44,7 @@ mod upgrade;
 pub use adapter::AdapterSpec;
 pub use ancestry::Ancestry;
 pub use app::{
-    App, ComponentSpec, HttpRoute, ImportSpec, LimitSpec, LinkSpec, ProviderKind, ProviderSpec,
+    App, ComponentSpec, ImportSpec, LimitSpec, LinkSpec, ProviderKind, ProviderSpec,
     SubscriptionSpec,
 };
 pub use app_version::{AppVersion, VersionHealth};
@@ -66,12 +68,14 @@ pub use node_key_rotation::NodeKeyRotationRecord;
 pub use offline_site::{OfflineSite, SiteInvitation};
 pub use open::{Kept, Open, OtherKey, Right};
 pub use operator::{Accepted, Admin, MembershipRecord, Operator, OperatorsOnlyPolicy};
+pub use path_pattern::PathPattern;
 pub use publisher::{Publisher, PublisherRule, SignedComponent};
 pub use queue_limits::{QueueLimits, Retention};
 pub use replica_range::ReplicaRange;
 pub use replication::{Replication, ReplicationMode};
 pub use resealed_keys::{ResealedKey, ResealedKeys};
 pub use revocation::{Revocation, Revoked};
+pub use route::{HttpRoute, internal_host_name};
 pub use secret::{SealedKey, Secret};
 pub use site_update::{
     PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,

@@ -9,7 +9,6 @@ use wattle_contracts::id::{ContractId, Digest};
 use crate::adapters::Adapter;
 use crate::engine::{Engine, EngineError, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
 use crate::files::{Files, FilesError};
-use crate::host::takes_requests;
 use crate::interface_names::InterfaceNames;
 use crate::value;
 
@@ -93,6 +92,12 @@ pub enum LoadError {
         /// A WASI 0.3 interface that the component imports or exports.
         interface: String,
     },
+    /// It has asynchronous functions, and the engine for those is turned off.
+    #[error(
+        "the component needs WASI 0.3, which this node has turned off with --no-wasi-0-3: use \
+         another node, or build the component for WASI 0.2"
+    )]
+    Wasi3Disabled,
     /// It has asynchronous functions, which rehearsals can't drive.
     #[error(
         "the component has asynchronous functions, as in WASI 0.3, which a rehearsal can't run: \
@@ -191,7 +196,7 @@ impl Component {
 
     /// Whether it handles HTTP requests.
     pub fn answers_http(&self) -> bool {
-        self.exports().iter().any(|export| takes_requests(&export.contract))
+        self.exports().iter().any(|export| export.contract.is_http_handler())
     }
 
     /// The interfaces that it exports.

@@ -62,6 +62,8 @@ pub struct EngineConfig {
     /// [`Engine::FUEL_PER_STEP`] units, and the polling caller enforces its timeout. Each call gets
     /// a new instance, allocated on demand, and NaNs are canonicalized.
     pub deterministic: bool,
+    /// Whether components for WASI 0.3, and others with asynchronous functions, may run.
+    pub wasi_0_3: bool,
 }
 
 impl Default for EngineConfig {
@@ -74,6 +76,7 @@ impl Default for EngineConfig {
             incremental: false,
             work: None,
             deterministic: false,
+            wasi_0_3: true,
         }
     }
 }
@@ -304,6 +307,9 @@ impl Engine {
         if !self.inner.abi.is_async() && abi.is_async() {
             if self.is_deterministic() {
                 return Err(LoadError::Rehearsal);
+            }
+            if !self.inner.config.wasi_0_3 {
+                return Err(LoadError::Wasi3Disabled);
             }
             return self.inner.beside.engine(self, abi, Memory::Pooled).map_err(LoadError::Engine);
         }

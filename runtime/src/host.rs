@@ -22,14 +22,12 @@ use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView as _};
 use wasmtime_wasi::p2::bindings::{self as wasi, cli, clocks, io, random, sockets};
 use wasmtime_wasi::random::{WasiRandom, WasiRandomView as _};
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsView as _};
-use wasmtime_wasi_http::p2::bindings as wasi_http;
-use wasmtime_wasi_http::{WasiHttp, WasiHttpView as _};
 use wattle_contracts::id::ContractId;
 
 pub(crate) use self::clock::InstanceClock;
+pub(crate) use self::http::REQUEST_HANDLER;
 #[cfg(feature = "wasi-0-3")]
 pub(crate) use self::http::SERVICE;
-pub(crate) use self::http::{REQUEST_HANDLER, takes_requests};
 use self::keyvalue::draft2;
 pub use self::pipe::CommandEvents;
 pub(crate) use self::pipe::CommandOutput;
@@ -155,8 +153,7 @@ pub(crate) const INTERFACES: &[HostInterface] = interfaces! {
     "wasi:sockets/udp-create-socket" WASI =>
         |l| sockets::udp_create_socket::add_to_linker::<_, WasiSockets>(l, State::sockets);
     "wasi:http/types" WASI => http::add_types;
-    "wasi:http/outgoing-handler" WASI =>
-        |l| wasi_http::http::outgoing_handler::add_to_linker::<_, WasiHttp>(l, State::http);
+    "wasi:http/outgoing-handler" WASI => http::add_outgoing_handler;
     "wasi:keyvalue/store" keyvalue::VERSION => keyvalue::add_store;
     "wasi:keyvalue/atomics" keyvalue::VERSION => keyvalue::add_atomics;
     "wasi:keyvalue/batch" keyvalue::VERSION => keyvalue::add_batch;

@@ -83,6 +83,23 @@ impl ContractId {
         self.covers(import) || (import.is_key_value() && self.covers(&import.unversioned()))
     }
 
+    /// The contract of requests to a component, and of the links that grant them.
+    pub fn http_handler() -> Self {
+        Self::fixed("wasi", "http", "incoming-handler")
+    }
+
+    /// Whether it is the interface that handles HTTP requests, in any version of WASI.
+    pub fn is_http_handler(&self) -> bool {
+        (self.namespace(), self.package()) == ("wasi", "http")
+            && matches!(self.interface(), Some("incoming-handler" | "handler"))
+    }
+
+    /// Whether it is the interface that sends HTTP requests, in any version of WASI.
+    pub fn is_http_client(&self) -> bool {
+        (self.namespace(), self.package()) == ("wasi", "http")
+            && matches!(self.interface(), Some("outgoing-handler" | "client"))
+    }
+
     /// Whether it belongs to `wasi:keyvalue`, in any version.
     pub fn is_key_value(&self) -> bool {
         (self.namespace(), self.package()) == ("wasi", "keyvalue")

@@ -363,9 +363,9 @@ impl Names<'_> {
 
     fn route(&self, raw: &RawRoute) -> Result<HttpRoute, ManifestError> {
         let component = self.component(&raw.component)?;
-        let path = raw.path.as_ref().map_or(Ok("/".into()), |path| route::path(self.at, path))?;
+        let route = route::paths(self.at, raw, component)?;
         let host = raw.host.as_ref().map_or(Ok(None), |host| route::host(self.at, host))?;
-        Ok(HttpRoute { host, path, component, on: selector(self.at, &raw.on)? })
+        Ok(HttpRoute { host, on: selector(self.at, &raw.on)?, ..route })
     }
 }
 

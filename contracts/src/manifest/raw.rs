@@ -134,6 +134,7 @@ pub(super) struct RawRoute {
     pub(super) component: Text,
     pub(super) host: Option<Text>,
     pub(super) path: Option<Text>,
+    pub(super) pattern: Option<Text>,
     #[serde(default)]
     pub(super) on: RawSelector,
 }

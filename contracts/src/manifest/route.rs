@@ -5,14 +5,49 @@ use toml::Spanned;
 
 use super::position::{ManifestError, Text};
 use super::raw::RawRoute;
+use crate::id::LocalName;
 use crate::record::HttpRoute;
 
 /// The characters that browsers encode in a path (the path percent-encode set of the URL standard).
 const ENCODED: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'^').add(b'`').add(b'{').add(b'}');
 
-/// Normalizes the path prefix of a route: `/x/*` and `/x/...` become `/x`.
-pub(super) fn path(at: Text<'_>, raw: &Spanned<String>) -> Result<String, ManifestError> {
+/// The spellings of a last segment that stands for all paths below.
+const WILDCARDS: [&str; 3] = ["*", "**", "..."];
+
+/// The route for the `path` or `pattern` of `raw`, at any host and gateway.
+pub(super) fn paths(
+    at: Text<'_>,
+    raw: &RawRoute,
+    component: LocalName,
+) -> Result<HttpRoute, ManifestError> {
+    let Some(pattern) = &raw.pattern else {
+        let text = raw.path.as_ref().map_or(Ok("/".into()), |path| encoded(at, path))?;
+        let below = WILDCARDS.iter().find_map(|any| text.strip_suffix(any)?.strip_suffix('/'));
+        let path = below.map_or(&*text, |text| if text.is_empty() { "/" } else { text }).into();
+        return Ok(HttpRoute {
+            host: None,
+            path,
+            component,
+            on: Default::default(),
+            is_pattern: false,
+        });
+    };
+    if raw.path.is_some() {
+        return Err(at.error(pattern.span(), "a route has either `path` or `pattern`"));
+    }
+    let text = pattern.get_ref();
+    let mut segments = text.strip_suffix("/...").unwrap_or(text).split('/');
+    if segments.any(|one| WILDCARDS.contains(&one) || one == ":" || one.starts_with('{')) {
+        let message =
+            "expected `:name` for one segment, and `...` only at the end, as in \"/users/:id/...\"";
+        return Err(at.error(pattern.span(), message));
+    }
+    Ok(HttpRoute::from_pattern(component, &encoded(at, pattern)?))
+}
+
+/// Checks a path, and encodes it as in requests.
+fn encoded(at: Text<'_>, raw: &Spanned<String>) -> Result<String, ManifestError> {
     let text = raw.get_ref().as_str();
     if !text.starts_with('/') {
         return Err(at.error(raw.span(), "expected a path that starts with `/`"));
@@ -23,8 +58,6 @@ pub(super) fn path(at: Text<'_>, raw: &Spanned<String>) -> Result<String, Manife
             format!("a route matches any query and can't contain one: expected \"{path}\"");
         return Err(at.error(raw.span(), message));
     }
-    let below = ["/*", "/**", "/..."].iter().find_map(|any| text.strip_suffix(any));
-    let text = below.map_or(text, |text| if text.is_empty() { "/" } else { text });
     Ok(utf8_percent_encode(text, ENCODED).to_string())
 }
 
@@ -64,7 +97,8 @@ pub(super) fn check_reachable(
                 first.component,
                 route.component,
             );
-            return Err(at.error(raw.path.as_ref().unwrap_or(&raw.component).span(), message));
+            let place = raw.path.as_ref().or(raw.pattern.as_ref()).unwrap_or(&raw.component);
+            return Err(at.error(place.span(), message));
         }
     }
     Ok(())
@@ -98,6 +132,8 @@ mod tests {
         }
         second("component = \"b\"\npath = \"/x/y\"").unwrap();
         second("component = \"b\"\npath = \"/x\"\nhost = \"b.example\"").unwrap();
+        second("component = \"b\"\npattern = \"/x\"").unwrap();
+        second("component = \"b\"\npattern = \"/x/...\"").unwrap_err();
         second("component = \"a\"\npath = \"/x\"").unwrap();
     }
 
@@ -121,6 +157,10 @@ mod tests {
             ("path = \"x\"", "starts with `/`"),
             ("host = \"shop.example:80\"", "without port"),
             ("host = \"a.*.example\"", "*.example"),
+            ("pattern = \"/a/*\"", "only at the end"),
+            ("pattern = \"/.../a\"", "only at the end"),
+            ("pattern = \"/a/{id}\"", "`:name`"),
+            ("pattern = \"/a\"\npath = \"/a\"", "either"),
             ("host = \"\"", "host name"),
         ] {
             let error = route(line).unwrap_err();

@@ -67,7 +67,7 @@ impl Manifest {
     }
 
     /// Replaces the components in each `uses` by links: one for each interface that the user imports and the used
-    /// component exports.
+    /// component exports. If there is none, the link is for HTTP requests.
     pub fn link_used(
         &mut self,
         interfaces: &BTreeMap<LocalName, ComponentInterfaces>,
@@ -80,7 +80,12 @@ impl Manifest {
                 let is_exported = |import: &&ContractId| exports.iter().any(|e| e.serves(import));
                 let contracts: BTreeSet<ContractId> =
                     of(from).imports.iter().filter(is_exported).map(linked_as).collect();
-                if contracts.is_empty() {
+                if contracts.is_empty()
+                    && of(from).imports.iter().any(ContractId::is_http_client)
+                    && exports.iter().any(ContractId::is_http_handler)
+                {
+                    push_link(&mut self.links, LinkSpec::requests(from.clone(), to.clone()))?;
+                } else if contracts.is_empty() {
                     let exports: Vec<String> = exports.iter().map(|e| format!("`{e}`")).collect();
                     let exports =
                         if exports.is_empty() { "none".into() } else { exports.join(", ") };
@@ -108,14 +113,19 @@ fn add_link(
     to: &LocalName,
 ) -> Result<(), UsesError> {
     let (from, to, name) = (from.clone(), to.clone(), LinkName::default());
+    push_link(links, LinkSpec { from, contract, name, to, options: LinkOptions::default() })
+}
+
+fn push_link(links: &mut Vec<LinkSpec>, new: LinkSpec) -> Result<(), UsesError> {
     let competes = |link: &&LinkSpec| {
-        (&link.from, &link.name) == (&from, &name)
-            && (link.contract.covers(&contract) || contract.covers(&link.contract))
+        (&link.from, &link.name) == (&new.from, &new.name)
+            && (link.contract.covers(&new.contract) || new.contract.covers(&link.contract))
     };
     if let Some(other) = links.iter().find(competes) {
+        let LinkSpec { from, to, contract, .. } = new;
         return Err(UsesError::Ambiguous { other: other.to.clone(), from, to, contract });
     }
-    links.push(LinkSpec { from, contract, name, to, options: LinkOptions::default() });
+    links.push(new);
     Ok(())
 }
 

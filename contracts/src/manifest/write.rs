@@ -122,7 +122,8 @@ impl Manifest {
             if let Some(host) = &route.host {
                 writeln!(out, "host = {}", quoted(host))?;
             }
-            writeln!(out, "path = {}", quoted(&route.path))?;
+            let key = if route.is_pattern { "pattern" } else { "path" };
+            writeln!(out, "{key} = {}", quoted(&route.path))?;
             selector(out, "on", &route.on)?;
         }
         for subscription in &self.subscriptions {
@@ -473,7 +474,7 @@ mod tests {
                         },
                     },
                 ],
-                http: vec![HttpRoute { host, path, component: name("web"), on }],
+                http: vec![HttpRoute { host, path, component: name("web"), on, is_pattern: false }],
                 subscriptions: vec![SubscriptionSpec {
                     component: name("back"),
                     subjects: vec!["a.>".parse().unwrap()],

@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AdapterSpec, Backend, BridgeSpec, FromNode, LinkOptions, Migrations, ReplicaRange, TimerSpec,
-    Update,
+    AdapterSpec, Backend, BridgeSpec, FromNode, HttpRoute, LinkOptions, Migrations, ReplicaRange,
+    TimerSpec, Update,
 };
 use crate::id::{
     AppName, ContractId, Digest, LabelSelector, LinkName, LocalName, NodeId, PublisherKey, Subject,
@@ -285,20 +285,6 @@ pub struct LinkSpec {
     pub options: LinkOptions,
 }
 
-/// A route of the HTTP gateway.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HttpRoute {
-    /// The host to match, without a port; `None` for any.
-    pub host: Option<String>,
-    /// The path prefix, matched by whole segments.
-    pub path: String,
-    /// The component that handles the requests.
-    pub component: LocalName,
-    /// The labels of the gateways that serve it. Needs Wattle 0.3.
-    #[serde(default, skip_serializing_if = "LabelSelector::is_empty", with = "super::in_text")]
-    pub on: LabelSelector,
-}
-
 /// A component's subscription to messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubscriptionSpec {
@@ -347,83 +333,11 @@ impl App {
     }
 }
 
-impl HttpRoute {
-    /// Whether a request for `path` at `host` is for this route.
-    pub fn matches(&self, host: &str, path: &str) -> bool {
-        let prefix = self.path.trim_end_matches('/');
-        let below = path.strip_prefix(prefix);
-        self.host.as_deref().is_none_or(|wanted| is_host(wanted, host.trim_end_matches('.')))
-            && below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-
-    /// The precedence among matching routes: an exact host first, then the longer wildcard host,
-    /// then no host. Ties go to the longer path.
-    pub fn exactness(&self) -> impl Ord + use<> {
-        let host = match self.host.as_deref() {
-            None => 0,
-            Some(host) if host.starts_with("*.") => host.len(),
-            Some(_) => usize::MAX,
-        };
-        (host, self.path.trim_end_matches('/').len())
-    }
-
-    /// The route in `routes` that shadows this one by sending its requests to another component. A route with `on`
-    /// and one without don't compete: the first wins on its gateways.
-    pub fn shadowed_by<'a>(&self, routes: &'a [Self]) -> Option<&'a Self> {
-        let competes =
-            |other: &&Self| other.is_same_as(self) && other.on.is_empty() == self.on.is_empty();
-        let is_own = |other: &&Self| (&other.component, &other.on) == (&self.component, &self.on);
-        let mut earlier = routes.iter().filter(competes).take_while(|other| !is_own(other));
-        earlier.find(|other| other.component != self.component)
-    }
-
-    /// Whether it is for the same requests as another one, on a gateway that could serve both.
-    pub fn is_same_as(&self, other: &Self) -> bool {
-        let host = |route: &Self| route.host.as_deref().map(str::to_ascii_lowercase);
-        host(self) == host(other)
-            && self.path.trim_end_matches('/') == other.path.trim_end_matches('/')
-            && self.on.overlaps(&other.on)
-    }
-}
-
-/// Whether `host` equals `wanted`, or is a subdomain if `wanted` is `*.name`.
-fn is_host(wanted: &str, host: &str) -> bool {
-    let Some(parent) = wanted.strip_prefix('*') else { return wanted.eq_ignore_ascii_case(host) };
-    let at = host.len().checked_sub(parent.len()).filter(|at| *at > 0);
-    at.and_then(|at| host.get(at..)).is_some_and(|end| end.eq_ignore_ascii_case(parent))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_route_matches_whole_segments() {
-        let route = |host: Option<&str>, path: &str| HttpRoute {
-            host: host.map(Into::into),
-            path: path.into(),
-            component: "web".parse().unwrap(),
-            on: Default::default(),
-        };
-        assert!(route(None, "/").matches("a", "/"));
-        assert!(route(None, "/").matches("a", "/x/y"));
-        assert!(route(None, "/api").matches("a", "/api"));
-        assert!(route(None, "/api/").matches("a", "/api/x"));
-        assert!(!route(None, "/api").matches("a", "/apix"));
-        assert!(route(Some("Shop.example"), "/").matches("shop.example", "/"));
-        assert!(!route(Some("shop.example"), "/").matches("other.example", "/"));
-        assert!(route(Some("shop.example"), "/").matches("SHOP.example.", "/"));
-        assert!(route(Some("*.example"), "/").matches("a.b.Example", "/"));
-        assert!(!route(Some("*.example"), "/").matches("example", "/"));
-        assert!(!route(Some("*.example"), "/").matches(".example", "/"));
-        assert!(
-            route(Some("a.example"), "/").exactness() > route(Some("*.example"), "/x").exactness()
-        );
-        assert!(
-            route(Some("*.a.example"), "/").exactness() > route(Some("*.example"), "/").exactness()
-        );
-        assert!(route(Some("H"), "/x/").is_same_as(&route(Some("h"), "/x")));
-        assert!(route(Some("h"), "/").exactness() > route(None, "/long").exactness());
-        assert!(route(None, "/long").exactness() > route(None, "/").exactness());
+impl LinkSpec {
+    /// The link that lets `from` send HTTP requests to `to`, a component of its app.
+    pub fn requests(from: LocalName, to: LocalName) -> Self {
+        let (contract, name) =
+            (ContractId::http_handler(), to.as_str().parse().unwrap_or_default());
+        Self { from, contract, name, to, options: LinkOptions::default() }
     }
 }

@@ -157,6 +157,7 @@ mod tests {
             path: path.into(),
             component,
             on: Default::default(),
+            is_pattern: false,
         });
         Record::sign(&key(1), RecordKey::App(app.name.clone()), AT, RecordBody::of_app(app))
             .unwrap()

@@ -191,7 +191,7 @@ impl App {
             || self.providers.values().any(|spec| spec.outbox.is_some())
             || self.subscriptions.iter().any(|spec| spec.inbox.is_some())
             || self.uses_key_value_of_0_3()
-            || self.http.iter().any(|route| !route.on.is_empty())
+            || self.http.iter().any(|route| !route.on.is_empty() || route.is_pattern)
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_3())
             || self.update.as_ref().is_some_and(|update| update.is_staged())
     }

@@ -172,8 +172,7 @@ impl UpdatePolicy {
         let path = self.probe.as_deref()?;
         let path = path.split_once('?').map_or(path, |(path, _)| path);
         let leads = |route: &&HttpRoute| route.matches(route.host.as_deref().unwrap_or(""), path);
-        let precedence =
-            |route: &&HttpRoute| (route.path.trim_end_matches('/').len(), !route.on.is_empty());
+        let precedence = |route: &&HttpRoute| (route.paths().specificity(), !route.on.is_empty());
         routes.filter(leads).max_by_key(precedence)
     }
 }
@@ -212,6 +211,7 @@ mod tests {
             path: path.into(),
             component: component.parse().unwrap(),
             on: Default::default(),
+            is_pattern: false,
         };
         let routes = [route(None, "/", "web"), route(Some("*.example"), "/api/", "api")];
         let probed = |path: &str| {

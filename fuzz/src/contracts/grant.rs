@@ -68,6 +68,7 @@ fn route(path: &str, asked: &str) {
         path: path.into(),
         component: "web".parse().unwrap(),
         on: Default::default(),
+        is_pattern: false,
     };
     if route.matches("any", asked) {
         let (path, asked) = (path.trim_end_matches('/'), asked.as_bytes());

@@ -132,6 +132,7 @@ fn app() -> App {
             path: "/api".into(),
             component: "basket".parse().unwrap(),
             on: Default::default(),
+            is_pattern: false,
         }],
         subscriptions: vec![SubscriptionSpec {
             component: "basket".parse().unwrap(),

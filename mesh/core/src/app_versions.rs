@@ -161,7 +161,13 @@ mod tests {
     fn shop(millis: u64) -> Record {
         let mut app = App::new(name());
         let (path, component) = (format!("/{millis}"), "web".parse().unwrap());
-        app.http.push(HttpRoute { host: None, path, component, on: Default::default() });
+        app.http.push(HttpRoute {
+            host: None,
+            path,
+            component,
+            on: Default::default(),
+            is_pattern: false,
+        });
         sign(RecordKey::App(name()), millis, RecordBody::of_app(app))
     }
 

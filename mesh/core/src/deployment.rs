@@ -308,8 +308,12 @@ impl<'a> Deployment<'a> {
         let (mut all, mut seen) = (Vec::new(), BTreeSet::from([id]));
         let mut callers = vec![id];
         while let Some(caller) = callers.pop() {
-            for targets in self.imports.get(caller).into_iter().flat_map(BTreeMap::values) {
-                if targets.len() > 1 && targets.iter().any(|target| is_component(target)) {
+            for (contract, targets) in self.imports.get(caller).into_iter().flatten() {
+                // An HTTP request names its component, so no other can take it.
+                if targets.len() > 1
+                    && !contract.is_http_handler()
+                    && targets.iter().any(|target| is_component(target))
+                {
                     all.push(targets.clone());
                     continue;
                 }

@@ -221,6 +221,7 @@ pub(crate) mod tests {
             path: "/".into(),
             component: "web".parse().unwrap(),
             on: Default::default(),
+            is_pattern: false,
         });
         app
     }

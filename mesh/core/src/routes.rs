@@ -1,9 +1,13 @@
 //! HTTP routing: a request goes to the component of the most exact declared route that matches.
 
+mod internal;
+
 use std::cmp::Reverse;
 
 use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{App, HttpRoute, Version};
+
+pub use self::internal::InternalRoute;
 
 /// Every HTTP route with the component that answers it, the most exact first.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +35,7 @@ impl Routes {
         };
         let mut routes: Vec<_> = apps.flat_map(of).collect();
         // Of two apps with the same route, the one that was declared last has taken it over.
-        routes.sort_by_key(|(version, RouteEntry { route, .. })| {
+        routes.sort_by_cached_key(|(version, RouteEntry { route, .. })| {
             Reverse((route.exactness(), *version, !route.on.is_empty()))
         });
         Self(routes.into_iter().map(|(_, entry)| entry).collect())
@@ -76,6 +80,7 @@ mod tests {
             path: (*path).into(),
             component: component.parse().unwrap(),
             on: Default::default(),
+            is_pattern: false,
         };
         app.http = routes.iter().map(route).collect();
         app

@@ -85,6 +85,7 @@ mod tests {
             path: path.into(),
             component: "web".parse().unwrap(),
             on: Default::default(),
+            is_pattern: false,
         };
         App { http: vec![route], ..App::new("shop".parse().unwrap()) }
     }

@@ -186,6 +186,7 @@ mod tests {
             path: "/web".into(),
             component: web,
             on: Default::default(),
+            is_pattern: false,
         });
         let about = RecordKey::App(before.name.clone());
         let record = Record::sign(
@@ -222,6 +223,7 @@ mod tests {
             path: "/".into(),
             component: "thief".parse().unwrap(),
             on: Default::default(),
+            is_pattern: false,
         });
         assert!(sign_draft(app("shop", Some(&thief)), &key, &asked, &[]).is_err());
         // The previous version is stored with it.

@@ -16,6 +16,7 @@ mod http_calls;
 mod import_route;
 mod inbound_calls;
 mod inference;
+mod internal_requests;
 mod keyvalue;
 pub(crate) mod messaging;
 pub(crate) mod messenger;

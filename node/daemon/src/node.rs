@@ -91,6 +91,8 @@ pub(crate) struct NodeSettings {
     pub(crate) trusted: Vec<PublisherKey>,
     /// Timeout for compiling one component.
     pub(crate) compile_time: Duration,
+    /// Whether it runs components for WASI 0.3.
+    pub(crate) wasi_0_3: bool,
     /// Memory limit for compiling, in bytes. The default is the free memory.
     pub(crate) compile_memory: Option<u64>,
     /// The publishers whose programs it starts for providers that are processes.
@@ -119,6 +121,7 @@ impl Node {
             labels,
             trusted,
             compile_time,
+            wasi_0_3,
             compile_memory,
             process_publishers,
             dev,
@@ -142,6 +145,7 @@ impl Node {
             // Developers wait for each edit and compile their own code, so skip the separate process.
             compiler: (!dev).then(|| compiler(compile_time, compile_memory)).transpose()?,
             incremental: dev,
+            wasi_0_3,
             work: Some(work.clone()),
             ..EngineConfig::default()
         })

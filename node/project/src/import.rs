@@ -214,7 +214,13 @@ impl Draft {
     }
 
     fn route(&mut self, component: LocalName, path: String) {
-        self.manifest.http.push(HttpRoute { host: None, path, component, on: Default::default() });
+        self.manifest.http.push(HttpRoute {
+            host: None,
+            path,
+            component,
+            on: Default::default(),
+            is_pattern: false,
+        });
     }
 
     fn finish(mut self) -> Imported {

@@ -43,7 +43,11 @@ impl Actor {
         context: CallContext,
         mut request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
-        if self.spin_routes.as_ref().is_some_and(|routes| !routes.set_headers(&mut request)) {
+        if self
+            .spin_routes
+            .as_ref()
+            .is_some_and(|routes| !routes.set_headers(&context.source, &mut request))
+        {
             let mut response = Response::new(HttpBody::empty());
             *response.status_mut() = StatusCode::NOT_FOUND;
             return Ok(response);

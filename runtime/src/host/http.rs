@@ -7,6 +7,7 @@ use http_body_util::BodyExt;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
 use wasmtime_wasi_http::p2::bindings::LinkOptions;
+use wasmtime_wasi_http::p2::bindings::http::outgoing_handler;
 use wasmtime_wasi_http::p2::bindings::http::types::{
     self, ErrorCode, HostOutgoingRequest as _, IoError, Method, OutgoingRequest,
 };
@@ -14,7 +15,6 @@ use wasmtime_wasi_http::{
     DEFAULT_FORBIDDEN_HEADERS, Error, ForbiddenHeaderFilter, RequestOptions, WasiBody, WasiHttp,
     WasiHttpHooks, WasiHttpView as _,
 };
-use wattle_contracts::id::ContractId;
 
 use super::WASI;
 use crate::host_services::HttpTimeouts;
@@ -25,12 +25,8 @@ use crate::state::{ActiveCall, State};
 pub(crate) const REQUEST_HANDLER: &str = "wasi:http/incoming-handler";
 
 /// The WASI 0.3 interface through which a component handles HTTP requests.
+#[cfg(feature = "wasi-0-3")]
 pub(crate) const SERVICE: &str = "wasi:http/handler";
-
-/// Whether a component with this export handles HTTP requests.
-pub(crate) fn takes_requests(export: &ContractId) -> bool {
-    [REQUEST_HANDLER, SERVICE].contains(&export.unversioned().to_string().as_str())
-}
 
 /// The headers that components can neither read nor write. A static, because a constant would be
 /// rebuilt for each comparison.
@@ -54,6 +50,9 @@ const SMALL_PIECE: usize = 4 << 10;
 /// Maximum length of an HTTP method, in bytes. The target and the scheme have their own limits.
 pub(super) const MAX_METHOD: usize = 64;
 
+/// The authority of an outgoing request that has none, and is for the component's own app.
+pub(super) const NO_HOST: &str = ":80";
+
 /// Adds `wasi:http/types`, with a length limit on methods and with error codes for failed bodies.
 pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     let options = LinkOptions::default();
@@ -62,6 +61,25 @@ pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     let replaced = replace_functions(linker);
     linker.allow_shadowing(false);
     replaced
+}
+
+/// Adds `wasi:http/outgoing-handler`. Unlike the library's, it accepts a request without an authority.
+pub(super) fn add_outgoing_handler(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    linker.instance(&format!("wasi:http/outgoing-handler@{WASI}"))?.func_wrap(
+        "handle",
+        |mut store: StoreContextMut<'_, State>,
+         (request, options): (
+            Resource<OutgoingRequest>,
+            Option<Resource<types::RequestOptions>>,
+        )| {
+            let mut http = store.data_mut().http();
+            http.table.get_mut(&request)?.authority.get_or_insert_with(|| NO_HOST.into());
+            match outgoing_handler::Host::handle(&mut http, request, options) {
+                Ok(response) => Ok((Ok(response),)),
+                Err(error) => Ok((Err(error.downcast()?),)),
+            }
+        },
+    )
 }
 
 fn replace_functions(linker: &mut Linker<State>) -> wasmtime::Result<()> {

@@ -1,7 +1,8 @@
 //! WASI 0.3, with the same backends and limits as 0.2.
 
+use http::uri::Authority;
 use wasmtime::StoreContextMut;
-use wasmtime::component::{Linker, Resource};
+use wasmtime::component::{Accessor, Linker, Resource};
 use wasmtime_wasi::cli::{WasiCli, WasiCliView as _};
 use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView as _};
 use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView as _};
@@ -12,7 +13,7 @@ use wasmtime_wasi_http::p3::bindings::http::types::{HostRequest as _, Method, Re
 use wasmtime_wasi_http::p3::bindings::http::{client, types as http_types};
 use wasmtime_wasi_http::{WasiHttp, WasiHttpView as _};
 
-use super::http::MAX_METHOD;
+use super::http::{MAX_METHOD, NO_HOST};
 use super::{HostInterface, interfaces};
 use crate::state::State;
 
@@ -57,8 +58,29 @@ pub(super) const INTERFACES: &[HostInterface] = interfaces! {
     "wasi:sockets/ip-name-lookup" WASI =>
         |l| sockets::ip_name_lookup::add_to_linker::<_, WasiSockets>(l, State::sockets);
     "wasi:http/types" WASI => add_http_types;
-    "wasi:http/client" WASI => |l| client::add_to_linker::<_, WasiHttp>(l, State::http);
+    "wasi:http/client" WASI => add_http_client;
 };
+
+/// Adds `wasi:http/client`, which accepts a request without an authority as in 0.2.
+fn add_http_client(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    linker.instance(&format!("wasi:http/client@{WASI}"))?.func_wrap_concurrent(
+        "send",
+        |accessor: &Accessor<State>, (request,): (Resource<Request>,)| {
+            Box::pin(async move {
+                let http = accessor.with_getter::<WasiHttp>(State::http);
+                http.with(|mut store| {
+                    let authority = &mut store.get().table.get_mut(&request)?.authority;
+                    authority.get_or_insert_with(|| Authority::from_static(NO_HOST));
+                    wasmtime::Result::<()>::Ok(())
+                })?;
+                match <WasiHttp as client::HostWithStore<State>>::send(&http, request).await {
+                    Ok(response) => Ok((Ok(response),)),
+                    Err(error) => Ok((Err(error.downcast()?),)),
+                }
+            })
+        },
+    )
+}
 
 /// Adds `wasi:http/types`, with the same length limit on methods as in 0.2.
 fn add_http_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {

@@ -100,20 +100,20 @@ impl Machine {
         }
     }
 
-    /// Authorizes a call that leaves `from` for `target`.
+    /// Authorizes a call that leaves `from` with a payload of `bytes`.
     pub(super) fn authorize_egress(
         &mut self,
         from: &ComponentId,
-        target: &ComponentId,
+        route: &CallRoute,
         request: &Request,
-        calling: &Calling,
+        bytes: usize,
         now: Time,
     ) -> Result<(), ErrorKind> {
-        let access = request.access(from, &calling.contract, &calling.function, calling.bytes);
+        let access = request.access(from, &route.contract, &route.function, bytes);
         let Some((call, bytes)) = access.filter(|_| self.checks_egress()) else {
             return Ok(());
         };
-        let links = self.desired.links_between(from, call.contract, target, now);
+        let links = self.desired.links_between(from, call.contract, &route.target, now);
         spend(&mut self.meters, now, None, &call, links, bytes)
     }
 

@@ -12,6 +12,7 @@
 
 mod adapters;
 mod api_tcp;
+mod app_routes;
 mod apply;
 mod atomics;
 mod audit;

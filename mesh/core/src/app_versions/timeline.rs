@@ -111,6 +111,7 @@ mod tests {
             path: path.into(),
             component,
             on: Default::default(),
+            is_pattern: false,
         });
         app.update = fallback.map(|fallback| {
             let (previous, policy) = (shop(fallback, None), UpdatePolicy::default());

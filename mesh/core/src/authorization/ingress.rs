@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::call::{CallRoute, Encoding};
-use wattle_contracts::id::{ComponentId, ContractId, Labels, NodeId};
+use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{AccessRequest, Declaration, Denial, Rule};
 
 use super::Granted;
@@ -46,7 +46,7 @@ pub fn granted_links<'t>(
         (Ok(Target::Component(_)), Encoding::Values)
         | (Ok(Target::Provider(_)), Encoding::Message) => true,
         (Ok(Target::Component(_)), Encoding::Message) => {
-            is_incoming(&route.contract) || is_provided
+            route.contract.is_http_handler() || is_provided
         }
         _ => false,
     };
@@ -107,7 +107,7 @@ pub fn check_gateway(
     route: &CallRoute,
     origin: &Labels,
 ) -> Result<(), Denial> {
-    let fits = route.encoding == Encoding::Message && is_incoming(&route.contract);
+    let fits = route.encoding == Encoding::Message && route.contract.is_http_handler();
     if fits && desired.answers_http(&route.target, origin) {
         return Ok(());
     }
@@ -134,11 +134,6 @@ pub fn propagation_wait(denial: &Denial, now: Time, time_left: Duration) -> Opti
     let is_starting = now.elapsed() < PROPAGATION_TIME_AT_START;
     let wait = if is_starting { PROPAGATION_TIME_AT_START } else { PROPAGATION_TIME };
     (!matches!(denial.rule, Rule::Operator | Rule::Site)).then(|| wait.min(time_left))
-}
-
-fn is_incoming(contract: &ContractId) -> bool {
-    (contract.namespace(), contract.package(), contract.interface())
-        == ("wasi", "http", Some("incoming-handler"))
 }
 
 /// The circumstances of an operator's call.

@@ -82,7 +82,7 @@ impl Chain {
             app.providers.insert(id(name).name, spec);
         }
         let (component, on) = (id("till").name, Default::default());
-        app.http.push(HttpRoute { host: None, path: "/".into(), component, on });
+        app.http.push(HttpRoute { host: None, path: "/".into(), component, on, is_pattern: false });
         let (component, group) = (id("office").name, id("office").name);
         app.subscriptions.push(SubscriptionSpec {
             component,

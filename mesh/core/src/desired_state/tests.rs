@@ -41,6 +41,7 @@ fn shop() -> App {
             path: path.into(),
             component: component.parse().unwrap(),
             on: Default::default(),
+            is_pattern: false,
         });
     }
     let basket = ComponentSpec {

@@ -46,6 +46,7 @@ fn chain(till: ComponentSpec) -> App {
         path: path.into(),
         component: id(name).name,
         on: pairs(on),
+        is_pattern: false,
     };
     app.http = vec![
         route("/", "till", ""),

@@ -36,6 +36,7 @@ fn app(name: &str, bytes: usize) -> RecordBody {
         host: None,
         path,
         on: Default::default(),
+        is_pattern: false,
     });
     RecordBody::App(Box::new(app))
 }

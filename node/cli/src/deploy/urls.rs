@@ -147,6 +147,7 @@ mod tests {
             path: path.into(),
             component,
             on: Default::default(),
+            is_pattern: false,
         }
     }
 

@@ -60,7 +60,7 @@ fn chain() -> App {
         });
     }
     let (component, on) = (id("till").name, Default::default());
-    app.http.push(HttpRoute { host: None, path: "/".into(), component, on });
+    app.http.push(HttpRoute { host: None, path: "/".into(), component, on, is_pattern: false });
     app
 }
 

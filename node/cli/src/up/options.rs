@@ -123,6 +123,9 @@ pub(super) struct Options {
     /// Memory limit for compiling one component, in MiB. Default: three quarters of the free memory.
     #[arg(long, value_name = "MIB", value_parser = size(MIB, 64..=1_048_576))]
     compile_memory: Option<u64>,
+    /// Refuse components for WASI 0.3, whose support in wasmtime is experimental.
+    #[arg(long)]
+    no_wasi_0_3: bool,
     /// Refuse operators' calls (`wattle call`) that come through other nodes.
     #[arg(long)]
     no_remote_operators: bool,
@@ -263,6 +266,7 @@ impl Options {
             labels: self.labels.into_iter().collect(),
             trust: self.trust,
             compile_time: self.compile_time,
+            wasi_0_3: !self.no_wasi_0_3,
             compile_memory: self.compile_memory,
             process_publishers: self.process_publishers,
             remote_operators: !self.no_remote_operators,

@@ -63,7 +63,9 @@ pub(crate) fn check_source(
     imports: &[ImportSpec],
     contract: &ContractId,
 ) -> Result<(), LinkMismatch> {
-    if imports.iter().any(|import| contract.covers(&import.contract)) {
+    let sends_requests =
+        |import: &ContractId| contract.is_http_handler() && import.is_http_client();
+    if imports.iter().any(|one| contract.covers(&one.contract) || sends_requests(&one.contract)) {
         return Ok(());
     }
     let all = listed(imports.iter().map(|import| import.contract.to_string()));

@@ -13,6 +13,7 @@ use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind, Provider
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::ImportTarget;
+use wattle_mesh_core::routes::InternalRoute;
 use wattle_mesh_core::routing::ServingNode;
 use wattle_node_providers::http::http_client::{self, NoResponse};
 use wattle_node_providers::http::http_message::{self, OUTGOING};
@@ -221,6 +222,10 @@ impl CallRouter {
         timeouts: HttpTimeouts,
     ) -> Result<Response<HttpBody>, HttpOutError> {
         let desired = self.state.desired();
+        let (host, path) = (request.uri().host().unwrap_or_default(), request.uri().path());
+        if let Some(route) = InternalRoute::find(&desired, source, host, path) {
+            return Box::pin(self.send_internal(context, source, route, request, timeouts)).await;
+        }
         let contract = OUTGOING.clone();
         let import = self.authorizer.import(&desired, source, &contract).map_err(|error| {
             match error.kind {

@@ -9,6 +9,7 @@ use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind};
 use wattle_contracts::http::{HttpFailure, HttpRequestOptions};
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::LinkOptions;
+use wattle_mesh_core::links::ImportTarget;
 use wattle_node_providers::http::http_message::{self, INCOMING};
 use wattle_runtime::{CallContext, HttpBody, HttpTimeouts, MovingDeadline};
 
@@ -30,9 +31,25 @@ impl CallRouter {
         target: &ComponentId,
         request: Request<HttpBody>,
     ) -> Result<Response<HttpBody>, CallError> {
+        self.http_along(context, target, None, request).await
+    }
+
+    /// As [`Self::http`], on a node that `link` allows.
+    pub(super) async fn http_along(
+        self: &Arc<Self>,
+        context: CallContext,
+        target: &ComponentId,
+        link: Option<&ImportTarget>,
+        request: Request<HttpBody>,
+    ) -> Result<Response<HttpBody>, CallError> {
+        let options: &LinkOptions = match link {
+            Some(link) => &link.options,
+            None => &UNCONSTRAINED,
+        };
         if let Some(actor) = self.running.actor(target)
+            && link.is_none_or(|link| self.answers(&self.state.desired(), link))
             && !(actor.is_full()
-                && self.is_callable_elsewhere(&self.state.desired(), target, &UNCONSTRAINED))
+                && self.is_callable_elsewhere(&self.state.desired(), target, options))
         {
             let request = http_message::for_component(request);
             if let Some(backlog) = self.replicas.backlog(target) {
@@ -45,7 +62,7 @@ impl CallRouter {
         let contract = INCOMING_CONTRACT.as_ref().map_err(Clone::clone)?;
         let header = call_header(&context, target, contract, "handle", Encoding::Message);
         // Boxed, since most requests are served locally and their futures should stay small.
-        let sent = self.http_over_mesh(&UNCONSTRAINED, header, request, HttpTimeouts::default());
+        let sent = self.http_over_mesh(options, header, request, HttpTimeouts::default());
         Box::pin(sent).await?.map_err(|HttpFailure { code, detail }| {
             let message = format!("`{target}` gave no response: {code} {detail}");
             CallError::new(ErrorKind::Internal, message)

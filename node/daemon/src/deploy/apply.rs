@@ -337,6 +337,14 @@ impl Deployer {
                 ));
             }
         }
+        let mut senders =
+            app.links.iter().filter(|link| link.to == *name && link.contract.is_http_handler());
+        if let Some(link) = senders.next().filter(|_| !component.answers_http()) {
+            return Err(format!(
+                "`{}` is linked to it for HTTP requests, but it does not export `wasi:http/incoming-handler`",
+                link.from
+            ));
+        }
         for subscription in app.subscriptions.iter().filter(|spec| spec.component == *name) {
             let handles = |i: &Interface| {
                 i.contract.unversioned().to_string() == crate::calls::messaging::HANDLER

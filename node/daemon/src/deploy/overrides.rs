@@ -211,7 +211,9 @@ fn check_target(
 ) -> Result<(), String> {
     let app = app_of(desired, id)?;
     let serves = match desired.target(id) {
-        Ok(Target::Component(spec)) => spec.exports.iter().any(|export| contract.covers(export)),
+        Ok(Target::Component(spec)) => spec.exports.iter().any(|export| {
+            contract.covers(export) || (contract.is_http_handler() && export.is_http_handler())
+        }),
         Ok(Target::Provider(spec)) => {
             let provided = spec.kind.contract().parse::<ContractId>();
             provided.is_ok_and(|provided| provided.covers(contract))

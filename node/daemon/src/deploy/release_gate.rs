@@ -37,6 +37,10 @@ impl Deployer {
         request: &ApplyRequest,
     ) -> Result<(), ReleaseError> {
         let Some(mesh) = self.state.mesh() else { return Ok(()) };
+        // Version 0.2 stores such links, so they don't change the record's version. But it denies their requests.
+        if app.links.iter().any(|link| link.contract.is_http_handler()) {
+            self.check_members("HTTP requests between components need").await?;
+        }
         if !app.needs_release_0_3() {
             let drops =
                 request.reads < RELEASE_0_3 && is_misread(&mesh.records(), &app.name, request);

@@ -82,6 +82,8 @@ pub struct UpOptions {
     pub trust: Vec<PublisherKey>,
     /// Timeout for compiling one component.
     pub compile_time: Duration,
+    /// Whether it runs components for WASI 0.3.
+    pub wasi_0_3: bool,
     /// Memory limit for compiling, in bytes. The default is the free memory.
     pub compile_memory: Option<u64>,
     /// The publishers whose programs it starts for providers that are processes.
@@ -165,6 +167,7 @@ async fn serve(
         labels: options.labels.clone(),
         trusted: options.trust.clone(),
         compile_time: options.compile_time,
+        wasi_0_3: options.wasi_0_3,
         compile_memory: options.compile_memory,
         process_publishers: options.process_publishers.clone(),
         dev: options.dev,

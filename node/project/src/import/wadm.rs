@@ -260,6 +260,7 @@ fn link_in(
         path: path.unwrap_or_else(|| "/".into()),
         component,
         on: Default::default(),
+        is_pattern: false,
     });
 }
 

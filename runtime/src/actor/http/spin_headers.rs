@@ -2,10 +2,13 @@
 //!
 //! An adapter can't add them, because a component can't create an incoming request.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use http::{HeaderName, HeaderValue, Request};
+use wattle_contracts::call::Source;
 use wattle_contracts::id::ConfigName;
+use wattle_contracts::record::{PathPattern, internal_host_name};
 
 /// The routes of a component, as Spin writes them: `/shop/:id/...`.
 pub(in crate::actor) struct SpinRoutes(Vec<String>);
@@ -24,17 +27,19 @@ impl SpinRoutes {
     pub(in crate::actor) fn of(config: &BTreeMap<String, String>) -> Option<Self> {
         let routes = config.get(ConfigName::SPIN_ROUTES)?.split_whitespace();
         let mut routes: Vec<String> = routes.map(Into::into).collect();
-        // Most specific first: at the first segment that differs, a literal precedes a parameter,
-        // which precedes a wildcard.
-        let width = |part: &str| u8::from(part.starts_with(':')) + 2 * u8::from(part == "...");
-        routes.sort_by_cached_key(|route| route.split('/').map(width).collect::<Vec<_>>());
+        routes.sort_by_cached_key(|route| Reverse(PathPattern::new(route).specificity()));
         Some(Self(routes))
     }
 
     /// Sets the headers on `request`, replacing any that the client sent. Returns whether a route matches.
-    pub(super) fn set_headers<B>(&self, request: &mut Request<B>) -> bool {
+    pub(super) fn set_headers<B>(&self, source: &Source, request: &mut Request<B>) -> bool {
         let uri = request.uri().clone();
-        let Some(matched) = self.0.iter().find_map(|route| matched(route, uri.path())) else {
+        // Another component that asks for this one by name bypasses the routes.
+        let found = match (source, uri.host().and_then(internal_host_name)) {
+            (Source::Component(_), Some(_)) => matched("/...", uri.path()),
+            _ => self.0.iter().find_map(|route| matched(route, uri.path())),
+        };
+        let Some(matched) = found else {
             return false;
         };
         let headers = request.headers_mut();
@@ -64,21 +69,10 @@ impl SpinRoutes {
 }
 
 fn matched<'a>(route: &'a str, path: &'a str) -> Option<Matched<'a>> {
-    let (mut rest, mut parameters) = (path, Vec::new());
-    for wanted in route.split('/').filter(|part| !part.is_empty()) {
-        if wanted == "..." {
-            return Some(Matched { route, parameters, rest });
-        }
-        let below = rest.strip_prefix('/')?;
-        let (part, after) = below.split_at_checked(below.find('/').unwrap_or(below.len()))?;
-        match wanted.strip_prefix(':') {
-            Some(name) if !part.is_empty() => parameters.push((name, part)),
-            None if wanted == part => {}
-            _ => return None,
-        }
-        rest = after;
-    }
-    matches!(rest, "" | "/").then_some(Matched { route, parameters, rest: "" })
+    let mut parameters = Vec::new();
+    let rest =
+        PathPattern::new(route).capture(path, |name, value| parameters.push((name, value)))?;
+    Some(Matched { route, parameters, rest })
 }
 
 #[cfg(test)]
@@ -89,7 +83,7 @@ mod tests {
         let config = BTreeMap::from([(ConfigName::SPIN_ROUTES.to_owned(), routes.to_owned())]);
         let request = Request::get(url).header("spin-path-match-role", "admin");
         let mut request = request.body(()).unwrap();
-        SpinRoutes::of(&config).unwrap().set_headers(&mut request).then(|| {
+        SpinRoutes::of(&config).unwrap().set_headers(&Source::Gateway, &mut request).then(|| {
             let all = request.headers().iter();
             all.map(|(name, value)| (name.to_string(), value.to_str().unwrap().into())).collect()
         })

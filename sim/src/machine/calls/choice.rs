@@ -1,10 +1,11 @@
 //! The link of a call, and whether the local node serves it.
 
 use wattle_contracts::call::{CallRoute, Encoding, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
+use wattle_contracts::id::{ComponentId, ContractId, LabelSelector, NodeId};
 use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::node::MeshNode;
+use wattle_mesh_core::routes::InternalRoute;
 use wattle_mesh_core::routing::{self, LocalNode, NodeSelector, ProviderCall, ServingNode};
 
 use super::Calling;
@@ -60,8 +61,24 @@ impl Machine {
             };
             return Ok((route, LinkOptions::ONCE));
         };
-        let import = self.desired.import(from, &calling.contract).map_err(|error| error.kind)?;
         let request = Request::read(&calling.contract, &calling.input)?;
+        if let Request::Http(http) = &request
+            && let (host, path) = (http.uri().host().unwrap_or_default(), http.uri().path())
+            && let Some(internal) = InternalRoute::find(&self.desired, from, host, path)
+        {
+            let (to, options) = match internal {
+                InternalRoute::Linked((_, link)) => {
+                    (link.to.clone(), LinkOptions::clone(&link.options))
+                }
+                InternalRoute::NotFound => return Err(ErrorKind::NotLinked),
+                InternalRoute::Denied(..) => return Err(ErrorKind::NotAllowed),
+            };
+            let route = route(Source::Component(from.clone()), to, Encoding::Message);
+            let route = CallRoute { contract: ContractId::http_handler(), ..route };
+            self.authorize_egress(from, &route, &request, calling.bytes, cx.now)?;
+            return Ok((route, options));
+        }
+        let import = self.desired.import(from, &calling.contract).map_err(|error| error.kind)?;
         let links = self.fitting_links(from, import, &request, calling)?;
         let draw = |shares: &[_]| routing::draw_link(shares, cx.rng);
         let link = self.selector().choose_link(&links, |id| self.runs(id), draw);
@@ -77,8 +94,9 @@ impl Machine {
             _ => Encoding::Message,
         };
         let (to, options) = (link.to.clone(), LinkOptions::clone(&link.options));
-        self.authorize_egress(from, &to, &request, calling, cx.now)?;
-        Ok((route(Source::Component(from.clone()), to, encoding), options))
+        let route = route(Source::Component(from.clone()), to, encoding);
+        self.authorize_egress(from, &route, &request, calling.bytes, cx.now)?;
+        Ok((route, options))
     }
 
     /// The node that serves a call of `target` along a link with `options`.

@@ -1,6 +1,6 @@
 //! Forwards requests to hosts outside the mesh: `/HOST/PATH` requests `http://HOST/PATH` with the same method, and
 //! returns its response. A failure gives a 502 that names the error. With a `courier` header, it follows that
-//! header's instructions and returns a report ([`errand`]).
+//! header's instructions and returns a report ([`errand`]). The host `-` sends no authority.
 
 mod bindings {
     wit_bindgen::generate!({ path: "../wit/http", world: "courier", generate_all });
@@ -41,13 +41,16 @@ fn ask(method: &Method, host: &str, path: &str) -> Result<(u16, Vec<u8>), ErrorC
     let request = OutgoingRequest::new(Fields::new());
     request.set_method(method).map_err(|()| broken())?;
     request.set_scheme(Some(&Scheme::Http)).map_err(|()| broken())?;
-    request.set_authority(Some(host)).map_err(|()| broken())?;
+    request.set_authority(Some(host).filter(|host| *host != "-")).map_err(|()| broken())?;
     request.set_path_with_query(Some(path)).map_err(|()| broken())?;
     let body = request.body().map_err(|()| broken())?;
     let coming = outgoing_handler::handle(request, None)?;
     let stream = body.write().map_err(|()| broken())?;
     for piece in [b"please".as_slice(), b" and thank you"] {
-        stream.blocking_write_and_flush(piece).map_err(|_| broken())?;
+        // The receiver may respond without reading the body.
+        if stream.blocking_write_and_flush(piece).is_err() {
+            break;
+        }
     }
     drop(stream);
     OutgoingBody::finish(body, None)?;

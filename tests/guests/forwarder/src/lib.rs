@@ -2,7 +2,7 @@
 //!
 //! | request | response |
 //! | --- | --- |
-//! | `GET /HOST/PATH` | a greeting from its configuration, followed by the body of `http://HOST/PATH` |
+//! | `GET /HOST/PATH` | a greeting from its configuration, followed by the body of `http://HOST/PATH`; the host `-` sends no authority |
 //! | anything else | the request's body, piece by piece |
 //!
 //! It keeps running after it has returned the response, until the body is sent, and logs the result.
@@ -63,7 +63,7 @@ async fn ask(request: &Request) -> Result<StreamReader<u8>, ErrorCode> {
     let (_, no_trailers) = wit_future::new(|| Ok(None));
     let (request, _) = Request::new(Fields::new(), None, no_trailers, None);
     request.set_scheme(Some(&Scheme::Http)).map_err(invalid)?;
-    request.set_authority(Some(host)).map_err(invalid)?;
+    request.set_authority(Some(host).filter(|host| *host != "-")).map_err(invalid)?;
     request.set_path_with_query(Some(&format!("/{path}"))).map_err(invalid)?;
     let response = client::send(request).await?;
     let (_, read) = wit_future::new(|| Ok(()));

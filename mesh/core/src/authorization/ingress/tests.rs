@@ -35,7 +35,13 @@ fn app(functions: &[&str]) -> Record {
         });
     }
     let component = "web".parse().unwrap();
-    app.http.push(HttpRoute { host: None, path: "/".into(), component, on: Default::default() });
+    app.http.push(HttpRoute {
+        host: None,
+        path: "/".into(),
+        component,
+        on: Default::default(),
+        is_pattern: false,
+    });
     record(RecordKey::App("shop".parse().unwrap()), 1, RecordBody::of_app(app))
 }
 

@@ -57,6 +57,7 @@ fn a_record_that_is_too_large_is_refused() {
         host: None,
         path: format!("/{}", "x".repeat(Record::MAX_SIZE)),
         on: Default::default(),
+        is_pattern: false,
     };
     let mut app = App::new("app-1".parse().unwrap());
     app.http.push(route);

@@ -32,6 +32,7 @@ fn shop(version: u64, to: &str) -> App {
         path: "/".into(),
         component: name("web"),
         on: Default::default(),
+        is_pattern: false,
     });
     shop.links.push(LinkSpec {
         from: name("web"),
@@ -195,6 +196,7 @@ fn a_renamed_component_gets_its_route_in_waves_after_its_probe() {
         path: "/".into(),
         component: name("site"),
         on: Default::default(),
+        is_pattern: false,
     });
     let (mut first, mut second) = (Node::new(0), Node::new(1));
     let app = first.update(shop(1, "a"), renamed);

@@ -12,7 +12,13 @@ fn a_component_is_probed_by_a_request_if_a_route_leads_to_it() {
     let policy = UpdatePolicy { probe: Some("/health".into()), ..UpdatePolicy::default() };
     assert_eq!(StartupProbe::of(&shop, &policy, &web), StartupProbe::Instantiate);
     let (host, path) = (Some("*.example".into()), "/".into());
-    shop.http = vec![HttpRoute { host, path, component: web.clone(), on: Default::default() }];
+    shop.http = vec![HttpRoute {
+        host,
+        path,
+        component: web.clone(),
+        on: Default::default(),
+        is_pattern: false,
+    }];
     let StartupProbe::Request(request) = StartupProbe::of(&shop, &policy, &web) else {
         panic!("no request")
     };
