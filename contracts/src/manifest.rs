@@ -19,6 +19,7 @@ mod raw;
 mod replicas;
 mod replication;
 mod route;
+mod sockets;
 mod timer;
 mod update;
 mod uses;

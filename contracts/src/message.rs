@@ -3,6 +3,7 @@
 //! A [`Delivery`] and its [`Receipt`] are the payloads of a call with
 //! [`crate::call::Encoding::Message`].
 
+mod request;
 mod site;
 mod stamp;
 mod transactional;
@@ -12,6 +13,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::request::{MessageRequestError, REQUEST_FUNCTION, RequestFailure, RequestOutcome};
 pub use self::site::GroupSite;
 pub use self::stamp::Stamp;
 pub use self::transactional::{InboxEntry, Published};

@@ -56,8 +56,9 @@ pub use clock_correction::ClockCorrection;
 pub use config::{ConfigKey, ConfigRecord};
 pub use from_node::FromNode;
 pub use grant::{
-    AccessRequest, Denial, Grant, GrantError, Rule, host_matches, hosts_allow, is_local_address,
-    is_loopback_target, plain,
+    AccessRequest, Denial, Grant, GrantError, ResolvesToLocalHost, Rule, SocketProtocol,
+    allowed_addresses, check_socket_pattern, host_matches, hosts_allow, hosts_allow_socket,
+    is_local_address, is_loopback_target, plain, socket_matches,
 };
 pub use home_claims::{HomeClaims, HomeRole, StoreInstance, StoreSite};
 pub use key::{RecordKey, RecordKeyError};

@@ -10,7 +10,9 @@ mod keyvalue;
 mod logging;
 pub(crate) mod messaging;
 mod pipe;
+mod requests;
 mod secrets;
+pub(crate) mod sockets;
 pub(crate) mod sql;
 mod stdio;
 #[cfg(feature = "wasi-0-3")]
@@ -19,9 +21,8 @@ mod wasi_3;
 use wasmtime::component::{HasData, Linker, ResourceTable};
 use wasmtime_wasi::cli::{WasiCli, WasiCliView as _};
 use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView as _};
-use wasmtime_wasi::p2::bindings::{self as wasi, cli, clocks, io, random, sockets};
+use wasmtime_wasi::p2::bindings::{cli, clocks, io, random};
 use wasmtime_wasi::random::{WasiRandom, WasiRandomView as _};
-use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsView as _};
 use wattle_contracts::id::ContractId;
 
 pub(crate) use self::clock::InstanceClock;
@@ -138,20 +139,13 @@ pub(crate) const INTERFACES: &[HostInterface] = interfaces! {
         |l| cli::terminal_stderr::add_to_linker::<_, WasiCli>(l, State::cli);
     "wasi:filesystem/types" WASI => filesystem::add_types;
     "wasi:filesystem/preopens" WASI => filesystem::add_preopens;
-    "wasi:sockets/network" WASI => |l| {
-        let options = wasi::LinkOptions::default();
-        sockets::network::add_to_linker::<_, WasiSockets>(l, &(&options).into(), State::sockets)
-    };
-    "wasi:sockets/instance-network" WASI =>
-        |l| sockets::instance_network::add_to_linker::<_, WasiSockets>(l, State::sockets);
-    "wasi:sockets/ip-name-lookup" WASI =>
-        |l| sockets::ip_name_lookup::add_to_linker::<_, WasiSockets>(l, State::sockets);
-    "wasi:sockets/tcp" WASI => |l| sockets::tcp::add_to_linker::<_, WasiSockets>(l, State::sockets);
-    "wasi:sockets/tcp-create-socket" WASI =>
-        |l| sockets::tcp_create_socket::add_to_linker::<_, WasiSockets>(l, State::sockets);
-    "wasi:sockets/udp" WASI => |l| sockets::udp::add_to_linker::<_, WasiSockets>(l, State::sockets);
-    "wasi:sockets/udp-create-socket" WASI =>
-        |l| sockets::udp_create_socket::add_to_linker::<_, WasiSockets>(l, State::sockets);
+    "wasi:sockets/network" WASI => sockets::wasi_2::add_network;
+    "wasi:sockets/instance-network" WASI => sockets::wasi_2::add_instance_network;
+    "wasi:sockets/ip-name-lookup" WASI => sockets::wasi_2::add_lookup;
+    "wasi:sockets/tcp" WASI => sockets::wasi_2::add_tcp;
+    "wasi:sockets/tcp-create-socket" WASI => sockets::wasi_2::add_create_tcp;
+    "wasi:sockets/udp" WASI => sockets::wasi_2::add_udp;
+    "wasi:sockets/udp-create-socket" WASI => sockets::wasi_2::add_create_udp;
     "wasi:http/types" WASI => http::add_types;
     "wasi:http/outgoing-handler" WASI => http::add_outgoing_handler;
     "wasi:keyvalue/store" keyvalue::VERSION => keyvalue::add_store;
@@ -167,6 +161,8 @@ pub(crate) const INTERFACES: &[HostInterface] = interfaces! {
     "wasi:logging/logging" logging::VERSION => logging::add;
     "wattle:keyvalue/expiry" draft2::EXPIRY_VERSION => draft2::add_expiry;
     "wattle:messaging/producer" messaging::VERSION => messaging::add;
+    "wattle:requests/requester" requests::VERSION => requests::add_requester;
+    "wattle:requests/responder" requests::VERSION => requests::add_responder;
     "wattle:secrets/store" secrets::VERSION => secrets::add;
     "wattle:sql/database" sql::VERSION => sql::add;
 };

@@ -2,7 +2,9 @@
 
 mod blobs;
 mod http_out;
+mod network;
 mod outage;
+mod reply;
 mod sql;
 
 use std::sync::Arc;
@@ -12,7 +14,9 @@ use futures::future::BoxFuture;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
-use wattle_contracts::message::{InboxEntry, MessageId, Published};
+use wattle_contracts::message::{
+    InboxEntry, MessageId, MessageRequestError, Published, RequestFailure,
+};
 pub use wattle_contracts::provider::PublishError;
 use wattle_contracts::provider::{
     BlobRequest, KeyValueOperation, KeyValueReply, SqlError, SqlErrorKind,
@@ -23,7 +27,9 @@ use crate::http_body::HttpBody;
 
 pub use blobs::{BlobAnswer, BlobData};
 pub use http_out::{HttpOutError, HttpTimeouts};
+pub use network::{LookupError, Network, PeerAccess, SocketPermit, SocketRefusal};
 pub use outage::OutageWatch;
+pub use reply::ReplySlot;
 pub use sql::{SqlDatabase, SqlTransaction};
 
 /// The context that accompanies a call from its first caller to its last callee.
@@ -176,6 +182,28 @@ pub trait HostServices: Send + Sync + 'static {
         Box::pin(async move { sent(self.publish(context, source, subject, body, true).await?) })
     }
 
+    /// Sends a live message for `source`, and returns the first reply. The default implementation refuses it.
+    fn request<'a>(
+        &'a self,
+        context: CallContext,
+        source: &'a ComponentId,
+        subject: String,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Vec<u8>, MessageRequestError>> {
+        let _ = (context, source, subject, body, timeout);
+        Box::pin(async {
+            Err(RequestFailure::Unsupported.because("this host has no request and reply"))
+        })
+    }
+
+    /// The network of one instance of `source`, requested when that first uses `wasi:sockets`. With `None`, the
+    /// default, it has no sockets.
+    fn network(&self, source: &ComponentId) -> Option<Arc<dyn Network>> {
+        let _ = source;
+        None
+    }
+
     /// The current value of `source`'s secret `name`, or `None` if it does not exist. Returns an
     /// error message for users if it exists but can't be opened. The default implementation has no
     /// secrets.
@@ -305,7 +333,7 @@ impl From<CallError> for KeyValueError {
 }
 
 /// A message as it is delivered to a component.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct IncomingMessage {
     /// The subject.
     pub subject: String,
@@ -315,6 +343,8 @@ pub struct IncomingMessage {
     pub id: Option<MessageId>,
     /// The entry that commits with the handler's statements, if its subscription has an inbox.
     pub inbox: Option<InboxEntry>,
+    /// The slot for the reply, if the message is a request.
+    pub reply: Option<ReplySlot>,
 }
 
 /// One firing of a timer, as it is passed to a component.

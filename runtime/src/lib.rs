@@ -2,7 +2,7 @@
 //! every call a fresh instance within limits.
 //!
 //! It is used by the node, which implements [`HostServices`], and by the simulator when it runs
-//! real components. It never opens a socket, chooses a callee or checks a signature.
+//! real components. It never chooses a callee or checks a signature, and opens a socket only if [`Network`] grants it.
 //! [`HostServices`] resolves the target of each call, and the caller must verify a component before
 //! loading it.
 
@@ -41,7 +41,8 @@ pub use host::{CommandEvents, is_host_contract};
 pub use host_services::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpOutError,
     HttpTimeouts, ImportRoute, IncomingMessage, KeyValue, KeyValueError, LocalSpan, LogLevel,
-    OutageWatch, PublishError, Remote, SqlDatabase, SqlTransaction, TimerFiring, sent,
+    LookupError, Network, OutageWatch, PeerAccess, PublishError, Remote, ReplySlot, SocketPermit,
+    SocketRefusal, SqlDatabase, SqlTransaction, TimerFiring, sent,
 };
 pub use http_body::{BodyError, HttpBody};
 pub use limits::Limits;

@@ -17,8 +17,9 @@ use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
 use crate::host::inbox::InboxTransaction;
+use crate::host::sockets::InstanceSockets;
 use crate::host::{CommandOutput, CurrentTrace, InstanceClock};
-use crate::host_services::{CallContext, OutageWatch, SqlTransaction};
+use crate::host_services::{CallContext, OutageWatch, ReplySlot, SqlTransaction};
 
 /// Maximum number of host resources (streams, pollables, headers, buckets …) per instance. They are
 /// held in host memory, which the component's limits don't cover.
@@ -42,6 +43,8 @@ pub(crate) struct ActiveCall {
     host_calls: u64,
     /// Cloned by each outstanding HTTP request and object transfer.
     outstanding: Arc<()>,
+    /// The slot for the reply, if the call handles a request.
+    reply: Option<Box<ReplySlot>>,
     /// HTTP bodies that the component has begun to write.
     pub(crate) bodies: u32,
     transactions: CallTransactions,
@@ -69,6 +72,7 @@ impl ActiveCall {
             begun,
             host_calls: 0,
             outstanding: Arc::default(),
+            reply: None,
             bodies: 0,
             transactions: CallTransactions::default(),
             actor,
@@ -118,6 +122,8 @@ pub(crate) struct State {
     /// The trace for the WASI context's log streams.
     current_trace: Option<CurrentTrace>,
     http: WasiHttpCtx,
+    /// Created when the instance first uses `wasi:sockets`.
+    pub(crate) network: Option<Box<InstanceSockets>>,
     memory_left: usize,
     elements_left: usize,
     /// Whether a memory allocation was denied, which may explain a later trap.
@@ -137,6 +143,7 @@ impl State {
             memory_refused: false,
             table,
             wasi: None,
+            network: None,
             current_trace: None,
             http,
             call,
@@ -165,6 +172,10 @@ impl State {
 
     pub(crate) fn transactions(&mut self) -> &mut CallTransactions {
         &mut self.call.transactions
+    }
+
+    pub(crate) fn reply_slot(&mut self) -> &mut Option<Box<ReplySlot>> {
+        &mut self.call.reply
     }
 
     pub(crate) fn actor(&self) -> &Arc<Shared> {

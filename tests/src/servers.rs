@@ -105,6 +105,11 @@ impl Postgres {
         Some(Self { port, _process: process })
     }
 
+    /// Its port on the loopback interface.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
     /// The database URL, without the password.
     pub fn url(&self) -> String {
         format!("postgres://wattle@127.0.0.1:{}/postgres", self.port)

@@ -37,6 +37,12 @@ impl ContractId {
         }))
     }
 
+    /// An unversioned package whose name is hard-coded.
+    pub fn fixed_package(namespace: &'static str, package: &'static str) -> Self {
+        let (namespace, package) = (namespace.into(), package.into());
+        Self(Arc::new(Parts { namespace, package, interface: None, version: None }))
+    }
+
     /// `wasi` of `wasi:http/types@0.2.3`.
     pub fn namespace(&self) -> &str {
         &self.0.namespace

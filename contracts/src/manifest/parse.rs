@@ -234,13 +234,14 @@ fn embedded(
     let kind = ProviderKind::embedded(&contract.unversioned().to_string()).ok_or_else(|| {
         let message = format!(
             "no provider of `{contract}` is built in; expected `wasi:keyvalue`, `wasi:blobstore`, \
-             `wattle:sql`, `wasi:http/outgoing-handler`, `wattle:messaging`, or \
+             `wattle:sql`, `wasi:http/outgoing-handler`, `wattle:messaging`, `wasi:sockets`, or \
              `wattle:inference` with a backend: backend = \"openai\""
         );
         at.error(raw.contract.span(), message)
     })?;
     let kind = messaging::provider(at, raw, contract, kind)?;
     match (kind, &raw.hosts) {
+        (ProviderKind::Sockets { .. }, _) => super::sockets::provider(at, raw),
         (ProviderKind::HttpClient { .. }, Some(hosts)) => {
             for host in hosts.get_ref() {
                 if host.get_ref().is_empty() || host.get_ref().contains('/') {
@@ -292,6 +293,11 @@ impl Names<'_> {
                     parsed(self.at, &Spanned::new(raw.to.span(), kind.contract().to_string()))?;
                 if !provided.covers(&contract) {
                     let message = format!("`{to}` provides `{provided}`, not `{contract}`");
+                    return Err(self.at.error(raw.contract.span(), message));
+                }
+                if kind.is_sockets() && contract.interface().is_some() {
+                    let message = "link all of `wasi:sockets`; to grant one protocol, add \
+                                   functions = [\"tcp\"] or [\"udp\"]";
                     return Err(self.at.error(raw.contract.span(), message));
                 }
             }

@@ -81,7 +81,9 @@ impl Manifest {
             writeln!(out, "contract = {}", quoted(provider.kind.contract()))?;
             match &provider.kind {
                 ProviderKind::KeyValue => {}
-                ProviderKind::HttpClient { hosts } => writeln!(out, "hosts = {}", list(hosts))?,
+                ProviderKind::HttpClient { hosts } | ProviderKind::Sockets { hosts } => {
+                    writeln!(out, "hosts = {}", list(hosts))?
+                }
                 ProviderKind::Messaging { subjects } => {
                     writeln!(out, "subjects = {}", list(subjects))?;
                 }

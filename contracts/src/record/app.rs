@@ -193,6 +193,11 @@ pub enum ProviderKind {
     /// A contract on a named backend, or on the embedded backend of a contract that version 0.1
     /// does not know. Not part of the 0.1 record format.
     Backend(Box<Backend>),
+    /// `wasi:sockets`: outbound TCP and UDP from the node where the component runs. Needs Wattle 0.3.
+    Sockets {
+        /// The allowed hosts as for outgoing HTTP, each with a port or `*` after a colon.
+        hosts: Vec<String>,
+    },
 }
 
 impl ProviderKind {
@@ -201,6 +206,7 @@ impl ProviderKind {
         let all = [
             ProviderKind::KeyValue,
             ProviderKind::HttpClient { hosts: Vec::new() },
+            ProviderKind::Sockets { hosts: Vec::new() },
             ProviderKind::Messaging { subjects: Vec::new() },
             ProviderKind::Backend(Box::new(Backend::embedded(BLOBS))),
             ProviderKind::Backend(Box::new(Backend::embedded(SQL))),
@@ -230,6 +236,11 @@ impl ProviderKind {
         self.contract() == BLOBS
     }
 
+    /// Whether it provides `wasi:sockets`.
+    pub fn is_sockets(&self) -> bool {
+        matches!(self, Self::Sockets { .. })
+    }
+
     /// Whether it provides `wattle:sql`.
     pub fn is_sql(&self) -> bool {
         self.contract() == SQL
@@ -255,7 +266,9 @@ impl ProviderKind {
         match self {
             ProviderKind::KeyValue => true,
             ProviderKind::Backend(backend) => backend.is_embedded(),
-            ProviderKind::HttpClient { .. } | ProviderKind::Messaging { .. } => false,
+            ProviderKind::HttpClient { .. }
+            | ProviderKind::Sockets { .. }
+            | ProviderKind::Messaging { .. } => false,
         }
     }
 
@@ -264,6 +277,7 @@ impl ProviderKind {
         match self {
             ProviderKind::KeyValue => KEY_VALUE,
             ProviderKind::HttpClient { .. } => "wasi:http/outgoing-handler",
+            ProviderKind::Sockets { .. } => "wasi:sockets",
             ProviderKind::Messaging { .. } => MESSAGING,
             ProviderKind::Backend(backend) => &backend.contract,
         }

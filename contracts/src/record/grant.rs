@@ -9,6 +9,7 @@
 mod check;
 mod host;
 mod named_only;
+mod socket;
 mod ssrf_guard;
 
 use std::fmt;
@@ -17,7 +18,11 @@ use serde::{Deserialize, Serialize};
 
 pub use check::GrantError;
 pub use host::host_matches;
-pub use ssrf_guard::{hosts_allow, is_local_address, is_loopback_target};
+pub use socket::{SocketProtocol, check_socket_pattern, socket_matches};
+pub use ssrf_guard::{
+    ResolvesToLocalHost, allowed_addresses, hosts_allow, hosts_allow_socket, is_local_address,
+    is_loopback_target,
+};
 
 use crate::id::{Subject, SubjectPattern};
 
@@ -34,7 +39,7 @@ pub struct Grant {
     /// The allowed key prefixes of a key-value store.
     #[serde(default)]
     pub keys: Vec<String>,
-    /// The allowed hosts for outgoing HTTP, as patterns for [`host_matches`].
+    /// The allowed hosts for outgoing HTTP, as patterns for [`host_matches`], or for sockets ([`socket_matches`]).
     #[serde(default)]
     pub hosts: Vec<String>,
     /// The allowed methods for outgoing HTTP, in upper case.
@@ -198,6 +203,13 @@ pub enum AccessRequest<'a> {
         /// The default port of the scheme.
         usual: u16,
     },
+    /// The remote end of a socket.
+    Socket {
+        /// Its name, or its address as in a URI.
+        host: &'a str,
+        /// The port; `None` for a name lookup.
+        port: Option<u16>,
+    },
     /// A message.
     Publish(&'a Subject),
     /// An SQL database.
@@ -259,7 +271,7 @@ impl Grant {
         }
         self.allows_function(function)?;
         self.allows_store(asked)?;
-        self.allows_http(asked)?;
+        self.allows_host(asked)?;
         self.allows_containers(asked)?;
         let database = match asked {
             AccessRequest::Database(name) => Some(*name),
@@ -331,7 +343,21 @@ impl Grant {
         }
     }
 
-    fn allows_http(&self, asked: &AccessRequest<'_>) -> Result<(), Denial> {
+    fn allows_host(&self, asked: &AccessRequest<'_>) -> Result<(), Denial> {
+        if let AccessRequest::Socket { host, port } = *asked
+            && self.methods.is_empty()
+        {
+            let fits = |pattern: &String| socket_matches(pattern, host, port);
+            if self.hosts.is_empty() || self.hosts.iter().any(fits) {
+                return Ok(());
+            }
+            return Err(Denial::among(
+                Rule::Host,
+                &socket::shown(host, port),
+                "the host",
+                &self.hosts,
+            ));
+        }
         let (method, to) = match asked {
             AccessRequest::Http { method, host, port, usual } => {
                 (*method, Some((*host, *port, *usual)))

@@ -187,6 +187,8 @@ impl App {
             || self.providers.values().any(|spec| spec.migrations.is_some())
             || self.providers.values().any(|spec| !spec.queue.is_empty())
             || self.providers.values().any(|spec| spec.replication.is_some())
+            || self.providers.values().any(|spec| spec.kind.is_sockets())
+            || self.uses_message_requests()
             || self.providers.values().any(|spec| spec.office_copy)
             || self.providers.values().any(|spec| spec.outbox.is_some())
             || self.subscriptions.iter().any(|spec| spec.inbox.is_some())

@@ -112,12 +112,15 @@ fn narrowed(pattern: &str, asked: &str, more: &str, port: u16) {
         Grant { containers: list(pattern), ..Grant::ALL },
         Grant { bytes_per_call: Some(u64::from(port)), ..Grant::ALL },
     ];
+    let _ = wattle_contracts::record::check_socket_pattern(pattern);
     let about: Option<Subject> = asked.parse().ok();
     let mut questions = vec![
         AccessRequest::Function,
         AccessRequest::Store { bucket: asked, keys: vec![more, asked] },
         AccessRequest::Store { bucket: more, keys: vec![] },
         AccessRequest::Http { method: more, host: asked, port, usual: 80 },
+        AccessRequest::Socket { host: asked, port: Some(port) },
+        AccessRequest::Socket { host: asked, port: None },
         AccessRequest::Database(asked),
         AccessRequest::Containers(vec![asked, more]),
     ];

@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
-use wattle_contracts::message::{Delivery, DeliveryReply, DeliveryStop, LiveMessage, Receipt};
+use wattle_contracts::message::{
+    Delivery, DeliveryReply, DeliveryStop, LiveMessage, Receipt, RequestOutcome,
+};
 use wattle_contracts::provider::{
     BlobOperation, BlobReply, BlobRequest, HttpRequestHead, HttpResponseHead, KeyValueOperation,
     KeyValueReply, KeyValueRequest, ObjectId, ObjectInfo, SqlError, SqlErrorKind, SqlOperation,
@@ -21,7 +23,7 @@ pub fn holds(data: &[u8]) {
     match kind {
         0 => same_again::<Delivery>(bytes).iter().for_each(is_delivered),
         1 => same_again::<Receipt>(bytes).iter().for_each(is_received),
-        2 => drop(same_again::<LiveMessage>(bytes)),
+        2 => drop((same_again::<LiveMessage>(bytes), same_again::<RequestOutcome>(bytes))),
         3 => drop(same_again::<KeyValueRequest>(bytes)),
         4 => drop(same_again::<KeyValueReply>(bytes)),
         5 => drop(same_again::<HttpRequestHead>(bytes)),

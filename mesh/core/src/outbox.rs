@@ -45,6 +45,7 @@ mod queue;
 mod reach;
 mod refused;
 mod relay;
+pub mod request;
 mod router;
 mod sequence_map;
 mod space;

@@ -12,6 +12,7 @@ mod drain;
 mod live;
 mod reach;
 mod receive;
+mod request;
 mod send;
 mod sites;
 mod store;
@@ -353,8 +354,11 @@ impl Messenger {
     ) -> Result<Bytes, CallError> {
         match header.route.function.as_str() {
             DELIVERY_FUNCTION => self.serve_delivery(from, header, &payload).await,
-            function if let Some(site) = live::site_in(function) => {
+            function if let Some(site) = live::site_in(function, live::FUNCTION) => {
                 self.serve_live(header.origin(from), site.as_ref(), header, &payload).await
+            }
+            function if let Some(site) = live::site_in(function, request::FUNCTION) => {
+                self.serve_request(header.origin(from), site.as_ref(), header, &payload).await
             }
             other => {
                 let message = format!("unknown messaging function `{other}`");

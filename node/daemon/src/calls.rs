@@ -26,9 +26,11 @@ mod provider_calls;
 mod repeated_calls;
 mod replay_buffer;
 mod replica_calls;
+mod requests;
 mod retry;
 mod selection;
 mod sleeping;
+mod sockets;
 mod sql;
 
 use std::sync::Arc;
@@ -69,6 +71,7 @@ pub(crate) struct CallRouter {
     logs: Arc<Logs>,
     outbox_writer: OutboxWriter,
     chosen_replicas: replica_calls::ChosenReplicas,
+    socket_quotas: sockets::SocketQuotas,
 }
 
 impl CallRouter {
@@ -104,6 +107,7 @@ impl CallRouter {
             logs,
             outbox_writer: OutboxWriter::new(SmallRng::from_os_rng().random()),
             chosen_replicas: Default::default(),
+            socket_quotas: sockets::SocketQuotas::new(),
         }
     }
 

@@ -11,12 +11,13 @@ mod process;
 mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;
 use wattle_contracts::id::{Subject, SubjectPattern};
-use wattle_contracts::message::MessageId;
+use wattle_contracts::message::{MessageId, MessageRequestError, RequestFailure};
 
 use crate::backends::catalog::CatalogEntry;
 use crate::backends::{ContractEntry, MESSAGING, Service};
@@ -69,6 +70,16 @@ pub trait Broker: Send + Sync {
     /// with an id when this succeeds.
     fn publish(&self, message: Outgoing) -> BoxFuture<'_, Result<(), NotPublished>>;
 
+    /// Sends a live message as a request, and returns the first reply. The default implementation refuses it.
+    fn request(
+        &self,
+        _message: Outgoing,
+        _timeout: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, MessageRequestError>> {
+        let why = "its broker does not carry requests: use the backend `nats`, or a provider without a backend";
+        Box::pin(async move { Err(RequestFailure::Unsupported.because(why)) })
+    }
+
     /// Checks that the broker responds and accepts the login, without disturbing a session.
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>>;
 
@@ -116,7 +127,12 @@ pub struct Incoming {
     pub mark: Option<String>,
     /// Acknowledges the message; `None` for a live one. The node awaits these in the order of arrival.
     pub acknowledge: Option<BoxFuture<'static, ()>>,
+    /// Sends a reply, if the message is a live request.
+    pub reply: Option<SendReply>,
 }
+
+/// Sends a reply to a broker's client, in bounded time and without a confirmation.
+pub type SendReply = Box<dyn Fn(Bytes) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A message for a broker.
 #[derive(Debug, Clone)]

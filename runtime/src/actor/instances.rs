@@ -69,7 +69,8 @@ impl Instances {
     ) -> Result<Seat, CallError> {
         let call = begin(shared, context)?;
         if shared.limits.reuse > 1
-            && let Some((_, mut seat)) = lock(&self.idle).seats.pop()
+            && let Some((_, mut seat)) = { lock(&self.idle).seats.pop() }
+            && !seat.store.data().has_revoked_connection()
         {
             seat.ticking = self.engine.tick_on();
             seat.store.data_mut().begin(call);

@@ -12,6 +12,7 @@ use wattle_contracts::provider::SqlError;
 use super::{Actor, Export};
 use crate::host::inbox::InboxTransaction;
 use crate::host_services::{CallContext, IncomingMessage, OutageWatch, SqlTransaction as _};
+use crate::state::State;
 
 /// The handler interface, in the version that is called.
 static HANDLER: LazyLock<Option<ContractId>> =
@@ -46,13 +47,16 @@ impl Actor {
         message: IncomingMessage,
     ) -> Result<(), CallError> {
         let export = self.export(HANDLER.as_ref(), "handle")?;
-        let IncomingMessage { subject, body, id, inbox } = message;
+        let IncomingMessage { subject, body, id, inbox, reply } = message;
         let id =
             id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
         let message = Message { subject, body, id };
         let watch = OutageWatch::begin(&mut context);
         let handled = match inbox {
-            None => self.call_handler(context, export, (message,), "the message", None).await,
+            None => {
+                let prepare = |state: &mut State| *state.reply_slot() = reply.map(Box::new);
+                self.call_handler(context, export, (message,), "the message", prepare).await
+            }
             // Boxed, to keep each message's future small.
             Some(entry) => Box::pin(self.handle_once(context, export, message, entry)).await,
         };
@@ -85,7 +89,7 @@ impl Actor {
         let database = self.shared.host_services.sql(id, &entry.database).map_err(failed)?;
         let opened = InboxTransaction::open(&*database, &own, entry).await;
         let Some(inbox) = opened.map_err(failed)? else { return Ok(()) };
-        let joined = Some(Arc::clone(&inbox));
+        let joined = |state: &mut State| state.transactions().inbox = Some(Arc::clone(&inbox));
         let handled = self.call_handler(context, export, (message,), "the message", joined).await;
         let ended = inbox.end(&own, handled.is_ok()).await;
         handled.and_then(|()| ended.map_err(failed))
@@ -99,14 +103,14 @@ impl Actor {
         export: &Export,
         arguments: P,
         what: &str,
-        inbox: Option<Arc<InboxTransaction>>,
+        prepare: impl FnOnce(&mut State),
     ) -> Result<(), CallError>
     where
         P: ComponentNamedList + Lower + Send + Sync + 'static,
     {
         let _in_flight = self.shared.enter()?;
         let mut seat = self.instances.seat(&self.shared, context)?;
-        seat.store.data_mut().transactions().inbox = inbox;
+        prepare(seat.store.data_mut());
         let deadline = seat.store.data().deadline();
         let called = self.in_time(deadline, async {
             let instance = seat.instance(self.instances.pre()).await?;

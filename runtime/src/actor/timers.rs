@@ -32,6 +32,6 @@ impl Actor {
         let export = self.export(Some(&contract), "handle")?;
         let TimerFiring { timer, planned, attempt } = firing;
         let firing = Firing { timer, planned, attempt };
-        self.call_handler(context, export, (firing,), "the timer", None).await
+        self.call_handler(context, export, (firing,), "the timer", |_| {}).await
     }
 }

@@ -6,7 +6,7 @@ use wattle_contracts::message::Published;
 use self::wattle::messaging::producer;
 use self::wattle::messaging::types;
 pub(crate) use self::wattle::messaging::types::{Error, MessageId};
-use crate::host_services::{PublishError, sent};
+use crate::host_services::{PublishError, ReplySlot, sent};
 use crate::state::State;
 
 wasmtime::component::bindgen!({
@@ -68,6 +68,9 @@ impl State {
 impl producer::Host for State {
     async fn publish(&mut self, subject: String, body: Vec<u8>) -> Outcome<()> {
         let context = self.outbound()?;
+        if subject.starts_with(ReplySlot::PREFIX) {
+            return Ok(self.publish_reply(&subject, body).map_err(Into::into));
+        }
         let actor = self.actor();
         let published = actor.host_services.publish(context, &actor.id, subject, body, false).await;
         self.note_refusal(&published);

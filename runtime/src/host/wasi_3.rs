@@ -6,19 +6,18 @@ use wasmtime::component::{Accessor, Linker, Resource};
 use wasmtime_wasi::cli::{WasiCli, WasiCliView as _};
 use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView as _};
 use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView as _};
-use wasmtime_wasi::p3::bindings::{cli, clocks, filesystem, random, sockets};
+use wasmtime_wasi::p3::bindings::{cli, clocks, filesystem, random};
 use wasmtime_wasi::random::{WasiRandom, WasiRandomView as _};
-use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsView as _};
 use wasmtime_wasi_http::p3::bindings::http::types::{HostRequest as _, Method, Request};
 use wasmtime_wasi_http::p3::bindings::http::{client, types as http_types};
 use wasmtime_wasi_http::{WasiHttp, WasiHttpView as _};
 
 use super::http::{MAX_METHOD, NO_HOST};
-use super::{HostInterface, interfaces};
+use super::{HostInterface, interfaces, sockets};
 use crate::state::State;
 
 /// The version of the packages that wasmtime 48 implements.
-const WASI: &str = "0.3.0";
+pub(super) const WASI: &str = "0.3.0";
 
 pub(super) const INTERFACES: &[HostInterface] = interfaces! {
     "wasi:cli/environment" WASI =>
@@ -53,10 +52,8 @@ pub(super) const INTERFACES: &[HostInterface] = interfaces! {
         |l| random::insecure::add_to_linker::<_, WasiRandom>(l, State::random);
     "wasi:random/insecure-seed" WASI =>
         |l| random::insecure_seed::add_to_linker::<_, WasiRandom>(l, State::random);
-    "wasi:sockets/types" WASI =>
-        |l| sockets::types::add_to_linker::<_, WasiSockets>(l, State::sockets);
-    "wasi:sockets/ip-name-lookup" WASI =>
-        |l| sockets::ip_name_lookup::add_to_linker::<_, WasiSockets>(l, State::sockets);
+    "wasi:sockets/types" WASI => sockets::wasi_3::add_types;
+    "wasi:sockets/ip-name-lookup" WASI => sockets::wasi_3::add_lookup;
     "wasi:http/types" WASI => add_http_types;
     "wasi:http/client" WASI => add_http_client;
 };

@@ -19,7 +19,7 @@ use crate::host_services::{ClockAndRandom, LogLevel};
 /// limit, but the guest takes them at once, so each thread holds at most one batch.
 const MAX_RANDOM_BYTES: u64 = 16 << 20;
 
-/// The context of an ordinary call: no arguments, no network, and output goes to the log.
+/// The context of an ordinary call: no arguments, and output goes to the log. Each socket has a context of its own.
 pub(super) fn for_call(actor: &Arc<Shared>, trace: &CurrentTrace) -> Box<WasiCtx> {
     let mut context = without_streams(actor);
     for (name, value) in environment(actor) {

@@ -39,6 +39,9 @@ impl Code {
                 continue;
             }
             match compiler.compile(declared, &id, spec) {
+                Ok(component) if sends_requests(&component) => {
+                    _ = impossible.insert(id, "it uses request and reply".into())
+                }
                 Ok(component) => _ = components.insert((id, spec.digest), component),
                 Err(error) => _ = impossible.insert(id, why_impossible(error)?),
             }
@@ -59,6 +62,13 @@ fn why_impossible(error: CodeError) -> Result<String, CodeError> {
         } => Ok("it has asynchronous functions".into()),
         error => Err(error),
     }
+}
+
+fn sends_requests(component: &wattle_runtime::Component) -> bool {
+    component
+        .imports()
+        .iter()
+        .any(|import| import.contract.unversioned() == *"wattle:requests/requester")
 }
 
 /// Adds all direct and indirect callers of stubs.

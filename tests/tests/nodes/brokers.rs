@@ -16,14 +16,14 @@ const TEST: &str = "components_publish_and_handle_over_brokers_as_in_the_mesh";
 /// The line of a messaging provider that tests replace with other settings.
 const OWN: &str = "subjects = [\"notes.>\"]";
 
-fn nats(folder: &Path, port: u16) -> Process {
+pub(crate) fn nats(folder: &Path, port: u16) -> Process {
     let mut command = Command::new("nats-server");
     command.args(["--addr", "127.0.0.1", "--port", &port.to_string(), "--jetstream"]);
     command.arg("--store_dir").arg(folder);
     Process::start(command, &folder.join("nats.log"))
 }
 
-fn mosquitto(mesh: &TestMesh, port: u16) -> Process {
+pub(crate) fn mosquitto(mesh: &TestMesh, port: u16) -> Process {
     let text = format!("listener {port} 127.0.0.1\nuser root\nallow_anonymous true\n");
     let mut command = Command::new("mosquitto");
     command.arg("-c").arg(mesh.write("mosquitto.conf", text));

@@ -1,6 +1,6 @@
 //! Validates a grant, both by itself and against the link's target.
 
-use super::{Grant, Rule};
+use super::{Grant, Rule, check_socket_pattern};
 use crate::record::ProviderKind;
 
 /// The maximum number of entries in each list of a grant.
@@ -23,6 +23,12 @@ pub enum GrantError {
     /// A host is invalid.
     #[error("hosts: `{0}` is not a host name such as `api.example.com`")]
     Host(String),
+    /// The pattern of a socket's host and port is invalid.
+    #[error(
+        "hosts: `{0}` is not a host with a port, such as `db.example.com:5432`, `10.0.0.5:502`, \
+         `[fd00::5]:502` or `*.example.com:*`"
+    )]
+    Socket(String),
     /// An HTTP method is invalid.
     #[error("methods: `{0}` is not an upper-case method such as `GET`")]
     Method(String),
@@ -56,7 +62,7 @@ impl GrantError {
             | Self::ZeroLimit(rule)
             | Self::NotApplicable(rule, _) => *rule,
             Self::FunctionName(_) | Self::UnknownFunction { .. } => Rule::Function,
-            Self::Host(_) => Rule::Host,
+            Self::Host(_) | Self::Socket(_) => Rule::Host,
             Self::Method(_) => Rule::Method,
             Self::Streamed => Rule::BytesPerSecond,
         }
@@ -133,6 +139,7 @@ impl Grant {
         let store = to.is_some_and(ProviderKind::is_key_value);
         let http = matches!(to, Some(ProviderKind::HttpClient { .. }));
         let messages = to.is_some_and(ProviderKind::is_messaging);
+        let sockets = to.is_some_and(ProviderKind::is_sockets);
         let sql = to.is_some_and(ProviderKind::is_sql);
         let blobs = to.is_some_and(ProviderKind::is_blob_store);
         let target = match to {
@@ -142,7 +149,9 @@ impl Grant {
         let narrows = [
             (Rule::Bucket, self.buckets.is_empty() || store),
             (Rule::KeyPrefix, self.keys.is_empty() || store),
-            (Rule::Host, self.hosts.is_empty() || http),
+            (Rule::Host, self.hosts.is_empty() || http || sockets),
+            (Rule::BytesPerCall, self.bytes_per_call.is_none() || !sockets),
+            (Rule::BytesPerSecond, self.bytes_per_second.is_none() || !sockets),
             (Rule::Method, self.methods.is_empty() || http),
             (Rule::Subject, self.subjects.is_empty() || messages),
             (Rule::Database, self.databases.is_empty() || sql),
@@ -150,6 +159,9 @@ impl Grant {
         ];
         if let Some((rule, _)) = narrows.into_iter().find(|(_, fits)| !fits) {
             return Err(GrantError::NotApplicable(rule, target));
+        }
+        if sockets {
+            self.hosts.iter().try_for_each(|host| check_socket_pattern(host))?;
         }
         let known: &[&str] = match to {
             Some(kind) if kind.is_key_value() => &[
@@ -189,7 +201,8 @@ impl Grant {
             ],
             Some(kind) if kind.is_inference() => &["embed", "classify", "generate"],
             Some(ProviderKind::HttpClient { .. }) => &["handle"],
-            Some(kind) if kind.is_messaging() => &["publish", "publish-durable"],
+            Some(kind) if kind.is_messaging() => &["publish", "publish-durable", "request"],
+            Some(ProviderKind::Sockets { .. }) => &["tcp", "udp"],
             // A component's functions are defined by its exports, and those of other providers by their contract.
             None | Some(_) => return Ok(()),
         };

@@ -54,7 +54,8 @@ impl From<ProviderSpec> for OpenProvider {
             ProviderKind::Backend(backend) => (backend.name, backend.settings, backend.secrets),
             kind => {
                 match kind {
-                    ProviderKind::HttpClient { hosts: all } => hosts = all,
+                    ProviderKind::HttpClient { hosts: all }
+                    | ProviderKind::Sockets { hosts: all } => hosts = all,
                     ProviderKind::Messaging { subjects: all } => subjects = all,
                     ProviderKind::KeyValue | ProviderKind::Backend(_) => {}
                 }
@@ -102,6 +103,7 @@ impl From<OpenProvider> for ProviderSpec {
         let kind = match own {
             Some(ProviderKind::HttpClient { .. }) => ProviderKind::HttpClient { hosts },
             Some(ProviderKind::Messaging { .. }) => ProviderKind::Messaging { subjects },
+            Some(ProviderKind::Sockets { .. }) => ProviderKind::Sockets { hosts },
             Some(ProviderKind::KeyValue) => ProviderKind::KeyValue,
             Some(ProviderKind::Backend(_)) | None => ProviderKind::Backend(Box::new(Backend {
                 contract,

@@ -17,9 +17,9 @@ use super::{DeliveredMessage, MAX_LIVE_MESSAGES, MeshPublishError, Messenger, ch
 
 /// The function name of calls that carry live messages. `:LABEL=VALUE` follows it in those for
 /// a per-site subscriber.
-const FUNCTION: &str = "handle-live";
+pub(super) const FUNCTION: &str = "handle-live";
 /// Timeout for delivering and handling a live message.
-const LIVE_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const LIVE_MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// No handler was given a live message, so it may be offered again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -36,7 +36,7 @@ pub(super) struct LiveSlots {
 }
 
 /// One live message in flight, counted until this is dropped.
-struct LiveSlot {
+pub(super) struct LiveSlot {
     slots: Arc<LiveSlots>,
     owner: SlotOwner,
 }
@@ -76,16 +76,31 @@ impl Drop for LiveSlot {
 }
 
 /// A live message that all its recipients share. It is encoded when the first of them needs that.
-struct SharedMessage {
-    message: LiveMessage,
+pub(super) struct SharedMessage {
+    pub(super) message: LiveMessage,
     encoded: OnceLock<Result<Bytes, CallError>>,
-    trace: TraceContext,
+    pub(super) trace: TraceContext,
 }
 
-/// The addressed site in the name of a function that carries live messages; `None` for any other
-/// function.
-pub(super) fn site_in(function: &str) -> Option<Option<GroupSite>> {
-    match function.strip_prefix(FUNCTION)? {
+impl SharedMessage {
+    pub(super) fn new(message: LiveMessage, trace: TraceContext) -> Self {
+        Self { message, encoded: OnceLock::new(), trace }
+    }
+
+    pub(super) fn payload(&self) -> Result<Bytes, CallError> {
+        let encode = || wire::encode(&self.message).map(Bytes::from).map_err(internal);
+        self.encoded.get_or_init(encode).clone()
+    }
+}
+
+/// The function name `base`, followed by the site of `group` if it has one.
+pub(super) fn function_for(group: &Group, base: &str) -> String {
+    group.site.as_ref().map_or(base.into(), |site| format!("{base}:{site}"))
+}
+
+/// The site that [`function_for`] has added to `base`; `None` for any other function.
+pub(super) fn site_in(function: &str, base: &str) -> Option<Option<GroupSite>> {
+    match function.strip_prefix(base)? {
         "" => Some(None),
         rest => rest.strip_prefix(':')?.parse().ok().map(Some),
     }
@@ -119,7 +134,7 @@ impl Messenger {
         }
         one_more(&self.inner.counters.live_published);
         let message = LiveMessage { subject: subject.clone(), body };
-        let message = Arc::new(SharedMessage { message, encoded: OnceLock::new(), trace });
+        let message = Arc::new(SharedMessage::new(message, trace));
         let mut passed = 0;
         for (group, slot) in groups.into_iter().zip(slots) {
             let (Some((node, target)), Some(slot)) = (reach.best(&group), slot) else {
@@ -156,7 +171,7 @@ impl Messenger {
         let (node, target) = reach.best(group).ok_or(NotTaken)?;
         drop(reach);
         let _slot = self.take_slot(group).ok_or(NotTaken)?;
-        let message = SharedMessage { message, encoded: OnceLock::new(), trace };
+        let message = SharedMessage::new(message, trace);
         let Err(error) = self.pass_on(node, group, &target, &message).await else { return Ok(()) };
         // Another node may have become unreachable after its handler ran.
         let is_gone_here = error.kind == ErrorKind::Unreachable && node == self.me();
@@ -178,7 +193,7 @@ impl Messenger {
         one_more(&self.inner.counters.live_lost);
     }
 
-    fn take_slot(&self, group: &Group) -> Option<LiveSlot> {
+    pub(super) fn take_slot(&self, group: &Group) -> Option<LiveSlot> {
         let slots = if group.site.is_some() { &self.inner.live_at_sites } else { &self.inner.live };
         slots.take(group)
     }
@@ -188,21 +203,18 @@ impl Messenger {
         node: NodeId,
         group: &Group,
         target: &ComponentId,
-        SharedMessage { message, encoded, trace }: &SharedMessage,
+        shared @ SharedMessage { message, trace, .. }: &SharedMessage,
     ) -> Result<(), CallError> {
         if node == self.me() {
             self.check_site(group.site.as_ref(), target, message, node)?;
             return self.handle_live(target, message.clone(), *trace).await;
         }
-        let encode = || wire::encode(message).map(Bytes::from).map_err(internal);
-        let payload = encoded.get_or_init(encode).clone()?;
-        let function =
-            group.site.as_ref().map_or(FUNCTION.into(), |site| format!("{FUNCTION}:{site}"));
+        let (payload, function) = (shared.payload()?, function_for(group, FUNCTION));
         let header = self.header(target, &function, LIVE_MESSAGE_TIMEOUT, *trace);
         self.inner.mesh.call(node, header, payload, None).await.map(drop)
     }
 
-    fn check_site(
+    pub(super) fn check_site(
         &self,
         site: Option<&GroupSite>,
         target: &ComponentId,
@@ -220,6 +232,18 @@ impl Messenger {
         header: &CallHeader,
         payload: &[u8],
     ) -> Result<Bytes, CallError> {
+        let message = self.accept_live(publisher, site, header, payload)?;
+        self.handle_live(&header.route.target, message, header.trace).await.map(|()| Bytes::new())
+    }
+
+    /// Decodes a live message from another node, and checks that its target may be given it.
+    pub(super) fn accept_live(
+        &self,
+        publisher: NodeId,
+        site: Option<&GroupSite>,
+        header: &CallHeader,
+        payload: &[u8],
+    ) -> Result<LiveMessage, CallError> {
         let message: LiveMessage = wire::decode(payload).map_err(internal)?;
         let target = &header.route.target;
         self.check_site(site, target, &message, publisher)?;
@@ -235,8 +259,7 @@ impl Messenger {
             );
             return Err(CallError::new(ErrorKind::NotAllowed, why));
         }
-        drop(reach);
-        self.handle_live(target, message, header.trace).await.map(|()| Bytes::new())
+        Ok(message)
     }
 
     async fn handle_live(
@@ -257,7 +280,7 @@ impl Messenger {
     }
 }
 
-fn internal(error: wire::WireError) -> CallError {
+pub(super) fn internal(error: wire::WireError) -> CallError {
     CallError::new(ErrorKind::Internal, error.to_string())
 }
 

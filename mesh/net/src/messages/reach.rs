@@ -70,7 +70,7 @@ impl ReachNow {
         Some((node, self.router().handler(group, node)?.clone()))
     }
 
-    fn nodes(&self, group: &Group) -> Vec<NodeId> {
+    pub(super) fn nodes(&self, group: &Group) -> Vec<NodeId> {
         self.router().serving(group, &*self.view, |component| self.handler.runs(component))
     }
 }

@@ -1,11 +1,13 @@
 //! The traits through which the node gives the messenger its storage and its components.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
+use tokio::sync::oneshot;
 use wattle_contracts::call::{CallError, TraceContext};
 use wattle_contracts::id::{ComponentId, NodeId, Subject};
-use wattle_contracts::message::{Group, MessageId};
+use wattle_contracts::message::{Group, MessageId, MessageRequestError, RequestFailure};
 use wattle_mesh_core::outbox::{
     ClockNote, Origin, OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage, StreamRow,
 };
@@ -144,4 +146,19 @@ pub trait MessageHandler: Send + Sync + 'static {
         component: &'a ComponentId,
         message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>>;
+
+    /// Delivers a request to `component`, and returns when its handler has ended. The handler may send the `reply`
+    /// before that. The request's sender waits for `timeout`. The default implementation refuses it.
+    fn handle_request<'a>(
+        &'a self,
+        component: &'a ComponentId,
+        message: DeliveredMessage,
+        timeout: Duration,
+        reply: oneshot::Sender<Vec<u8>>,
+    ) -> BoxFuture<'a, Result<(), MessageRequestError>> {
+        let _ = (message, timeout, reply);
+        Box::pin(async move {
+            Err(RequestFailure::Unsupported.because(format!("`{component}` takes no requests")))
+        })
+    }
 }

@@ -2,6 +2,7 @@
 //! exist. The checks use only the records, which every node has.
 
 use wattle_contracts::id::{ComponentId, ContractId, LocalName};
+use wattle_contracts::message::REQUEST_FUNCTION;
 use wattle_contracts::record::{ComponentSpec, ImportSpec, LinkOptions, plain};
 use wattle_node_providers::http::http_message::OUTGOING;
 use wattle_runtime::{Component, Interface, is_host_contract};
@@ -42,6 +43,10 @@ pub(crate) fn imports(component: &Component) -> Vec<ImportSpec> {
 
 /// An import as links name it. Outgoing HTTP uses the same providers and grants in both versions of WASI.
 fn linked(import: &Interface) -> ImportSpec {
+    if import.contract.unversioned() == *"wattle:requests/requester" {
+        let contract = ContractId::fixed("wattle", "messaging", "producer");
+        return ImportSpec { contract, functions: vec![REQUEST_FUNCTION.into()] };
+    }
     let is_client = import.contract.unversioned().to_string() == CLIENT;
     if is_client {
         return ImportSpec { contract: OUTGOING.clone(), functions: vec!["handle".into()] };
@@ -50,6 +55,11 @@ fn linked(import: &Interface) -> ImportSpec {
         contract: import.contract.clone(),
         functions: import.functions.iter().map(|function| function.name.clone()).collect(),
     }
+}
+
+/// Whether `contract` replies to requests. It needs no link, and is recorded because earlier releases lack it.
+pub(crate) fn is_responder(contract: &ContractId) -> bool {
+    contract.unversioned() == *"wattle:requests/responder"
 }
 
 /// The imports that a link of `contract` covers.

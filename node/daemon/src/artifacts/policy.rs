@@ -7,6 +7,7 @@ use wattle_contracts::artifact::ArtifactError;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::{ComponentId, ContractId, PublisherKey};
 use wattle_contracts::record::{ComponentSpec, Revoked, SignedComponent};
+use wattle_mesh_core::authorization::sockets::SOCKETS;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::publishers::PublisherRefusal;
 use wattle_node_storage::audit::Audit;
@@ -27,6 +28,9 @@ pub(crate) enum RunRefusal {
     /// Its publisher's rules don't cover it.
     #[error("`{0}` may not run: {1}")]
     Rule(ComponentId, Box<PublisherRefusal>),
+    /// Its publisher's rules don't cover its link to sockets.
+    #[error("`{0}` may not run with a link of `wasi:sockets`: {1}")]
+    Sockets(ComponentId, Box<PublisherRefusal>),
 }
 
 /// Decides which signed files may run here, and stops the components that no longer may.
@@ -95,7 +99,35 @@ impl PublisherPolicy {
         id: &ComponentId,
         spec: &ComponentSpec,
     ) -> Result<(), RunRefusal> {
-        let imports = spec.imports.iter().map(|import| &import.contract);
+        self.may_run_with(desired, id, spec, None)?;
+        match desired.links().get(id, &SOCKETS) {
+            Some(_) => self.may_use_sockets(desired, id, spec),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that a component may have a link of `wasi:sockets`. The link counts instead of the import, which the
+    /// compilers of some languages add to every component.
+    pub(crate) fn may_use_sockets(
+        &self,
+        desired: &DesiredState,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+    ) -> Result<(), RunRefusal> {
+        self.may_run_with(desired, id, spec, Some(&SOCKETS)).map_err(|refusal| match refusal {
+            RunRefusal::Rule(id, rule) => RunRefusal::Sockets(id, rule),
+            other => other,
+        })
+    }
+
+    fn may_run_with(
+        &self,
+        desired: &DesiredState,
+        id: &ComponentId,
+        spec: &ComponentSpec,
+        linked: Option<&ContractId>,
+    ) -> Result<(), RunRefusal> {
+        let imports = spec.imports.iter().map(|import| &import.contract).chain(linked);
         let contracts: Vec<&ContractId> = imports.chain(&spec.exports).collect();
         spec.artifacts().try_for_each(|(digest, publisher)| {
             let contracts = Some(contracts.clone());

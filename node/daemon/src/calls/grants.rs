@@ -4,6 +4,7 @@
 mod ingress;
 mod operator_call;
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -118,7 +119,19 @@ impl CallAuthorizer {
         let function: String = function.chars().take(80).collect();
         let message =
             format!("{source} may not call `{function}` of `{contract}` of `{target}`: {denial}");
-        let place = Rule::ALL.iter().position(|rule| *rule == denial.rule).unwrap_or_default();
+        self.refuse(end, source, target, denial.rule, message)
+    }
+
+    /// Like [`Self::denied`], with a complete `message`.
+    pub(super) fn refuse(
+        &self,
+        end: End,
+        source: &Source,
+        target: &dyn Display,
+        rule: Rule,
+        message: String,
+    ) -> CallError {
+        let place = Rule::ALL.iter().position(|other| *other == rule).unwrap_or_default();
         let [out, arrived] = &self.refused;
         let refused = if end == End::Out { out } else { arrived };
         if let Some(refused) = refused.get(place) {
@@ -128,7 +141,7 @@ impl CallAuthorizer {
             // A flood of refusals must not flood the log.
             if told == 0 || now.saturating_sub(told) >= LOG_INTERVAL_MILLIS {
                 refused.told.store(now, Ordering::Relaxed);
-                tracing::warn!(end = end.name(), rule = denial.rule.name(), message, "refused");
+                tracing::warn!(end = end.name(), rule = rule.name(), message, "refused");
                 if let (End::Out, Source::Component(id)) = (end, source) {
                     self.logs.push(id, TraceContext::default(), "warn", "wattle", &message);
                 }

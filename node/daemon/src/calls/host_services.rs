@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use http::{Request, Response};
 use wattle_contracts::call::{Encoding, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
-use wattle_contracts::message::{MessageId, Published};
+use wattle_contracts::message::{MessageId, MessageRequestError, Published, RequestFailure};
 use wattle_contracts::provider::{BlobRequest, SqlError};
 use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind, ProviderSpec};
 use wattle_mesh_core::authorization::egress::EgressCall;
@@ -20,12 +20,13 @@ use wattle_node_providers::http::http_message::{self, OUTGOING};
 use wattle_node_providers::http::outgoing;
 use wattle_runtime::{
     BlobAnswer, BlobData, CallContext, HostServices, HttpBody, HttpOutError, HttpTimeouts,
-    ImportRoute, KeyValue, KeyValueError, LocalSpan, LogLevel, PublishError, SqlDatabase, sent,
+    ImportRoute, KeyValue, KeyValueError, LocalSpan, LogLevel, Network, PublishError, SqlDatabase,
+    sent,
 };
 
 use super::import_route::LinkedImport;
 use super::messaging::Publication;
-use super::{CallRouter, keyvalue, sql};
+use super::{CallRouter, keyvalue, sockets, sql};
 use crate::peers::call_header;
 use crate::providers::without_home;
 use crate::state::upgrade;
@@ -156,6 +157,29 @@ impl HostServices for NodeHostServices {
             let published = self.publish_traced(context, (source, &databases), subject, body, true);
             published.await?.map_or_else(|| sent(None), Ok)
         })
+    }
+
+    fn request<'a>(
+        &'a self,
+        context: CallContext,
+        source: &'a ComponentId,
+        subject: String,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Vec<u8>, MessageRequestError>> {
+        Box::pin(async move {
+            let router =
+                upgrade(&self.router).map_err(|why| RequestFailure::Unreachable.because(why))?;
+            let (context, span) =
+                router.tracer.span_of_part(&context, || call_spans::publish(&subject));
+            let reply = router.request_for(&context, source, &subject, body, timeout).await;
+            end_span(span, &reply);
+            reply
+        })
+    }
+
+    fn network(&self, source: &ComponentId) -> Option<Arc<dyn Network>> {
+        Some(Arc::new(sockets::InstanceNetwork::new(&self.router.upgrade()?, source)))
     }
 
     fn secret<'a>(

@@ -2,17 +2,24 @@
 //! node, and from there to subscribers or a broker. Subscribers receive their messages from an outbox.
 
 use std::sync::{LazyLock, Weak};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Subject};
-use wattle_contracts::message::{GroupSite, MessageId, Published, Stamp};
+use wattle_contracts::message::{GroupSite, MessageId, MessageRequestError, Published, Stamp};
 use wattle_contracts::provider::PublishRequest;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::links::ImportTarget;
+use wattle_mesh_core::outbox::request::handler_failure;
 use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom, inbox_entry};
 use wattle_mesh_net::{DeliveredMessage, MeshPublishError, MessageHandler, Messenger};
-use wattle_runtime::{CallContext, IncomingMessage, PublishError};
+use wattle_runtime::{CallContext, IncomingMessage, PublishError, ReplySlot};
 
 use super::CallRouter;
 use crate::telemetry::{call_spans, end_span};
@@ -24,7 +31,7 @@ pub(super) static PRODUCER: LazyLock<ContractId> =
 pub(crate) const HANDLER: &str = "wattle:messaging/incoming-handler";
 
 /// Timeout for handling one message, unless its component has a shorter limit.
-const HANDLER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(240);
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A message to be published.
 pub(crate) struct Publication {
@@ -47,18 +54,9 @@ impl CallRouter {
         let not_allowed = |error: CallError| PublishError::NotAllowed(error.message);
         let subject = subject(&publication)?;
         let desired = self.state.desired();
-        let contract = &*PRODUCER;
-        let import = self.authorizer.import(&desired, source, contract).map_err(not_allowed)?;
-        let leaving = EgressCall::publish(source, contract, &subject, publication.durable);
-        let (target, sink, links) =
-            leaving.publish_target(&desired, import, &subject).map_err(|denial| {
-                let target = import.targets().first().map_or(source, |link| &link.to);
-                not_allowed(self.authorizer.deny_egress(&leaving, target, &denial))
-            })?;
-        let bytes = publication.body.len() as u64;
-        let link = self
-            .authorizer
-            .authorize_egress(&leaving, target, links, bytes)
+        let leaving = EgressCall::publish(source, &PRODUCER, &subject, publication.durable);
+        let (target, sink, link) = self
+            .authorize_message(&desired, &leaving, &subject, &publication.body)
             .map_err(not_allowed)?;
         let origin = match sink {
             MessageSink::Mesh => MessageOrigin::Mesh,
@@ -81,6 +79,24 @@ impl CallRouter {
             return Ok(Some(staged));
         }
         Ok(self.publish(&from, &subject, publication).await?.map(Published::Sent))
+    }
+
+    /// Chooses the target of a message or a request, and charges it to a link that leads there.
+    pub(super) fn authorize_message<'t>(
+        &self,
+        desired: &'t DesiredState,
+        leaving: &EgressCall<'_>,
+        subject: &Subject,
+        body: &[u8],
+    ) -> Result<(&'t ComponentId, MessageSink, &'t ImportTarget), CallError> {
+        let import = self.authorizer.import(desired, leaving.source, leaving.contract)?;
+        let (target, sink, links) =
+            leaving.publish_target(desired, import, subject).map_err(|denial| {
+                let target = import.targets().first().map_or(leaving.source, |link| &link.to);
+                self.authorizer.deny_egress(leaving, target, &denial)
+            })?;
+        let link = self.authorizer.authorize_egress(leaving, target, links, body.len() as u64)?;
+        Ok((target, sink, link))
     }
 
     /// Publishes for an operator: to the per-site subscribers of one `site`, or of all.
@@ -114,7 +130,7 @@ impl CallRouter {
         kept.await.map(Some).map_err(refused)
     }
 
-    fn messenger(&self) -> Result<&Messenger, PublishError> {
+    pub(super) fn messenger(&self) -> Result<&Messenger, PublishError> {
         let starting = || PublishError::Other("this node is still starting".into());
         self.state.messenger().ok_or_else(starting)
     }
@@ -161,35 +177,64 @@ impl MessageHandler for LocalHandlers {
         component: &'a ComponentId,
         message: DeliveredMessage,
     ) -> BoxFuture<'a, Result<(), CallError>> {
+        Box::pin(self.deliver(component, message, None))
+    }
+
+    fn handle_request<'a>(
+        &'a self,
+        component: &'a ComponentId,
+        message: DeliveredMessage,
+        timeout: Duration,
+        reply: oneshot::Sender<Vec<u8>>,
+    ) -> BoxFuture<'a, Result<(), MessageRequestError>> {
         Box::pin(async move {
-            let not_here = || {
-                let message = format!("`{component}` does not run on this node (any more)");
-                CallError::new(ErrorKind::Unreachable, message)
-            };
-            let router = self.router.upgrade().ok_or_else(not_here)?;
-            let mut trace = message.trace;
-            let start = || call_spans::handle_message(message.subject.as_str(), component);
-            let span = router.tracer.begin(&mut trace, start);
-            let Some(actor) = router.running.actor(component) else {
-                let given = if router.providers.has_outlet(component) {
-                    router.providers.give_to_broker(component, message).await
-                } else {
-                    Err(not_here())
-                };
-                end_span(span, &given);
-                return given;
-            };
-            let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
-            let context = CallContext { trace, ..context };
-            let DeliveredMessage { subject, body, id, queue, .. } = message;
-            let inbox = id.zip(queue).map_or(Ok(None), |(id, (group, floor))| {
-                inbox_entry(&router.state.desired(), component, &group, Stamp { id, floor })
-            })?;
-            let message = IncomingMessage { subject: subject.to_string(), body, id, inbox };
-            let call = async move { actor.handle_message(context, message).await };
-            let handled = router.executor.run(component, call).await;
-            end_span(span, &handled);
-            handled
+            if let Some(router) = self.router.upgrade()
+                && router.providers.is_outlet(component)
+            {
+                _ = reply
+                    .send(router.providers.request_at_broker(component, message, timeout).await?);
+                return Ok(());
+            }
+            let slot = ReplySlot::new(SmallRng::from_os_rng().random(), reply);
+            self.deliver(component, message, Some(slot)).await.map_err(handler_failure)
         })
+    }
+}
+
+impl LocalHandlers {
+    async fn deliver(
+        &self,
+        component: &ComponentId,
+        message: DeliveredMessage,
+        reply: Option<ReplySlot>,
+    ) -> Result<(), CallError> {
+        let not_here = || {
+            let message = format!("`{component}` does not run on this node (any more)");
+            CallError::new(ErrorKind::Unreachable, message)
+        };
+        let router = self.router.upgrade().ok_or_else(not_here)?;
+        let mut trace = message.trace;
+        let start = || call_spans::handle_message(message.subject.as_str(), component);
+        let span = router.tracer.begin(&mut trace, start);
+        let Some(actor) = router.running.actor(component) else {
+            let given = if router.providers.has_outlet(component) {
+                router.providers.give_to_broker(component, message).await
+            } else {
+                Err(not_here())
+            };
+            end_span(span, &given);
+            return given;
+        };
+        let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
+        let context = CallContext { trace, ..context };
+        let DeliveredMessage { subject, body, id, queue, .. } = message;
+        let inbox = id.zip(queue).map_or(Ok(None), |(id, (group, floor))| {
+            inbox_entry(&router.state.desired(), component, &group, Stamp { id, floor })
+        })?;
+        let message = IncomingMessage { subject: subject.to_string(), body, id, inbox, reply };
+        let call = async move { actor.handle_message(context, message).await };
+        let handled = router.executor.run(component, call).await;
+        end_span(span, &handled);
+        handled
     }
 }

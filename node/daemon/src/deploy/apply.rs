@@ -11,6 +11,7 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::app_versions::is_same_version;
+use wattle_mesh_core::authorization::sockets::SOCKETS;
 use wattle_mesh_core::cells::hub_limit::TooManyHubs;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::Links;
@@ -280,6 +281,9 @@ impl Deployer {
         let links = self.links_with(app);
         for ImportSpec { contract, .. } in &link_check::imports(component) {
             let Some(import) = links.get(&id, contract) else {
+                if link_check::is_responder(contract) {
+                    continue;
+                }
                 // Compilers of some languages let every component import it. Its requests are denied.
                 if contract.unversioned() == *http_message::OUTGOING {
                     continue;
@@ -357,6 +361,11 @@ impl Deployer {
                     first.unwrap_or_default()
                 ));
             }
+        }
+        if links.get(&id, &SOCKETS).is_some() {
+            self.policy
+                .may_use_sockets(&self.state.desired(), &id, spec)
+                .map_err(|why| why.to_string())?;
         }
         for timer in app.timers.iter().filter(|spec| spec.component == *name) {
             let handles =

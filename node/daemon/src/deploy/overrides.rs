@@ -9,6 +9,7 @@ use wattle_contracts::record::{
     App, ConfigKey, ConfigRecord, ImportSpec, Link, LinkKey, LinkOptions, ProviderKind, RecordBody,
     RecordKey,
 };
+use wattle_mesh_core::authorization::sockets::SOCKETS;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::Origin;
 use wattle_node_api::{ConfigRequest, LinkRequest};
@@ -27,7 +28,9 @@ impl Deployer {
         let LinkRequest { to, options, ahead } = request;
         options.check().map_err(|why| ChangeError::Invalid(why.to_string()))?;
         let contract = &key.contract;
-        if is_built_in(contract) {
+        if SOCKETS.covers(contract) {
+            self.check_socket_link(&key)?;
+        } else if is_built_in(contract) {
             let why = format!(
                 "`{contract}` is provided to every component by its node: it can't be linked"
             );
@@ -65,6 +68,20 @@ impl Deployer {
         let body = RecordBody::Link(Box::new(Link { to, options }));
         self.change(RecordKey::Link(Box::new(key)), body).await?;
         Ok(notes)
+    }
+
+    /// Refuses a link of `wasi:sockets` that would have no effect, or that would stop its component.
+    fn check_socket_link(&self, key: &LinkKey) -> Result<(), ChangeError> {
+        if key.contract.interface().is_some() {
+            let why =
+                "link all of `wasi:sockets`; to grant one protocol, add --function tcp or udp";
+            return Err(ChangeError::Invalid(why.into()));
+        }
+        let desired = self.refresher.fresh_desired_state();
+        let Ok(Target::Component(spec)) = desired.target(&key.from) else { return Ok(()) };
+        self.policy
+            .may_use_sockets(&desired, &key.from, spec)
+            .map_err(|why| ChangeError::Invalid(why.to_string()))
     }
 
     /// Removes the link override `key`.
@@ -236,6 +253,10 @@ fn fits(
 ) -> Vec<String> {
     let LinkKey { from, contract, .. } = key;
     let Ok(Target::Component(source)) = desired.target(from) else { return Vec::new() };
+    // Records don't list imports of sockets.
+    if SOCKETS.covers(contract) {
+        return Vec::new();
+    }
     if let Err(problem) = link_check::check_source(from, &source.imports, contract) {
         return vec![problem.to_string()];
     }

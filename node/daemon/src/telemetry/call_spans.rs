@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use http::{Method, Request};
 use wattle_contracts::call::{CallHeader, CallRoute, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, NodeId};
+use wattle_contracts::message::{MessageRequestError, RequestFailure};
 use wattle_contracts::provider::KeyValueOperation as Op;
 use wattle_runtime::{CallContext, HttpOutError, KeyValueError, LocalSpan, PublishError};
 
@@ -200,6 +201,21 @@ impl SpanError for PublishError {
             Self::TooLarge(_) => "too-large",
             Self::Full(_) => "full",
             Self::Other(_) => "other",
+        }
+    }
+}
+
+impl SpanError for MessageRequestError {
+    fn kind_name(&self) -> &str {
+        match self.kind {
+            RequestFailure::BadSubject => "bad-subject",
+            RequestFailure::NotAllowed => "not-allowed",
+            RequestFailure::TooLarge => "too-large",
+            RequestFailure::NoSubscribers | RequestFailure::Unreachable => "no-responders",
+            RequestFailure::Busy => "busy",
+            RequestFailure::Timeout => "timeout",
+            RequestFailure::Ignored | RequestFailure::Failed => "no-reply",
+            RequestFailure::Unsupported => "other",
         }
     }
 }

@@ -17,11 +17,11 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
 use hyper_util::rt::TokioExecutor;
-use wattle_contracts::record::{Denial, Rule, hosts_allow};
+use wattle_contracts::record::{Denial, ResolvesToLocalHost, Rule, hosts_allow};
 use wattle_runtime::{HttpBody, HttpOutError, HttpTimeouts};
 
 use crate::backends::authorities;
-use ssrf_guard::{Resolver, ResolvesToLocalHost};
+use ssrf_guard::Resolver;
 
 /// Timeout for connecting, unless the component sets a shorter one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,6 +8,7 @@ mod closer;
 mod consumers;
 mod live;
 mod publish;
+mod request;
 #[cfg(test)]
 mod tests;
 
@@ -15,10 +16,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::message::{MessageRequestError, RequestFailure};
 
 use self::closer::Closer;
 use self::consumers::{Source, leave_streams};
@@ -121,7 +125,14 @@ fn incoming(message: async_nats::Message, acknowledge: Option<BoxFuture<'static,
     let headers = message.headers.as_ref();
     let mark = headers.and_then(|headers| headers.get(MARK)).map(|mark| mark.as_str().to_owned());
     let name = message.subject.to_string();
-    Incoming { subject: name.parse().ok(), name, body: message.payload, mark, acknowledge }
+    Incoming {
+        subject: name.parse().ok(),
+        name,
+        body: message.payload,
+        mark,
+        acknowledge,
+        reply: None,
+    }
 }
 
 impl Broker for Nats {
@@ -145,6 +156,21 @@ impl Broker for Nats {
                 let why = self.endpoint.describe(&error);
                 if error.is_outage() { NotPublished::Away(why) } else { NotPublished::Refused(why) }
             })
+        })
+    }
+
+    fn request(
+        &self,
+        message: Outgoing,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, MessageRequestError>> {
+        Box::pin(async move {
+            let connection = self.served().upgrade().filter(|served| !served.has_ended());
+            let reply = match connection {
+                Some(connection) => request::send(&connection, message, timeout).await,
+                None => Err(RequestFailure::Unreachable.because("there is no connection")),
+            };
+            reply.map_err(|error| error.kind.because(self.endpoint.describe(&error)))
         })
     }
 

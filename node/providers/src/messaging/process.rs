@@ -58,7 +58,8 @@ impl Client {
                 }
                 continue;
             }
-            let message = Incoming { name, subject, body: body.into(), mark, acknowledge };
+            let message =
+                Incoming { name, subject, body: body.into(), mark, acknowledge, reply: None };
             if incoming.send(message).await.is_err() {
                 return Ok(BackendError::Other("this node accepts no more messages".into()));
             }

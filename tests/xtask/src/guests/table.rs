@@ -105,6 +105,18 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: HTTP,
     },
     Guest {
+        file: "dialer.wasm",
+        source: Source::Rust("dialer"),
+        may_import: &["wasi:", "wattle:messaging/types@"],
+        exports: &["wattle:messaging/incoming-handler@0.1.0", "example:clients/client@0.1.0"],
+    },
+    Guest {
+        file: "dialer_async.wasm",
+        source: Source::Rust("dialer_async"),
+        may_import: &["wasi:"],
+        exports: &["wasi:http/handler@0.3.0"],
+    },
+    Guest {
         file: "diary.wasm",
         source: Source::Rust("diary"),
         may_import: &["wasi:", "wattle:timers/types@"],
@@ -133,6 +145,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         source: Source::Rust("hello"),
         may_import: &["wasi:http/", "wasi:io/"],
         exports: HTTP,
+    },
+    Guest {
+        file: "inquirer.wasm",
+        source: Source::Rust("inquirer"),
+        may_import: &["wasi:", "wattle:messaging/types@", "wattle:requests/"],
+        exports: &["wattle:messaging/incoming-handler@0.1.0", "example:clients/client@0.1.0"],
     },
     Guest {
         file: "keeper.wasm",

@@ -109,6 +109,7 @@ impl Intake {
             self.live.push(
                 groups.into_iter().collect(),
                 LiveMessage { subject, body: message.body.into() },
+                message.reply,
                 trace,
             );
         }

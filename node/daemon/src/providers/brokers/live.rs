@@ -11,7 +11,7 @@ use wattle_contracts::call::TraceContext;
 use wattle_contracts::message::{Group, LiveMessage};
 use wattle_mesh_net::{Messenger, NotTaken};
 use wattle_node_api::Status;
-use wattle_node_providers::messaging::{DropReason, SessionReporter};
+use wattle_node_providers::messaging::{DropReason, SendReply, SessionReporter};
 
 use super::lane::Lane;
 use crate::providers::ProviderHost;
@@ -31,6 +31,7 @@ pub(super) struct LiveQueue {
 /// A message that counts against the limit until all its groups are done with it.
 struct Queued {
     message: LiveMessage,
+    reply: Option<SendReply>,
     trace: TraceContext,
     bytes: Arc<watch::Sender<usize>>,
 }
@@ -61,9 +62,15 @@ impl LiveQueue {
         _ = self.bytes.subscribe().wait_for(|bytes| *bytes < MAX_QUEUED_BYTES).await;
     }
 
-    pub(super) fn push(&self, groups: Vec<Group>, message: LiveMessage, trace: TraceContext) {
+    pub(super) fn push(
+        &self,
+        groups: Vec<Group>,
+        message: LiveMessage,
+        reply: Option<SendReply>,
+        trace: TraceContext,
+    ) {
         self.bytes.send_modify(|bytes| *bytes += size(&message));
-        let queued = Queued { message, trace, bytes: Arc::clone(&self.bytes) };
+        let queued = Queued { message, reply, trace, bytes: Arc::clone(&self.bytes) };
         // This fails only while the node stops.
         _ = self.messages.send((groups, queued));
     }
@@ -81,10 +88,9 @@ async fn deliver(
     while is_open || !lanes.values().all(Lane::is_idle) {
         for (group, lane) in &mut lanes {
             while let Some((number, queued)) = lane.start(Instant::now()) {
-                let group = group.clone();
+                let (group, providers) = (group.clone(), &providers);
                 offers.push(async move {
-                    let outcome =
-                        messenger.offer_live(&group, queued.message.clone(), queued.trace).await;
+                    let outcome = offer(providers, messenger, &group, &queued).await;
                     (group, (number, queued), outcome)
                 });
             }
@@ -121,4 +127,24 @@ async fn deliver(
     }
     // Handlers that have begun may finish.
     while offers.next().await.is_some() {}
+}
+
+/// Offers a message to one group. A request that a bridge takes on to another broker becomes a plain message: waiting
+/// for clients that never reply would stall the queue.
+async fn offer(
+    providers: &ProviderHost,
+    messenger: &Messenger,
+    group: &Group,
+    queued: &Queued,
+) -> Result<(), NotTaken> {
+    let is_component =
+        || messenger.subscriptions().component(group).is_some_and(|id| !providers.is_outlet(id));
+    let Some(reply) = queued.reply.as_ref().filter(|_| is_component()) else {
+        return messenger.offer_live(group, queued.message.clone(), queued.trace).await;
+    };
+    if let Some(body) = messenger.offer_request(group, queued.message.clone(), queued.trace).await?
+    {
+        reply(body.into()).await;
+    }
+    Ok(())
 }

@@ -237,6 +237,35 @@ impl Connection {
         body: Bytes,
         timeout: Duration,
     ) -> Result<T, Error> {
+        match serde_json::from_slice(&self.exchange(subject, None, headers, body, timeout).await?) {
+            Ok(Response::Ok(value)) => Ok(value),
+            Ok(Response::Err { error }) => Err(Error::JetStream(error)),
+            Err(_) => Err(Error::Unexpected(format!(
+                "a program other than JetStream responds to `{subject}`"
+            ))),
+        }
+    }
+
+    /// Sends a request to other clients, and returns the body of the first reply. It has an inbox of its own, because
+    /// the library's shared one never forgets a request that got no reply.
+    pub(crate) async fn request_bytes(
+        &self,
+        subject: &str,
+        headers: HeaderMap,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
+        self.exchange(subject, Some(self.client.new_inbox()), headers, body, timeout).await
+    }
+
+    async fn exchange(
+        &self,
+        subject: &str,
+        inbox: Option<String>,
+        headers: HeaderMap,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, Error> {
         if self.has_ended() {
             return Err(self.lost());
         }
@@ -245,9 +274,14 @@ impl Connection {
         if !headers.is_empty() {
             request = request.headers(headers);
         }
+        if let Some(inbox) = inbox.clone() {
+            request = request.inbox(inbox);
+        }
         let is_denied = |denial: &PermissionViolation| match denial {
             PermissionViolation::Publish(denied) => denied == subject,
-            PermissionViolation::Subscribe(_) => denies_responses(denial),
+            PermissionViolation::Subscribe(denied) => {
+                denies_responses(denial) || Some(denied) == inbox.as_ref()
+            }
         };
         let response = tokio::select! {
             biased;
@@ -261,13 +295,7 @@ impl Connection {
             RequestErrorKind::MaxPayloadExceeded => self.too_large(size),
             _ => self.lost(),
         })?;
-        match serde_json::from_slice(&response.payload) {
-            Ok(Response::Ok(value)) => Ok(value),
-            Ok(Response::Err { error }) => Err(Error::JetStream(error)),
-            Err(_) => Err(Error::Unexpected(format!(
-                "a program other than JetStream responds to `{subject}`"
-            ))),
-        }
+        Ok(response.payload)
     }
 
     /// Calls an `operation` of JetStream's API.

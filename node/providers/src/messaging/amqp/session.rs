@@ -231,5 +231,12 @@ async fn incoming(message: Delivery) -> Incoming {
         _ => None,
     });
     let name = String::from(routing_key);
-    Incoming { subject: name.parse().ok(), name, body: Bytes::from(data), mark, acknowledge }
+    Incoming {
+        subject: name.parse().ok(),
+        name,
+        body: Bytes::from(data),
+        mark,
+        acknowledge,
+        reply: None,
+    }
 }

@@ -142,7 +142,7 @@ impl Inbox {
         });
         let Message { topic: name, body, mark, .. } = message;
         self.buffered += cost(&name, &body);
-        self.waiting.push_back(Incoming { name, subject, body, mark, acknowledge });
+        self.waiting.push_back(Incoming { name, subject, body, mark, acknowledge, reply: None });
     }
 
     /// Drops a message that could not be decoded.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -13,11 +14,11 @@ use async_nats::{Message, Subscriber};
 use futures::StreamExt as _;
 use tokio::time::{Instant, sleep_until};
 
-use super::incoming;
+use super::{incoming, request};
 use crate::backends::nats::connection::{Connection, PROBE};
 use crate::backends::nats::endpoint::Endpoint;
 use crate::backends::nats::error::{Error, PermissionViolation};
-use crate::messaging::{DropReason, Session, SessionReporter};
+use crate::messaging::{DropReason, Incoming, Session, SessionReporter};
 
 /// Limits of the buffer. Messages beyond them are dropped and counted.
 pub(super) const MAX_BUFFERED_MESSAGES: usize = 65_536;
@@ -53,7 +54,7 @@ impl Buffer {
 /// Passes on the session's messages until the connection fails.
 pub(super) async fn receive(
     endpoint: &Endpoint,
-    connection: &Connection,
+    connection: &Arc<Connection>,
     session: Session,
 ) -> Result<Infallible, Error> {
     let Session { name, patterns, incoming: queue, connected, report, .. } = session;
@@ -95,7 +96,8 @@ pub(super) async fn receive(
                 () = sleep_until(retry), if !is_complete => break,
                 Ok(room) = queue.reserve(), if !buffer.messages.is_empty() => {
                     if let Some(message) = buffer.pop() {
-                        room.send(incoming(message, None));
+                        let reply = message.reply.clone().map(|inbox| request::reply_to(connection, inbox));
+                        room.send(Incoming { reply, ..incoming(message, None) });
                     }
                 }
                 () = fill(&mut buffer, &mut subscribers, &report) => {}

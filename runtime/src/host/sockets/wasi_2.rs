@@ -1,0 +1,156 @@
+//! `wasi:sockets` 0.2. Creating sockets and looking up names are ours; the rest is wasmtime's.
+
+use futures::FutureExt as _;
+use futures::future::{MaybeDone, maybe_done};
+use wasmtime::StoreContextMut;
+use wasmtime::component::{Linker, Resource, ResourceType};
+use wasmtime_wasi::p2::bindings::LinkOptions;
+use wasmtime_wasi::p2::bindings::sockets::network::{self, ErrorCode, IpAddress, IpAddressFamily};
+use wasmtime_wasi::p2::bindings::sockets::tcp::HostTcpSocket as _;
+use wasmtime_wasi::p2::bindings::sockets::tcp_create_socket::Host as _;
+use wasmtime_wasi::p2::bindings::sockets::udp_create_socket::Host as _;
+use wasmtime_wasi::p2::bindings::sockets::{instance_network, tcp, udp};
+use wasmtime_wasi::p2::{Network, Pollable, SocketResult, TcpSocket, UdpSocket, subscribe};
+use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtxView, WasiSocketsView as _};
+use wattle_contracts::record::SocketProtocol;
+
+use super::{Lookup, replace, returned};
+use crate::host::WASI;
+use crate::host_services::{LookupError, SocketRefusal};
+use crate::state::State;
+
+type Store<'a> = StoreContextMut<'a, State>;
+
+pub(crate) fn add_network(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    let options = LinkOptions::default();
+    network::add_to_linker::<_, WasiSockets>(linker, &(&options).into(), State::sockets)
+}
+
+pub(crate) fn add_instance_network(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    instance_network::add_to_linker::<_, WasiSockets>(linker, State::sockets)
+}
+
+pub(crate) fn add_tcp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    use ErrorCode::{ConnectionRefused, RemoteUnreachable, Timeout};
+    tcp::add_to_linker::<_, WasiSockets>(linker, State::sockets)?;
+    replace(linker, &format!("wasi:sockets/tcp@{WASI}"), |functions| {
+        functions.func_wrap(
+            "[method]tcp-socket.finish-connect",
+            |mut store: Store<'_>, (socket,): (Resource<TcpSocket>,)| {
+                let handle = socket.rep();
+                let result = returned(store.data_mut().sockets().finish_connect(socket))?;
+                if let Err(code @ (ConnectionRefused | RemoteUnreachable | Timeout)) = &result.0 {
+                    store.data().note_unreachable(handle, code.name());
+                }
+                Ok(result)
+            },
+        )
+    })
+}
+
+pub(crate) fn add_udp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    udp::add_to_linker::<_, WasiSockets>(linker, State::sockets)
+}
+
+pub(crate) fn add_create_tcp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    linker.instance(&format!("wasi:sockets/tcp-create-socket@{WASI}"))?.func_wrap(
+        "create-tcp-socket",
+        |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
+            returned(create_tcp(store.data_mut(), family))
+        },
+    )
+}
+
+pub(crate) fn add_create_udp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    linker.instance(&format!("wasi:sockets/udp-create-socket@{WASI}"))?.func_wrap_async(
+        "create-udp-socket",
+        |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
+            Box::new(async move { returned(create_udp(store.data_mut(), family).await) })
+        },
+    )
+}
+
+pub(crate) fn add_lookup(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+    let mut functions = linker.instance(&format!("wasi:sockets/ip-name-lookup@{WASI}"))?;
+    functions.resource(
+        "resolve-address-stream",
+        ResourceType::host::<AddressStream>(),
+        |mut store, handle| {
+            store.data_mut().table().delete(Resource::<AddressStream>::new_own(handle))?;
+            Ok(())
+        },
+    )?;
+    functions.func_wrap(
+        "resolve-addresses",
+        |mut store: Store<'_>, (_, name): (Resource<Network>, String)| {
+            let stream =
+                AddressStream { lookup: maybe_done(store.data_mut().look_up(&name)?), taken: 0 };
+            Ok((Ok::<_, ErrorCode>(store.data_mut().table().push(stream)?),))
+        },
+    )?;
+    functions.func_wrap(
+        "[method]resolve-address-stream.resolve-next-address",
+        |mut store: Store<'_>, (stream,): (Resource<AddressStream>,)| {
+            Ok((store.data_mut().table().get_mut(&stream)?.next_address(),))
+        },
+    )?;
+    functions.func_wrap(
+        "[method]resolve-address-stream.subscribe",
+        |mut store: Store<'_>, (stream,): (Resource<AddressStream>,)| {
+            Ok((subscribe(store.data_mut().table(), stream)?,))
+        },
+    )
+}
+
+fn create_tcp(state: &mut State, family: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
+    let guard = state.permit_socket::<ErrorCode>(SocketProtocol::Tcp)?;
+    let socket = WasiSocketsCtxView { ctx: &mut guard.context(), table: state.table() }
+        .create_tcp_socket(family)?;
+    state.track_tcp(&socket, &guard);
+    Ok(socket)
+}
+
+async fn create_udp(
+    state: &mut State,
+    family: IpAddressFamily,
+) -> SocketResult<Resource<UdpSocket>> {
+    let mut context = state.permit_socket::<ErrorCode>(SocketProtocol::Udp)?.context();
+    WasiSocketsCtxView { ctx: &mut context, table: state.table() }.create_udp_socket(family).await
+}
+
+/// `resolve-address-stream`.
+struct AddressStream {
+    lookup: MaybeDone<Lookup>,
+    taken: usize,
+}
+
+impl AddressStream {
+    fn next_address(&mut self) -> Result<Option<IpAddress>, ErrorCode> {
+        let _ = (&mut self.lookup).now_or_never();
+        let MaybeDone::Done(found) = &self.lookup else { return Err(ErrorCode::WouldBlock) };
+        let addresses = found.as_ref().map_err(|error| match error {
+            LookupError::Denied => ErrorCode::AccessDenied,
+            LookupError::Invalid => ErrorCode::InvalidArgument,
+            LookupError::Unresolvable => ErrorCode::NameUnresolvable,
+        })?;
+        let next = addresses.get(self.taken).copied();
+        self.taken += usize::from(next.is_some());
+        Ok(next.map(Into::into))
+    }
+}
+
+#[wasmtime_wasi::async_trait]
+impl Pollable for AddressStream {
+    async fn ready(&mut self) {
+        (&mut self.lookup).await;
+    }
+}
+
+impl From<SocketRefusal> for ErrorCode {
+    fn from(refusal: SocketRefusal) -> Self {
+        match refusal {
+            SocketRefusal::Denied => Self::AccessDenied,
+            SocketRefusal::Limit => Self::NewSocketLimit,
+        }
+    }
+}
