@@ -25,7 +25,7 @@ pub(super) const FIRST: &[(&str, &str)] = &[
 
 /// The commands by purpose, as the overview lists them.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Write an app", &["new", "build", "dev", "key", "sign", "inspect", "import"]),
+    ("Write an app", &["new", "add", "build", "dev", "key", "sign", "inspect", "import"]),
     (
         "Run apps",
         &["deploy", "plan", "apply", "apps", "status", "why", "logs", "call", "run", "rm"],

@@ -1,5 +1,6 @@
 //! The command line: one file for each command.
 
+mod add;
 mod apply;
 mod apps;
 mod audit;
@@ -88,6 +89,7 @@ struct Cli {
 enum Verb {
     /// Create a project for a new app, from a template.
     New(new::New),
+    Add(add::Add),
     /// Build the components of a project.
     Build(build::Build),
     Import(import::Import),
@@ -237,6 +239,7 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
     runtime.block_on(async {
         match verb {
             Verb::New(verb) => done(verb.run()),
+            Verb::Add(verb) => done(verb.run()),
             Verb::Build(verb) => done(verb.run()),
             Verb::Import(verb) => done(verb.run()),
             Verb::Up(verb) => done(verb.run().await),

@@ -4,7 +4,9 @@
 //!
 //! It knows neither the mesh nor the runtime: its output is an unsigned file.
 
+mod add;
 mod component;
+mod embedded;
 mod error;
 mod import;
 mod language;
@@ -16,6 +18,7 @@ mod wit;
 
 use std::path::{Path, PathBuf};
 
+pub use add::{AddError, Added, Addition, Capability, add};
 pub use component::{NotAComponent, componentize};
 pub use error::{BuildError, ProjectError, UnknownName};
 pub use import::{Imported, import};

@@ -1,5 +1,7 @@
 //! Projects from `wattle new` build into components that behave the same in every language.
 
+mod sdk;
+
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -154,6 +156,14 @@ fn has(test: &str, programs: &[&str]) -> bool {
 #[tokio::test]
 async fn a_new_service_in_rust_is_built_and_served() {
     is_served("rust").await;
+}
+
+/// The other templates compile the generator of the SDK's bindings.
+#[tokio::test]
+async fn new_projects_in_rust_are_built_and_work() {
+    if opted_in("new_projects_in_rust_are_built_and_work", WITH_ENGINES) {
+        works("rust").await;
+    }
 }
 
 #[tokio::test]

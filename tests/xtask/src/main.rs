@@ -21,6 +21,7 @@ mod parity;
 mod paths;
 mod programs;
 mod python_package;
+mod sdk;
 mod seeded;
 mod setup;
 mod simulations;
@@ -49,6 +50,8 @@ enum Task {
     Setup,
     /// Run everything that must pass: setup, guests, tests, licences and the demo
     Test(test::Options),
+    /// Lint, type-check and unit-test the SDKs and `examples/retail`
+    Sdk,
     /// Run seeded sequences of updates, backups and faults on whole nodes; needs root
     Combine(combine::Options),
     /// Run 200 random faults on replicated stores under load, and check the histories; needs root
@@ -86,6 +89,7 @@ fn run(task: &Task) -> Result<()> {
         Task::Guests(options) => guests::run(options),
         Task::Setup => setup::run(),
         Task::Test(options) => test::run(options),
+        Task::Sdk => sdk::run(),
         Task::Combine(options) => combine::run(options),
         Task::Faults(options) => faults::run(options),
         Task::Parity(options) => parity::run(options),

@@ -101,6 +101,7 @@ fn compute(started: &[Program], waiting: mpsc::Sender<Vec<Program>>) -> Vec<Outc
         let tests = scope.spawn(|| programs::run(computing));
         outcomes.push(Outcome::of("checking the build without features", check_without_features));
         outcomes.push(Outcome::of("packaging", || package::test(&binary())));
+        outcomes.push(Outcome::of("the SDKs", crate::sdk::run));
         outcomes.push(Outcome::of("examples in the documentation", doc_tests));
         outcomes.push(Outcome::of("cargo deny", dependencies));
         outcomes.extend(joined(tests));

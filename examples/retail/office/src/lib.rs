@@ -5,25 +5,8 @@
 //! | `POST /office/price/ITEM/CENTS` | sets a price without tax for all shops |
 //! | `GET /office` | a line for each shop: its name, its number of sales, and their total |
 
-mod bindings {
-    wit_bindgen::generate!({
-        path: "../wit",
-        world: "office",
-        generate_all,
-        with: {
-            "wasi:http/types@0.2.12": retail_common::bindings::wasi::http::types,
-            "wasi:io/error@0.2.12": retail_common::bindings::wasi::io::error,
-            "wasi:io/poll@0.2.12": retail_common::bindings::wasi::io::poll,
-            "wasi:io/streams@0.2.12": retail_common::bindings::wasi::io::streams,
-        },
-    });
-}
-
-use bindings::exports::wasi::http::incoming_handler as web;
-use bindings::exports::wattle::messaging::incoming_handler as messages;
-use bindings::exports::wattle::timers::handler as timers;
-use retail_common::bindings::wasi::http::types::Method;
-use retail_common::{http, prices, sql};
+use wattle_sdk::http::{self, IntoResponse, Request, RequestExt, StatusCode};
+use wattle_sdk::{Result, kv, messages, sql, timers};
 
 const BOOK: &str =
     "INSERT INTO sales (shop, receipt, day, item, cents) VALUES ($1, $2, $3, $4, $5)";
@@ -32,36 +15,40 @@ const TOTALS: &str = "SELECT shop, count(*), sum(cents) FROM sales GROUP BY shop
 const CLOSE_DAYS: &str =
     "REPLACE INTO daily_totals SELECT day, shop, sum(cents) FROM sales GROUP BY day, shop";
 
-struct Office;
+http::handler!(route);
+messages::handler!(book);
+timers::handler!(close_days);
 
-impl web::Guest for Office {
-    fn handle(request: web::IncomingRequest, outparam: web::ResponseOutparam) {
-        http::serve(&request, outparam, |method, path| match (method, path) {
-            (Method::Post, ["office", "price", item, cents]) => {
-                let Ok(cents) = cents.parse() else { return Ok(None) };
-                prices::set(item, cents)?;
-                Ok(Some(format!("{item} {cents}\n")))
-            }
-            (Method::Get, ["office"]) => sql::query(TOTALS, &[]).map(Some),
-            _ => Ok(None),
-        });
-    }
+fn route(request: Request) -> impl IntoResponse {
+    let text = match (request.method().as_str(), request.segments().as_slice()) {
+        ("POST", ["office", "price", item, cents]) => set_price(item, cents),
+        ("GET", ["office"]) => totals().map(Some),
+        _ => Ok(None),
+    };
+    text.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")))
 }
 
-impl messages::Guest for Office {
-    /// The manifest's `inbox` keeps a sale from being booked twice.
-    fn handle(message: messages::Message) -> Result<(), String> {
-        let shop = message.subject.trim_start_matches("sales.");
-        let receipt = String::from_utf8_lossy(&message.body);
-        let row: Vec<&str> = [shop].into_iter().chain(receipt.split(' ')).collect();
-        sql::query(BOOK, &row).map(drop)
-    }
+fn set_price(item: &str, cents: &str) -> Result<Option<String>> {
+    let Ok(cents) = cents.parse::<u32>() else { return Ok(None) };
+    kv::open("default")?.set(item, cents)?;
+    Ok(Some(format!("{item} {cents}\n")))
 }
 
-impl timers::Guest for Office {
-    fn handle(_: timers::Firing) -> Result<(), String> {
-        sql::query(CLOSE_DAYS, &[]).map(drop)
-    }
+fn totals() -> Result<String> {
+    let rows: Vec<(String, u64, i64)> = sql::open("default")?.query(TOTALS, ())?;
+    Ok(rows.iter().map(|(shop, sales, cents)| format!("{shop} {sales} {cents}\n")).collect())
 }
 
-bindings::export!(Office with_types_in bindings);
+/// The manifest's `inbox` keeps a sale from being booked twice.
+fn book(sale: messages::Message) -> Result<()> {
+    let shop = sale.subject.trim_start_matches("sales.");
+    let row: Vec<&str> = [shop].into_iter().chain(sale.text()?.split(' ')).collect();
+    sql::open("default")?.execute(BOOK, row.as_slice()).map(drop)
+}
+
+fn close_days(_: timers::Firing) -> Result<()> {
+    sql::open("default")?.execute(CLOSE_DAYS, ()).map(drop)
+}
+
+#[cfg(test)]
+mod tests;

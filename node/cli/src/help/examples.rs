@@ -7,6 +7,7 @@ pub(crate) fn of(verb: &str) -> &'static [&'static str] {
 
 const EXAMPLES: &[(&str, &[&str])] = &[
     ("new", &["wattle new hello"]),
+    ("add", &["wattle add sql timers", "wattle add kv --component till --provider prices"]),
     ("build", &["wattle build"]),
     ("dev", &["wattle dev"]),
     ("deploy", &["wattle deploy"]),

@@ -5,15 +5,24 @@ mod http;
 mod key_value;
 mod messages;
 
+use crate::embedded::{self, File};
 use crate::{Language, Template};
 
-/// A file's name in the project, and its text.
-type File = (&'static str, &'static str);
+/// The origin of a group's files.
+#[derive(Clone, Copy)]
+enum Source {
+    Listed(&'static [File]),
+    /// WIT packages, by the names of their folders.
+    Wit(&'static [&'static str]),
+    RustSdk,
+}
+
+const RUST_SDK: Group = Group { source: Source::RustSdk, folder: "wattle-sdk/", replaced: &[] };
 
 /// Some files of a project.
 #[derive(Clone, Copy)]
 struct Group {
-    files: &'static [File],
+    source: Source,
     /// The destination folder in the project: empty, or with a trailing slash.
     folder: &'static str,
     /// Text substitutions, as pairs of old and new text.
@@ -22,7 +31,11 @@ struct Group {
 
 impl Group {
     const fn new(files: &'static [File]) -> Self {
-        Self { files, folder: "", replaced: &[] }
+        Self { source: Source::Listed(files), folder: "", replaced: &[] }
+    }
+
+    const fn wit(packages: &'static [&'static str]) -> Self {
+        Self { source: Source::Wit(packages), folder: "wit/deps/", replaced: &[] }
     }
 
     /// Moves the files into a component's folder.
@@ -37,9 +50,16 @@ impl Group {
 
     /// The files by their names in the project.
     fn write(self) -> impl Iterator<Item = (String, String)> {
-        self.files.iter().map(move |(name, text)| {
+        let files = match self.source {
+            Source::Listed(files) => files.to_vec(),
+            Source::Wit(packages) => embedded::wit()
+                .filter_map(|(package, file)| packages.contains(&package).then_some(file))
+                .collect(),
+            Source::RustSdk => embedded::sdk(Language::Rust),
+        };
+        files.into_iter().map(move |(name, text)| {
             let replace = |text: String, (old, new): &(&str, &str)| text.replace(old, new);
-            let text = self.replaced.iter().fold((*text).to_owned(), replace);
+            let text = self.replaced.iter().fold(text.to_owned(), replace);
             (format!("{}{name}", self.folder), text)
         })
     }
@@ -64,21 +84,7 @@ macro_rules! cargo_toml {
     };
 }
 
-macro_rules! wit {
-    ($($package:literal $file:literal),* $(,)?) => {
-        Group::new(&[$((
-            concat!("wit/deps/", $package, "/", $file),
-            include_str!(concat!(
-                env!("CARGO_MANIFEST_DIR"), "/../../contracts/wit/", $package, "/", $file
-            )),
-        )),*])
-    };
-}
-
-use {cargo_toml, files, template, wit};
-
-/// The newest WASI version that the JavaScript engine in `componentize-js` supports.
-const WASI_OF_JAVASCRIPT: &str = "0.2.10";
+use {cargo_toml, files, template};
 
 /// The files of a new project, by name; `None` if the template is not available in this language.
 pub(super) fn of(template: Template, language: Language) -> Option<Vec<(String, String)>> {
@@ -88,11 +94,7 @@ pub(super) fn of(template: Template, language: Language) -> Option<Vec<(String, 
         Template::Messages => messages::of(language),
         Template::Calls => calls::of(language),
     }?;
-    let version = match language {
-        Language::TypeScript | Language::JavaScript => WASI_OF_JAVASCRIPT,
-        _ => "0.2.12",
-    };
-    let fitting = |text: String| text.replace("0.2.12", version);
+    let fitting = |text: String| text.replace(embedded::WASI, embedded::wasi_version(language));
     let files = groups.into_iter().flat_map(Group::write);
     Some(files.map(|(name, text)| (fitting(name), fitting(text))).collect())
 }

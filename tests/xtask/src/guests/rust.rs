@@ -65,7 +65,7 @@ fn remap_path_flags() -> String {
     places.into_iter().map(flag).collect::<Vec<_>>().join("\u{1f}")
 }
 
-/// Returns the folders of the Cargo workspaces with guests: `tests/guests`, then each example in Rust.
+/// Returns the folders of the Cargo workspaces with guests: `tests/guests`, each example in Rust, and the SDK.
 pub(crate) fn workspaces() -> Result<Vec<PathBuf>> {
     let examples = fs::read_dir(paths::root().join("examples")).context("listing the examples")?;
     let mut folders = Vec::new();
@@ -75,5 +75,6 @@ pub(crate) fn workspaces() -> Result<Vec<PathBuf>> {
     folders.retain(|folder| folder.join("Cargo.toml").is_file());
     folders.sort();
     folders.insert(0, paths::root().join("tests/guests"));
+    folders.push(paths::root().join("node/sdk"));
     Ok(folders)
 }

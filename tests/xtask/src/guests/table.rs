@@ -224,8 +224,30 @@ pub(crate) const GUESTS: &[Guest] = &[
     Guest {
         file: "retail_till.wasm",
         source: Source::Rust("retail_till"),
-        may_import: &["wasi:", "wattle:"],
+        // The SDK must not add the imports of its other modules.
+        may_import: &[
+            "wasi:cli/",
+            "wasi:clocks/",
+            "wasi:config/",
+            "wasi:http/types",
+            "wasi:io/",
+            "wasi:keyvalue/store",
+            "wasi:random/",
+            "wattle:messaging/",
+            "wattle:sql/",
+        ],
         exports: HTTP,
+    },
+    Guest {
+        file: "sdk_checks.wasm",
+        source: Source::Rust("sdk_checks"),
+        may_import: &["wasi:", "wattle:"],
+        exports: &[
+            "wasi:http/incoming-handler@0.2.12",
+            "wattle:messaging/incoming-handler@0.1.0",
+            "wattle:timers/handler@0.1.0",
+            "wattle:websocket/handler@0.1.0",
+        ],
     },
     Guest {
         file: "shelf.wasm",

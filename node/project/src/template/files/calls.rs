@@ -1,7 +1,7 @@
 //! Two components, of which one calls the other.
 
 use super::http::{self, GITIGNORE, LICENSE, RUST_GITIGNORE, WASI_HTTP};
-use super::{Group, cargo_toml, files, template};
+use super::{Group, RUST_SDK, cargo_toml, files, template};
 use crate::Language;
 
 /// The folders of the components.
@@ -32,10 +32,11 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
     let mut groups = match language {
         Language::Rust => vec![
             files!(
-                "calls/rust": "README.md", "greeter/src/lib.rs", "web/src/main.rs", "wit/greeter.wit",
+                "calls/rust": "README.md", "greeter/src/lib.rs", "web/src/lib.rs", "wit/greeter.wit",
             ),
             cargo_toml!("calls/rust": "Cargo.toml", "greeter/Cargo.toml", "web/Cargo.toml"),
             RUST_GITIGNORE,
+            RUST_SDK,
         ],
         Language::JavaScript => vec![
             files!(

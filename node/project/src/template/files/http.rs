@@ -1,6 +1,6 @@
 //! The HTTP service template, and the files that other templates reuse.
 
-use super::{Group, cargo_toml, files, template, wit};
+use super::{Group, cargo_toml, files, template};
 use crate::Language;
 
 pub(super) const RUST_GITIGNORE: Group =
@@ -30,20 +30,17 @@ pub(super) const ASSEMBLYSCRIPT_GREETING: Group =
     files!("http/assemblyscript": "assembly/greeting.ts", "test/greeting.test.js");
 
 /// `wasi:http` and its dependencies.
-pub(super) const WASI_HTTP: Group = wit!(
-    "wasi-cli-0.2.12" "cli.wit",
-    "wasi-clocks-0.2.12" "clocks.wit",
-    "wasi-filesystem-0.2.12" "filesystem.wit",
-    "wasi-http-0.2.12" "http.wit",
-    "wasi-io-0.2.12" "io.wit",
-    "wasi-random-0.2.12" "random.wit",
-    "wasi-sockets-0.2.12" "sockets.wit",
-);
+pub(super) const WASI_HTTP: Group = Group::wit(&[
+    "wasi-cli-0.2.12",
+    "wasi-clocks-0.2.12",
+    "wasi-filesystem-0.2.12",
+    "wasi-http-0.2.12",
+    "wasi-io-0.2.12",
+    "wasi-random-0.2.12",
+    "wasi-sockets-0.2.12",
+]);
 /// The licence of the WASI interfaces.
-pub(super) const LICENSE: Group = Group::new(&[(
-    "wit/LICENSE",
-    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../../contracts/wit/LICENSE-wasi")),
-)]);
+pub(super) const LICENSE: Group = Group::new(&[("wit/LICENSE", crate::embedded::WASI_LICENSE)]);
 
 pub(super) fn of(language: Language) -> Option<Vec<Group>> {
     let mut groups = match language {

@@ -1,16 +1,10 @@
 //! The template of an HTTP service with a key-value store.
 
 use super::http::{self, GITIGNORE, LICENSE, RUST_GITIGNORE, WASI_HTTP};
-use super::{Group, cargo_toml, files, template, wit};
+use super::{Group, RUST_SDK, cargo_toml, files, template};
 use crate::Language;
 
-const WASI_KEY_VALUE: Group = wit!(
-    "wasi-keyvalue-0.2.0-draft" "atomic.wit",
-    "wasi-keyvalue-0.2.0-draft" "batch.wit",
-    "wasi-keyvalue-0.2.0-draft" "store.wit",
-    "wasi-keyvalue-0.2.0-draft" "watch.wit",
-    "wasi-keyvalue-0.2.0-draft" "world.wit",
-);
+const WASI_KEY_VALUE: Group = Group::wit(&["wasi-keyvalue-0.2.0-draft"]);
 
 /// This template tests `report` instead of `greeting`.
 const REPORT: &[(&str, &str)] = &[("greeting", "report")];
@@ -18,10 +12,10 @@ const REPORT: &[(&str, &str)] = &[("greeting", "report")];
 pub(super) fn of(language: Language) -> Option<Vec<Group>> {
     let mut groups = match language {
         Language::Rust => vec![
-            files!("http-keyvalue/rust": "README.md", "src/main.rs", "src/report.rs"),
+            files!("http-keyvalue/rust": "README.md", "src/lib.rs"),
             cargo_toml!("http-keyvalue/rust": "Cargo.toml"),
             RUST_GITIGNORE,
-            Group::new(&[("wit/service.wit", template!("http-keyvalue/rust/service.wit"))]),
+            RUST_SDK,
         ],
         Language::JavaScript => vec![
             files!(
@@ -69,10 +63,10 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
         ],
         Language::Other => return None,
     };
-    groups.extend([files!("http-keyvalue": "app.toml"), WASI_KEY_VALUE, LICENSE]);
+    groups.push(files!("http-keyvalue": "app.toml"));
     if language != Language::Rust {
         let service = Group::new(&[("wit/service.wit", template!("http-keyvalue/service.wit"))]);
-        groups.extend([GITIGNORE, service, WASI_HTTP]);
+        groups.extend([GITIGNORE, service, WASI_HTTP, WASI_KEY_VALUE, LICENSE]);
     }
     Some(groups)
 }

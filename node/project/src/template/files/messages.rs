@@ -1,10 +1,10 @@
 //! A component that handles messages.
 
 use super::http::{self, GITIGNORE, RUST_GITIGNORE};
-use super::{Group, cargo_toml, files, template, wit};
+use super::{Group, RUST_SDK, cargo_toml, files, template};
 use crate::Language;
 
-const WATTLE_MESSAGING: Group = wit!("wattle-messaging-0.1.0" "messaging.wit");
+const WATTLE_MESSAGING: Group = Group::wit(&["wattle-messaging-0.1.0"]);
 
 /// The substitutions that adapt the HTTP template: the component's name, its exported function, and
 /// the tested module.
@@ -17,8 +17,10 @@ const HANDLER: &[(&str, &str)] = &[
 pub(super) fn of(language: Language) -> Option<Vec<Group>> {
     let mut groups = match language {
         Language::Rust => vec![
-            files!("messages/rust": "README.md", "src/lib.rs", "src/note.rs"),
+            files!("messages/rust": "README.md", "src/lib.rs"),
             cargo_toml!("messages/rust": "Cargo.toml"),
+            RUST_GITIGNORE,
+            RUST_SDK,
         ],
         Language::JavaScript => vec![
             files!(
@@ -59,11 +61,10 @@ pub(super) fn of(language: Language) -> Option<Vec<Group>> {
         ],
         Language::Other => return None,
     };
-    groups.extend([
-        files!("messages": "app.toml"),
-        Group::new(&[("wit/handler.wit", template!("messages/handler.wit"))]),
-        WATTLE_MESSAGING,
-        if language == Language::Rust { RUST_GITIGNORE } else { GITIGNORE },
-    ]);
+    groups.push(files!("messages": "app.toml"));
+    if language != Language::Rust {
+        let handler = Group::new(&[("wit/handler.wit", template!("messages/handler.wit"))]);
+        groups.extend([GITIGNORE, handler, WATTLE_MESSAGING]);
+    }
     Some(groups)
 }

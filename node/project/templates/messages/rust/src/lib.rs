@@ -1,22 +1,21 @@
-//! Handles messages. Printed output goes to the app's log.
+//! Handles messages.
 
-mod note;
+use wattle_sdk::messages::{self, Message};
+use wattle_sdk::{Result, log};
 
-mod bindings {
-    wit_bindgen::generate!({ path: "wit", generate_all });
+messages::handler!(note);
+
+/// After an error, a durable message is redelivered.
+fn note(message: Message) -> Result<()> {
+    let about = message.subject.trim_start_matches("notes.");
+    log::info!("{about}: {}", message.text()?.trim());
+    Ok(())
 }
 
-use bindings::exports::wattle::messaging::incoming_handler::{Guest, Message};
-use note::note;
-
-struct Handler;
-
-impl Guest for Handler {
-    /// After an error, a durable message is redelivered.
-    fn handle(message: Message) -> Result<(), String> {
-        println!("{}", note(&message.subject, &message.body)?);
-        Ok(())
-    }
+#[test]
+fn logs_subject_and_body() -> Result<()> {
+    note(Message::new("notes.tea", " is ready\n"))?;
+    assert_eq!(wattle_sdk::testing::logged()[0].1, "tea: is ready");
+    assert!(note(Message::new("notes.tea", b"\xff")).is_err());
+    Ok(())
 }
-
-bindings::export!(Handler with_types_in bindings);

@@ -1,0 +1,139 @@
+//! Adds capabilities to a component: to its world, the manifest and its dependencies.
+
+mod capability;
+mod cargo;
+mod edits;
+mod manifest;
+mod npm;
+mod python;
+#[cfg(test)]
+mod tests;
+mod toml_file;
+mod world;
+
+use std::path::{Path, PathBuf};
+
+pub use capability::Capability;
+use edits::Edits;
+use wattle_contracts::id::{AppName, LocalName};
+
+use crate::{Language, Part, Project, ProjectError};
+
+/// The arguments of [`add`].
+#[derive(Debug, Clone, Default)]
+pub struct Addition {
+    /// The capabilities to add.
+    pub capabilities: Vec<Capability>,
+    /// The component. The default is the only one, or the one whose source has the starting folder.
+    pub component: Option<LocalName>,
+    /// The provider to use or create. By default, it is named after the capability.
+    pub provider: Option<LocalName>,
+    /// The hosts and ports that sockets may reach.
+    pub hosts: Vec<String>,
+}
+
+/// The result of [`add`].
+#[derive(Debug, Clone)]
+pub struct Added {
+    /// The app.
+    pub app: AppName,
+    /// The component.
+    pub component: LocalName,
+    /// Its language.
+    pub language: Language,
+    /// The files and copied folders that have changed, relative to the project.
+    pub changed: Vec<PathBuf>,
+}
+
+/// An error from [`add`]. Only a failed write can leave some files changed, and a second run completes those.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AddError {
+    /// The project can't be read or written.
+    #[error(transparent)]
+    Project(#[from] ProjectError),
+    /// The project builds no component.
+    #[error(
+        "no component has a source to edit. Set its folder in app.toml: [component.NAME] source = \".\""
+    )]
+    NoSource,
+    /// The component is ambiguous, or not among those with a source.
+    #[error("choose a component with --component; those with a source are {}", .0.join(", "))]
+    Component(Vec<String>),
+    /// The provider's name is in use for something else.
+    #[error(
+        "`{name}` exists, but is not a provider of `{contract}`. Choose another name with --provider"
+    )]
+    NameTaken {
+        /// The name.
+        name: String,
+        /// The contract that is needed.
+        contract: &'static str,
+    },
+    /// Sockets lack their hosts, or hosts are given for something else.
+    #[error("`sockets` and --host go together, as in: wattle add sockets --host db.example:5432")]
+    Hosts,
+    /// A provider is named, but none is needed.
+    #[error("these capabilities have no provider: leave out --provider")]
+    NoProvider,
+    /// A file is malformed, or would be after the edit.
+    #[error("can't edit {}, so nothing was changed: {why}", .path.display())]
+    Uneditable {
+        /// The file.
+        path: PathBuf,
+        /// The problem.
+        why: String,
+    },
+}
+
+fn uneditable(path: &Path, why: impl ToString) -> AddError {
+    AddError::Uneditable { path: path.into(), why: why.to_string() }
+}
+
+/// Edits the project that `start` is in. Whatever is already there stays as it is, except for the copy of the SDK.
+pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
+    let project = Project::find(start)?;
+    let root = project.manifest.parent().unwrap_or(start);
+    let part = choose(&project, start, addition.component.as_ref())?;
+    let capabilities = addition.capabilities.as_slice();
+    let has_sql = capabilities.contains(&Capability::Sql);
+    let mut edits = Edits::default();
+    let app = manifest::edit(&mut edits, &project.manifest, part, addition)?.app;
+    if part.language == Language::Rust {
+        // The SDK brings the world.
+        cargo::edit(&mut edits, root, part, has_sql)?;
+        if capabilities.contains(&Capability::Wit) {
+            world::copy_all(&mut edits, part);
+        }
+    } else {
+        let worlds = world::edit(&mut edits, part, capabilities)?;
+        match part.language {
+            Language::TypeScript | Language::JavaScript => npm::edit(&mut edits, part, has_sql)?,
+            Language::Python => python::edit(&mut edits, part, &worlds)?,
+            _ => {}
+        }
+    }
+    let changed = edits.write()?;
+    let changed =
+        changed.iter().map(|path| path.strip_prefix(root).unwrap_or(path).into()).collect();
+    Ok(Added { app, component: part.component.clone(), language: part.language, changed })
+}
+
+fn choose<'a>(
+    project: &'a Project,
+    start: &Path,
+    name: Option<&LocalName>,
+) -> Result<&'a Part, AddError> {
+    let start = start.canonicalize().unwrap_or_default();
+    let mut matching = project.parts.iter().filter(|part| match name {
+        Some(name) => part.component == *name,
+        None => project.parts.len() == 1 || start.starts_with(&part.folder),
+    });
+    match (matching.next(), matching.next()) {
+        (Some(part), None) => Ok(part),
+        _ if project.parts.is_empty() => Err(AddError::NoSource),
+        _ => Err(AddError::Component(
+            project.parts.iter().map(|part| part.component.to_string()).collect(),
+        )),
+    }
+}

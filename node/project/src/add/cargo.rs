@@ -1,0 +1,82 @@
+//! Makes a Rust package depend on the SDK.
+
+use std::path::Path;
+
+use toml_edit::InlineTable;
+
+use super::toml_file::TomlFile;
+use super::{AddError, Edits, uneditable};
+use crate::Part;
+use crate::embedded::SDK_FOLDER;
+
+const CARGO_TOML: &str = "Cargo.toml";
+const CRATE: &str = "wattle-sdk";
+
+pub(super) fn edit(
+    edits: &mut Edits,
+    root: &Path,
+    part: &Part,
+    has_sql: bool,
+) -> Result<(), AddError> {
+    let path = part.folder.join(CARGO_TOML);
+    let mut package = TomlFile::read(edits, &path)?;
+    if package.get(&["package"]).is_none() {
+        return Err(uneditable(
+            &path,
+            "it has no [package]: set the component's `source` to the folder of its package",
+        ));
+    }
+    // A workspace can have only one copy of a crate.
+    let is_workspace = |folder: &&Path| {
+        TomlFile::read(edits, &folder.join(CARGO_TOML))
+            .is_ok_and(|file| file.get(&["workspace"]).is_some())
+    };
+    let inherits = package.get(&["dependencies", CRATE, "workspace"]).is_some();
+    let workspace = part
+        .folder
+        .ancestors()
+        .take_while(|folder| inherits || folder.starts_with(root))
+        .find(is_workspace)
+        .unwrap_or(&part.folder);
+    let is_new = package.get(&["dependencies", CRATE]).is_none();
+    let inherits = inherits || is_new && workspace != part.folder;
+    if !inherits {
+        provide(edits, &mut package, &["dependencies"], &part.folder, part)?;
+    } else if is_new {
+        package.set(&["dependencies"], CRATE, InlineTable::from_iter([("workspace", true)]))?;
+    }
+    if has_sql {
+        package.include(&["dependencies", CRATE], "features", "sql")?;
+    }
+    package.save(edits);
+    if inherits {
+        let mut file = TomlFile::read(edits, &workspace.join(CARGO_TOML))?;
+        provide(edits, &mut file, &["workspace", "dependencies"], workspace, part)?;
+        file.save(edits);
+    }
+    Ok(())
+}
+
+/// Copies the SDK into `folder` and names it in `table`, unless the project gets it from elsewhere.
+fn provide(
+    edits: &mut Edits,
+    file: &mut TomlFile,
+    table: &[&str],
+    folder: &Path,
+    part: &Part,
+) -> Result<(), AddError> {
+    let dependency = [table, &[CRATE]].concat();
+    let copy = folder.join(SDK_FOLDER);
+    match file.get(&dependency).map(|item| Some(folder.join(item.get("path")?.as_str()?))) {
+        None => file.set(table, CRATE, InlineTable::from_iter([("path", SDK_FOLDER)]))?,
+        Some(Some(path)) if path == copy => {}
+        // As in a copy of an example.
+        Some(Some(path)) if !path.exists() => file.set(&dependency, "path", SDK_FOLDER)?,
+        Some(_) => return Ok(()),
+    }
+    if file.get(&["workspace"]).is_some() {
+        file.include(&["workspace"], "exclude", SDK_FOLDER)?;
+    }
+    edits.copy_sdk(&copy, part.language);
+    Ok(())
+}

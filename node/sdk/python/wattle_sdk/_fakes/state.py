@@ -1,0 +1,26 @@
+import sqlite3
+from collections.abc import Callable
+from types import SimpleNamespace
+
+
+class State:
+    """The data of all fakes."""
+
+    def __init__(self) -> None:
+        self.clear()
+
+    def clear(self) -> None:
+        self.config: dict[str, str] = {}
+        self.secrets: dict[str, bytes] = {}
+        self.buckets: dict[str, dict[str, tuple[bytes, float]]] = {}  # each value with its deadline
+        self.containers: dict[str, dict[str, bytes]] = {}
+        self.databases: dict[str, sqlite3.Connection] = {}
+        self.responders: dict[str, Callable[[SimpleNamespace], None]] = {}
+        self.published: list[SimpleNamespace] = []
+        self.uncommitted: list[SimpleNamespace] | None = None
+        self.has_outbox = False
+        self.sequence = 0
+        self.now_ms = 0
+
+
+state = State()

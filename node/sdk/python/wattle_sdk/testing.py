@@ -1,0 +1,63 @@
+"""Sets up and inspects the fakes. Call `reset` before each test."""
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+from ._error import Error
+from ._fakes.sql import Connection
+from ._fakes.state import state
+from ._host import to_bytes
+from .messages import Message, _lift
+
+
+def reset() -> None:
+    """Empties all fakes."""
+    for database in state.databases.values():
+        database.close()
+    state.clear()
+
+
+def set_config(name: str, value: str) -> None:
+    state.config[name] = value
+
+
+def set_secret(name: str, value: str | bytes) -> None:
+    state.secrets[name] = to_bytes(value)
+
+
+def advance(seconds: float) -> None:
+    """Advances the clock by which keys expire. It stands still otherwise."""
+    state.now_ms += round(seconds * 1000)
+
+
+def use_outbox() -> None:
+    """Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does."""
+    state.has_outbox = True
+
+
+def published() -> list[Message]:
+    """Takes the messages that were published since the last call."""
+    taken, state.published = state.published, []
+    return [_lift(message) for message in taken]
+
+
+def respond(subject: str, handler: Callable[[Message], None]) -> None:
+    """Passes the requests on `subject` to a message handler."""
+    state.responders[subject] = lambda message: handler(_lift(message))
+
+
+def migrate(folder: str | Path, database: str = "default") -> None:
+    """Applies the migrations in a folder, and those in a subfolder to the database of its name."""
+    files: dict[int, Path] = {}
+    for path in Path(folder).iterdir():
+        if path.name.startswith(".") or path.name.lower().endswith(".down.sql"):
+            continue
+        if path.is_dir():
+            migrate(path, path.name)
+        elif path.suffix.lower() == ".sql":
+            digits = re.match(r"\d+", path.name)
+            if not digits or files.setdefault(int(digits[0]), path) != path:
+                raise Error("invalid", f"the name of the migration {path} must start with a unique number")
+    for _, path in sorted(files.items()):
+        Connection.open(database).database.executescript(path.read_text("utf-8-sig") + "\n; PRAGMA foreign_keys = ON")

@@ -1,0 +1,138 @@
+//! The behaviour that the fakes share with a node.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use serde::Deserialize;
+use wattle_sdk::{Error, ErrorKind, Result, blobs, config, kv, messages, secrets, sql};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+pub(crate) fn all() -> Result<()> {
+    [settings, key_value, rows, transactions, objects, messaging]
+        .iter()
+        .try_for_each(|check| check())
+}
+
+#[track_caller]
+pub(crate) fn fails<T: std::fmt::Debug>(result: Result<T>, kind: ErrorKind) -> String {
+    let error = result.unwrap_err();
+    assert_eq!(error.kind(), kind, "{error}");
+    error.to_string()
+}
+
+fn settings() -> Result<()> {
+    assert_eq!(config::require::<u8>("tax")?, 19);
+    fails(config::get::<bool>("tax"), ErrorKind::Invalid);
+    fails(config::require::<u8>("other"), ErrorKind::NotFound);
+    assert_eq!((&*secrets::require("token")?, secrets::get("other")?), ("sesame", None));
+    Ok(())
+}
+
+fn key_value() -> Result<()> {
+    let bucket = kv::open("default")?;
+    bucket.set("cart", ["tea"])?;
+    assert_eq!(bucket.get_bytes("cart")?, Some(br#"["tea"]"#.into()));
+    fails(bucket.get::<u8>("cart"), ErrorKind::Invalid);
+    fails(bucket.increment("cart", 1), ErrorKind::Other);
+    assert_eq!(bucket.increment("count", -2)?, -2);
+    let doubled = bucket.update("count", |count| {
+        if count == Some(-2) {
+            bucket.set("count", 10).unwrap();
+        }
+        count.unwrap_or(0) * 2
+    })?;
+    assert_eq!((doubled, bucket.get("count")?), (20, Some(20)), "a concurrent write is kept");
+    bucket.set_expiring("session", "a", HOUR)?;
+    bucket.delete("cart")?;
+    assert!(!bucket.exists("cart")? && !kv::open("other")?.exists("count")?);
+    assert_eq!(bucket.keys()?, ["count", "session"]);
+    Ok(())
+}
+
+fn rows() -> Result<()> {
+    #[derive(Debug, PartialEq, Deserialize)]
+    enum Size {
+        Small,
+    }
+    #[derive(Debug, PartialEq, Deserialize)]
+    struct Item {
+        size: Size,
+        id: i64,
+        sold: bool,
+        photo: Vec<u8>,
+        note: Option<String>,
+    }
+    let db = sql::open("default")?;
+    fails(db.execute("DELETE FROM items", ()), ErrorKind::NotFound);
+    db.execute("CREATE TABLE items (id INTEGER PRIMARY KEY, size TEXT, sold BOOLEAN, photo BLOB, note TEXT)", ())?;
+    let row = ("Small", i64::MAX, true, vec![0_u8, 255], None::<&str>);
+    assert_eq!(db.execute("INSERT INTO items VALUES ($2, $1, $3, $4, $5)", row)?, 1);
+    let item =
+        Item { size: Size::Small, id: i64::MAX, sold: true, photo: vec![0, 255], note: None };
+    assert_eq!(db.query::<Item>("SELECT * FROM items", ())?, [item]);
+    assert_eq!(db.query_untyped("SELECT sold FROM items", ())?.rows, [[sql::Value::Boolean(true)]]);
+    assert_eq!(
+        db.query_one::<(u8, f64, String)>("SELECT '12', $1, '007'", [0.5])?,
+        (12, 0.5, "007".into())
+    );
+    for (query, part) in [
+        ("SELECT id FROM items", "column `id`"),
+        ("SELECT note FROM items", "NULL"),
+        ("SELECT 1.5", "floating point"),
+        ("SELECT 1, 2", "one column"),
+        ("SELECT 1 UNION SELECT 2", "got 2"),
+    ] {
+        assert!(
+            fails(db.query_one::<i32>(query, ()), ErrorKind::Invalid).contains(part),
+            "{query}"
+        );
+    }
+    fails(db.query_one::<(u8, u8)>("SELECT 1, 2, 3", ()), ErrorKind::Invalid);
+    fails(db.query_one::<u8>("SELECT 1 WHERE 0", ()), ErrorKind::NotFound);
+    fails(db.execute("SELECT $1", [u64::MAX]), ErrorKind::Invalid);
+    for statement in ["SELECT 1", "SELECT $2", "SELECT $1; SELECT 2", "SELECT \"text\", $1"] {
+        fails(db.execute(statement, [1]), ErrorKind::Invalid);
+    }
+    Ok(())
+}
+
+fn transactions() -> Result<()> {
+    const INSERT: &str = "INSERT INTO ids VALUES ($1)";
+    let db = sql::open("default")?;
+    assert_eq!(db.execute("CREATE TABLE ids (id INTEGER PRIMARY KEY)", ())?, 0);
+    db.transaction(|transaction| transaction.execute(INSERT, [1]))?;
+    let abandoned = db.transaction(|transaction| {
+        transaction.execute(INSERT, [2])?;
+        Err::<(), _>(Error::other("abandoned"))
+    });
+    fails(abandoned, ErrorKind::Other);
+    let transaction = db.begin()?;
+    transaction.execute(INSERT, [3])?;
+    fails(transaction.execute(INSERT, [1]), ErrorKind::Constraint);
+    fails(transaction.commit(), ErrorKind::RolledBack);
+    assert_eq!(db.query::<u8>("SELECT id FROM ids", ())?, [1]);
+    Ok(())
+}
+
+fn objects() -> Result<()> {
+    let container = blobs::open("photos")?;
+    let large: Vec<u8> = (0..=250).cycle().take(1 << 20).collect();
+    container.put("large", &large)?;
+    container.put("empty", "")?;
+    container.writer("large")?.write_all(b"unfinished")?;
+    assert!(blobs::open("photos")?.get("large")? == Some(large));
+    assert_eq!(container.get("empty")?, Some(Vec::new()));
+    assert_eq!(container.names()?, ["empty", "large"]);
+    container.delete("large")?;
+    assert_eq!(container.get("large")?, None);
+    Ok(())
+}
+
+fn messaging() -> Result<()> {
+    fails(messages::publish("checks..a b", ""), ErrorKind::Invalid);
+    fails(messages::reply(""), ErrorKind::Invalid);
+    messages::publish_durable("checks.note", messages::json(&"durable")?)?;
+    assert_eq!(messages::request("checks.shout", "tea", Duration::from_secs(25))?, b"TEA");
+    Ok(())
+}

@@ -1,0 +1,88 @@
+use std::time::Duration;
+
+use wattle_sdk::testing::{self, Service};
+use wattle_sdk::websockets::Handler as _;
+use wattle_sdk::{ErrorKind, sql};
+
+use super::*;
+
+#[test]
+fn the_fakes_pass_the_checks_of_a_real_node() -> Result<()> {
+    testing::set_config("tax", 19);
+    testing::set_secret("token", "sesame");
+    testing::respond("checks.shout", on_message);
+    checks::all()?;
+    testing::published().into_iter().try_for_each(on_message)?;
+    on_timer(timers::Firing::new("service"))?;
+    assert_eq!(
+        testing::request(route, "GET", "/events", "")?.body(),
+        r#"["durable","timer service"]"#
+    );
+    assert_eq!(testing::logged(), [(log::Level::Info, "received checks.note".into())]);
+    Ok(())
+}
+
+#[test]
+fn only_the_errors_of_a_request_are_shown_to_its_client() -> Result<()> {
+    testing::set_available(Service::KeyValue, false);
+    for (path, body, status, part) in [
+        ("/echo/caf%C3%A9", "\"b\"", 200, r#"["café","b"]"#),
+        ("/echo/a", "{", 400, "body is invalid"),
+        ("/echo/%ff", "", 400, "path is invalid"),
+        ("/echo/a", &" ".repeat(http::MAX_BODY + 1), 413, "16 MiB"),
+        ("/other", "", 404, "not found"),
+        ("/events", "", 500, "log has the reason"),
+    ] {
+        let response = testing::request(route, "POST", path, body)?;
+        assert!(response.status() == status && response.body().contains(part), "{response:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_counter_keeps_its_expiry() -> Result<()> {
+    let bucket = kv::open("default")?;
+    bucket.set_expiring("count", 1, Duration::from_secs(2))?;
+    testing::advance(Duration::from_secs(1));
+    assert_eq!(bucket.increment("count", 1)?, 2);
+    testing::advance(Duration::from_secs(1));
+    assert!(!bucket.exists("count")?);
+    Ok(())
+}
+
+#[test]
+fn migrations_are_applied_by_number_and_database() -> Result<()> {
+    testing::migrate("../migrations")?;
+    assert_eq!(sql::open("default")?.query::<u8>("SELECT id FROM notes", ())?, [1, 2]);
+    assert_eq!(sql::open("archive")?.execute("DELETE FROM old_notes", ())?, 0);
+    Ok(())
+}
+
+#[test]
+fn an_outbox_publishes_only_what_commits() -> Result<()> {
+    testing::use_outbox();
+    let db = sql::open("default")?;
+    let abandoned = db.begin()?;
+    messages::publish_durable("abandoned", "")?;
+    checks::fails(db.execute("CREATE TABLE outside (id)", ()), ErrorKind::Busy);
+    drop(abandoned);
+    db.transaction(|_| messages::publish_durable("committed", ""))?;
+    let [message] = testing::published().try_into().unwrap();
+    assert_eq!(message.subject, "committed");
+    Ok(())
+}
+
+#[test]
+fn a_broadcast_reaches_the_open_connections_of_its_group() -> Result<()> {
+    let all @ [member, left, closed] = &["a", "b", "c"].map(|id| Connection(id.into()));
+    for connection in all {
+        Chat::open(connection, Request::default())?;
+        assert_eq!(testing::received(connection), ["welcome".into()]);
+    }
+    left.leave("/")?;
+    closed.close(1000, "")?;
+    Chat::message(member, "/", "hello".into())?;
+    assert_eq!(all.each_ref().map(testing::received), [vec!["hello".into()], vec![], vec![]]);
+    checks::fails(closed.send("late"), ErrorKind::NotFound);
+    Ok(())
+}

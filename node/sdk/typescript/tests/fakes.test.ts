@@ -1,0 +1,40 @@
+import assert from "node:assert/strict";
+import { beforeEach, test } from "node:test";
+import { Message, onMessage } from "#wattle/handlers";
+import * as kv from "#wattle/kv";
+import { publishDurable } from "#wattle/messages";
+import * as sql from "#wattle/sql";
+import * as testing from "#wattle/testing";
+import { checks, receive } from "./checks.ts";
+
+beforeEach(() => {
+  testing.reset();
+  testing.setConfig("tax", "19");
+  testing.setSecret("token", "sesame");
+  testing.respond("checks.shout", receive);
+});
+
+for (const [name, check] of Object.entries(checks)) test(`the fakes pass a node's check of ${name}`, check);
+
+test("a counter keeps its expiry", () => {
+  kv.open().set("count", 1, { ttlMs: 2 });
+  assert.equal(kv.open().increment("count"), 2);
+  testing.advance(2);
+  assert.deepEqual(kv.open().keys(), []);
+});
+
+test("migrations are applied by number and database", () => {
+  testing.migrate("../tests/migrations");
+  assert.equal(sql.open().execute("DELETE FROM notes"), 2);
+  assert.equal(sql.open("archive").execute("DELETE FROM old_notes"), 0);
+});
+
+test("an outbox publishes only what commits", () => {
+  testing.useOutbox();
+  assert.throws(() => sql.open().transaction((tx) => [publishDurable("abandoned", ""), tx.execute("nonsense")]));
+  sql.open().transaction(() => publishDurable("committed", ""));
+  assert.deepEqual(testing.published().map((message) => message.subject), ["committed"]);
+});
+
+test("a handler's exception becomes the string of its interface", () =>
+  assert.rejects(onMessage(receive).handle(new Message("a", "{")), (error) => typeof error === "string"));

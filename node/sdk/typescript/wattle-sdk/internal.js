@@ -1,0 +1,61 @@
+// Conversions to and from the generated bindings.
+
+import { WattleError } from "./error.js";
+
+/** @typedef {string | { tag: string, val?: Payload }} Payload */
+
+/**
+ * Calls the bindings, and converts the error that they throw.
+ * @template T
+ * @param {() => T} work
+ */
+export function call(work) {
+  try {
+    return work();
+  } catch (error) {
+    throw error instanceof Object && "payload" in error ? convert(/** @type {Payload} */ (error.payload)) : error;
+  }
+}
+
+/**
+ * @param {Payload} payload
+ * @returns {WattleError}
+ */
+function convert(payload) {
+  // An enum's case is a string too.
+  if (typeof payload === "string") return new WattleError(/^[a-z-]+$/.test(payload) ? payload : "other", payload);
+  if (payload.tag === "store-error" && payload.val) return convert(payload.val);
+  if (payload.tag === "cas-failed") dispose(payload.val);
+  return new WattleError(payload.tag, typeof payload.val === "string" ? payload.val : `${payload.tag}: check the component's links`);
+}
+
+/**
+ * Frees a handle without waiting for the garbage collector.
+ * @param {unknown} resource
+ */
+export function dispose(resource) {
+  Object(resource)[Symbol.dispose ?? Symbol.for("dispose")]?.();
+}
+
+/**
+ * @param {string | Uint8Array} data
+ * @returns {Uint8Array}
+ */
+export function toBytes(data) {
+  if (typeof data === "string") return new TextEncoder().encode(data);
+  if (data instanceof Uint8Array) return data;
+  throw new WattleError("invalid", `expected a string or a Uint8Array, but got ${typeof data}`);
+}
+
+/** @param {Uint8Array} bytes */
+export function toText(bytes) {
+  return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
+}
+
+/**
+ * An integer as a number if that is exact.
+ * @param {bigint} integer
+ */
+export function narrow(integer) {
+  return Number.isSafeInteger(Number(integer)) ? Number(integer) : integer;
+}

@@ -1,0 +1,78 @@
+// Sets up and inspects the fakes, which replace the node under Node.js. Call `reset` before each test.
+
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { WattleError } from "./error.js";
+import { state } from "./fakes/state.js";
+import { Connection } from "./fakes/sql.js";
+import { toBytes } from "./internal.js";
+
+export { reset } from "./fakes/state.js";
+
+/**
+ * @param {string} name
+ * @param {string} value
+ */
+export function setConfig(name, value) {
+  state.config.set(name, value);
+}
+
+/**
+ * @param {string} name
+ * @param {string | Uint8Array} value
+ */
+export function setSecret(name, value) {
+  state.secrets.set(name, toBytes(value));
+}
+
+/**
+ * Advances the clock by which keys expire. It stands still otherwise.
+ * @param {number} ms
+ */
+export function advance(ms) {
+  state.now += ms;
+}
+
+/** Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does. */
+export function useOutbox() {
+  state.hasOutbox = true;
+}
+
+/** Takes the messages that were published since the last call. */
+export function published() {
+  return state.published.splice(0);
+}
+
+/**
+ * Passes the requests on `subject` to a message handler, which must reply before its first `await`.
+ * @param {string} subject
+ * @param {(message: import("./handlers.js").Message) => unknown} handler
+ */
+export function respond(subject, handler) {
+  state.responders.set(subject, handler);
+}
+
+/**
+ * Applies the migrations in a folder, and those in a subfolder to the database of its name.
+ * @param {string} folder Relative to the `package.json` of `npm test`, or else to the working directory.
+ */
+export function migrate(folder, database = "default") {
+  const path = folder.startsWith("/") ? folder : join(process.env.npm_package_json ?? "package.json", "..", folder);
+  /** @type {Map<number, string>} */
+  const files = new Map();
+  for (const entry of readdirSync(path, { withFileTypes: true })) {
+    if (/^\.|\.down\.sql$/i.test(entry.name)) continue;
+    if (entry.isDirectory()) {
+      migrate(join(folder, entry.name), entry.name);
+    } else if (/\.sql$/i.test(entry.name)) {
+      const number = parseInt(entry.name, 10);
+      if (Number.isNaN(number) || files.has(number)) {
+        throw new WattleError("invalid", `the name of the migration ${entry.name} must start with a unique number`);
+      }
+      files.set(number, join(path, entry.name));
+    }
+  }
+  for (const [, file] of [...files].sort(([a], [b]) => a - b)) {
+    Connection.open(database).script(`${readFileSync(file, "utf8")}\n; PRAGMA foreign_keys = ON`);
+  }
+}

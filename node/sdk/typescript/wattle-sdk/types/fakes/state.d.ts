@@ -1,0 +1,35 @@
+import type { Message } from "../handlers.js";
+/** @import { Message } from "../handlers.js" */
+declare class State {
+    /** @type {Map<string, string>} */ config: Map<string, string>;
+    /** @type {Map<string, Uint8Array>} */ secrets: Map<string, Uint8Array>;
+    /** @type {Map<string, Map<string, { value: Uint8Array, deadline: number }>>} */ buckets: Map<string, Map<string, {
+        value: Uint8Array;
+        deadline: number;
+    }>>;
+    /** @type {Map<string, Map<string, Uint8Array>>} */ containers: Map<string, Map<string, Uint8Array>>;
+    /** @type {Map<string, { close(): void }>} */ databases: Map<string, {
+        close(): void;
+    }>;
+    /** @type {Map<string, (message: Message) => unknown>} */ responders: Map<string, (message: Message) => unknown>;
+    /** @type {Message[]} */ published: Message[];
+    /** @type {Message[] | undefined} */ uncommitted: Message[] | undefined;
+    hasOutbox: boolean;
+    sequence: bigint;
+    now: number;
+}
+export declare let state: State;
+/** Empties all fakes. */
+export declare function reset(): void;
+/**
+ * An error as the bindings throw it.
+ * @param {string} tag
+ * @param {string} val
+ */
+export declare function failure(tag: string, val: string): Error & {
+    payload: {
+        tag: string;
+        val: string;
+    };
+};
+export {};

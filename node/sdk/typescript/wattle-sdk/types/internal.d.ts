@@ -1,0 +1,28 @@
+export type Payload = string | {
+    tag: string;
+    val?: Payload;
+};
+/** @typedef {string | { tag: string, val?: Payload }} Payload */
+/**
+ * Calls the bindings, and converts the error that they throw.
+ * @template T
+ * @param {() => T} work
+ */
+export declare function call<T>(work: () => T): T;
+/**
+ * Frees a handle without waiting for the garbage collector.
+ * @param {unknown} resource
+ */
+export declare function dispose(resource: unknown): void;
+/**
+ * @param {string | Uint8Array} data
+ * @returns {Uint8Array}
+ */
+export declare function toBytes(data: string | Uint8Array): Uint8Array;
+/** @param {Uint8Array} bytes */
+export declare function toText(bytes: Uint8Array): string;
+/**
+ * An integer as a number if that is exact.
+ * @param {bigint} integer
+ */
+export declare function narrow(integer: bigint): number | bigint;

@@ -1,0 +1,31 @@
+export { reset } from "./fakes/state.js";
+/**
+ * @param {string} name
+ * @param {string} value
+ */
+export declare function setConfig(name: string, value: string): void;
+/**
+ * @param {string} name
+ * @param {string | Uint8Array} value
+ */
+export declare function setSecret(name: string, value: string | Uint8Array): void;
+/**
+ * Advances the clock by which keys expire. It stands still otherwise.
+ * @param {number} ms
+ */
+export declare function advance(ms: number): void;
+/** Makes durable messages commit and roll back with the open transaction, as `outbox` in the manifest does. */
+export declare function useOutbox(): void;
+/** Takes the messages that were published since the last call. */
+export declare function published(): import("./handlers.js").Message[];
+/**
+ * Passes the requests on `subject` to a message handler, which must reply before its first `await`.
+ * @param {string} subject
+ * @param {(message: import("./handlers.js").Message) => unknown} handler
+ */
+export declare function respond(subject: string, handler: (message: import("./handlers.js").Message) => unknown): void;
+/**
+ * Applies the migrations in a folder, and those in a subfolder to the database of its name.
+ * @param {string} folder Relative to the `package.json` of `npm test`, or else to the working directory.
+ */
+export declare function migrate(folder: string, database?: string): void;

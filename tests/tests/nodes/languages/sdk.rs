@@ -1,0 +1,75 @@
+//! On a real node, each SDK passes the checks that its unit tests run on the fakes.
+
+use std::fs;
+use std::path::Path;
+
+use tokio::process::Command;
+use wattle_tests::http::get;
+use wattle_tests::requirement::opted_in;
+use wattle_tests::wait::{self, eventually, holds};
+use wattle_tests::{TestMesh, TestNode, paths};
+
+use super::{WITH_ENGINES, has, path, run, to_its_end};
+
+async fn passes_the_checks(mesh: &TestMesh, component: &Path) -> TestNode {
+    let node = mesh.node("a").http().args(["--compile-time", "600"]).start().await;
+    mesh.publisher().sign(component, &mesh.folder().join("service.wasm")).await;
+    let token = mesh.write("token", "sesame");
+    node.verb(["secret", "put", "checks/service", "token", "--file", token.to_str().unwrap()])
+        .await
+        .ok();
+    let manifest =
+        mesh.write("app.toml", fs::read(paths::in_repository("node/sdk/tests/app.toml")).unwrap());
+    run(&["apply", "--data", node.data().to_str().unwrap(), manifest.to_str().unwrap()]).await;
+    let address = node.http().await;
+    let has_events = async |expected: &str| {
+        eventually(expected, wait::PATIENCE, async || {
+            let events = get(address, "localhost", "/events").await.text;
+            holds(events == expected, events)
+        })
+        .await;
+    };
+    has_events(r#"["timer service"]"#).await;
+    let outcome = get(address, "localhost", "/checks").await.text;
+    assert_eq!(outcome, r#"["passed"]"#, "{}", node.verb(["logs", "checks"]).await.ok());
+    has_events(r#"["durable","timer service"]"#).await;
+    node
+}
+
+/// Adds everything to a new project, and builds it after the shell command `prepare`.
+async fn passes_in_a_new_project(language: &str, prepare: &str) {
+    let mesh = TestMesh::new().await;
+    let project = mesh.folder().join("checks");
+    run(&["new", "-t", "http-keyvalue", "-l", language, project.to_str().unwrap()]).await;
+    let add = "add kv sql blobs messages subscription requests timers config secrets";
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &format!("\"$0\" {add} && {prepare} && \"$0\" build")]).arg(paths::wattle());
+    shell.env("SDK", paths::in_repository("node/sdk").join(language));
+    shell.env("PATH", path()).current_dir(&project);
+    to_its_end(shell).await;
+    passes_the_checks(&mesh, &project.join("build/service.wasm")).await;
+}
+
+#[tokio::test]
+async fn the_rust_sdk_works_on_a_node() {
+    let mesh = TestMesh::new().await;
+    let node = passes_the_checks(&mesh, &paths::guest("sdk_checks")).await;
+    assert_eq!(get(node.http().await, "localhost", "/echo/%ff").await.status, 400);
+}
+
+#[tokio::test]
+async fn the_typescript_sdk_works_on_a_node() {
+    let test = "the_typescript_sdk_works_on_a_node";
+    if opted_in(test, WITH_ENGINES) && has(test, &["npm"]) {
+        passes_in_a_new_project("typescript", "cp \"$SDK\"/tests/*.ts src").await;
+    }
+}
+
+#[tokio::test]
+async fn the_python_sdk_works_on_a_node() {
+    let test = "the_python_sdk_works_on_a_node";
+    if opted_in(test, WITH_ENGINES) && has(test, &["python3"]) {
+        let prepare = "cp \"$SDK\"/*.py . && python3 -m venv .venv && .venv/bin/pip install -r requirements.txt";
+        passes_in_a_new_project("python", prepare).await;
+    }
+}
