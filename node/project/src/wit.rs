@@ -18,7 +18,7 @@ pub struct Interfaces {
 #[error("{}: {why}", .folder.display())]
 pub(crate) struct WitError {
     folder: PathBuf,
-    why: String,
+    pub(crate) why: String,
 }
 
 /// Reads a component's world and the packages that it depends on.
@@ -26,7 +26,7 @@ pub(crate) fn read(interfaces: &Interfaces) -> Result<(Resolve, WorldId), WitErr
     let failed = |why: String| WitError { folder: interfaces.folder.clone(), why };
     let mut resolve = Resolve::default();
     let (package, _) =
-        resolve.push_dir(&interfaces.folder).map_err(|why| failed(format!("{why:#}")))?;
+        resolve.push_dir(&interfaces.folder).map_err(|why| failed(resolve.render_error(&why)))?;
     let world = resolve
         .select_world(&[package], interfaces.world.as_deref())
         .map_err(|why| failed(format!("{why:#}")))?;

@@ -1,5 +1,6 @@
 //! `cargo xtask sdk`: lints, type-checks and unit-tests the SDKs, and the example that uses one.
 
+use std::env;
 use std::process::Command;
 
 use anyhow::Result;
@@ -34,7 +35,14 @@ fn in_rust() -> Result<()> {
 
 fn in_typescript() -> Result<()> {
     let folder = paths::root().join("node/sdk/typescript");
-    let npm = |args: &[&str]| command::run(Command::new("npm").current_dir(&folder).args(args));
+    // `cargo xtask setup` installs Node.js there if the machine's is too old.
+    let usual = env::var_os("PATH").unwrap_or_default();
+    let path = env::join_paths(
+        [paths::tools().join("node/bin")].into_iter().chain(env::split_paths(&usual)),
+    )?;
+    let npm = |args: &[&str]| {
+        command::run(Command::new("npm").env("PATH", &path).current_dir(&folder).args(args))
+    };
     match npm(&["install", "--no-package-lock", "--no-audit", "--no-fund", "--ignore-scripts"]) {
         Ok(()) => npm(&["test"]),
         Err(error) => skipped::left_out("the TypeScript SDK", &format!("{error:#}")),

@@ -162,6 +162,14 @@ fn a_workspace_gets_one_copy_instead_of_a_missing_sdk() {
 }
 
 #[test]
+fn a_syntax_error_in_the_world_is_reported_with_its_line() {
+    let project = Fixture::new(Template::Http, Language::C);
+    project.write("wit/service.wit", "package a:b;\nworld service { oops }");
+    let error = project.add("", "sql").unwrap_err().to_string();
+    assert!(error.contains("service.wit:2:"), "{error}");
+}
+
+#[test]
 fn an_error_changes_nothing() {
     let project = Fixture::new(Template::Calls, Language::JavaScript);
     let manifest = project.read("app.toml") + "[provider.kv]\ncontract = 'wattle:sql'\n";

@@ -22,7 +22,7 @@ pub(super) struct World {
 impl World {
     fn read(interfaces: &Interfaces) -> Result<Self, AddError> {
         let (resolve, id) =
-            wit::read(interfaces).map_err(|why| uneditable(&interfaces.folder, why))?;
+            wit::read(interfaces).map_err(|error| uneditable(&interfaces.folder, error.why))?;
         let world = resolve
             .worlds
             .get(id)

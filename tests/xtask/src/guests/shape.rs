@@ -1,5 +1,7 @@
 //! Checks the imports and exports of a built component.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, Result, bail};
 use wit_bindgen_core::wit_parser::{Resolve, WorldItem, WorldKey};
 use wit_component::DecodedWasm;
@@ -24,7 +26,10 @@ pub(crate) fn check(guest: &Guest, component: &[u8]) -> Result<usize> {
             );
         }
     }
-    if exports != guest.exports {
+    // The linker chooses the order of exports that come from several worlds.
+    if exports.iter().map(String::as_str).collect::<BTreeSet<_>>()
+        != guest.exports.iter().copied().collect()
+    {
         bail!("{} exports {exports:?}, and should export {:?}", guest.file, guest.exports);
     }
     Ok(imports.len())
