@@ -7,12 +7,14 @@
 
 mod files;
 mod leb;
+mod lines;
 mod program;
 mod section;
 
 use crate::id::{Digest, PublisherKey};
 use crate::key::SigningKey;
 pub use files::{files, of_files};
+pub use lines::{LineRow, LineTable};
 pub use program::{is_program, of_program, program};
 use section::{MAX_SIGNATURES, SignatureSection};
 

@@ -85,7 +85,9 @@ impl Actor {
         let handler = Handler::of(&exports, &instances)
             .map_err(|error| BindError::Engine { id: id.clone(), error })?;
         let spin_routes = SpinRoutes::of(&config);
-        let shared = Arc::new(Shared::new(id, config, component.files(), limits, host_services));
+        let mut shared = Shared::new(id, config, component.files(), limits, host_services);
+        shared.line_table = component.line_table();
+        let shared = Arc::new(shared);
         let component = component.clone();
         let instances = Arc::new(Instances::new(instances, component.engine().clone()));
         Ok(Arc::new(Self { shared, component, exports, instances, handler, spin_routes }))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use wasmtime::component::types::{ComponentFunc, ComponentItem};
-use wattle_contracts::artifact;
+use wattle_contracts::artifact::{self, LineTable};
 use wattle_contracts::id::{ContractId, Digest};
 
 use crate::adapters::Adapter;
@@ -30,6 +30,7 @@ struct Inner {
     exports: Vec<Interface>,
     functions: Vec<Function>,
     files: Option<Arc<Files>>,
+    line_table: Option<Arc<LineTable>>,
 }
 
 /// An interface that a component imports or exports.
@@ -179,6 +180,7 @@ impl Component {
                 exports,
                 functions,
                 files,
+                line_table: LineTable::of(bytes).map(Arc::new),
             }),
         })
     }
@@ -237,6 +239,10 @@ impl Component {
 
     pub(crate) fn files(&self) -> Option<Arc<Files>> {
         self.inner.files.clone()
+    }
+
+    pub(crate) fn line_table(&self) -> Option<Arc<LineTable>> {
+        self.inner.line_table.clone()
     }
 
     pub(crate) fn wasmtime(&self) -> &wasmtime::component::Component {

@@ -7,13 +7,16 @@ use wattle_contracts::id::ContractId;
 
 /// The top-level imports and exports of a component. For invalid input, the names that could be parsed.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct InterfaceNames {
-    pub(crate) imports: BTreeSet<String>,
-    pub(crate) exports: BTreeSet<String>,
+pub struct InterfaceNames {
+    /// The imported names.
+    pub imports: BTreeSet<String>,
+    /// The exported names.
+    pub exports: BTreeSet<String>,
 }
 
 impl InterfaceNames {
-    pub(crate) fn of(bytes: &[u8]) -> Self {
+    /// Reads the names of a component.
+    pub fn of(bytes: &[u8]) -> Self {
         let mut names = Self::default();
         // Modules and components within it have names of their own.
         let mut depth = 0_usize;

@@ -45,6 +45,7 @@ pub use host_services::{
     SocketRefusal, SqlDatabase, SqlTransaction, TimerFiring, sent,
 };
 pub use http_body::{BodyError, HttpBody};
+pub use interface_names::InterfaceNames;
 pub use limits::Limits;
 pub use plain_file::open_plain;
 pub use wasmtime::component::Val;

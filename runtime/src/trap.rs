@@ -4,12 +4,16 @@ use std::fmt::Write as _;
 
 use wasmtime::{PoolConcurrencyLimitError, Trap, WasmBacktrace};
 use wasmtime_wasi::I32Exit;
+use wattle_contracts::artifact::LineTable;
 use wattle_contracts::call::{CallError, ErrorKind};
 
 use crate::state::{MAX_RESOURCES, State};
 
 /// Maximum number of stack frames in the message, innermost first.
 const MAX_FRAMES: usize = 4;
+
+/// Maximum number of frames with a file and line.
+const MAX_SOURCE_FRAMES: usize = 16;
 
 /// wasmtime's error message when an instance's resource table is full.
 const TABLE_FULL: &str = "resource table has no free keys";
@@ -54,7 +58,10 @@ pub(crate) fn failure(state: &State, function: &str, error: &wasmtime::Error) ->
         );
     }
     if let Some(backtrace) = error.downcast_ref::<WasmBacktrace>() {
-        frames(backtrace, &mut message);
+        match &state.actor().line_table {
+            Some(table) => source_frames(table, backtrace, &mut message),
+            None => frames(backtrace, &mut message),
+        }
     }
     CallError::new(ErrorKind::Trapped, message)
 }
@@ -62,6 +69,23 @@ pub(crate) fn failure(state: &State, function: &str, error: &wasmtime::Error) ->
 /// Whether the component exited with status 0.
 pub(crate) fn is_clean_exit(error: &wasmtime::Error) -> bool {
     matches!(error.downcast_ref(), Some(I32Exit(0)))
+}
+
+/// Appends the frames of the author's own code, innermost first.
+fn source_frames(table: &LineTable, backtrace: &WasmBacktrace, message: &mut String) {
+    let frames = backtrace
+        .frames()
+        .iter()
+        .filter(|frame| frame.module().name() == Some(table.module.as_str()))
+        .filter_map(|frame| Some((frame.func_index(), u32::try_from(frame.func_offset()?).ok()?)))
+        .flat_map(|(function, offset)| table.frames(function, offset));
+    for (index, (function, file, line)) in frames.take(MAX_SOURCE_FRAMES).enumerate() {
+        message.push_str(if index == 0 { "; at " } else { " < " });
+        let _ = match line {
+            0 => write!(message, "{function} ({file})"),
+            _ => write!(message, "{function} ({file}:{line})"),
+        };
+    }
 }
 
 /// Appends the innermost functions that have names.

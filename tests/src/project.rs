@@ -70,6 +70,10 @@ impl TestProject {
         command.args(["-c", "exec \"$0\" dev >&2"]).arg(paths::wattle());
         command.current_dir(self.folder()).env("TMPDIR", self.temporary());
         command.env_remove("WATTLE_LOG").env_remove("WATTLE_DATA");
+        // The tests' build settings must not affect a user's project.
+        for name in ["RUSTC_WORKSPACE_WRAPPER", "CLIPPY_ARGS", "CARGO_TARGET_DIR", "RUSTFLAGS"] {
+            command.env_remove(name);
+        }
         Dev { process: Process::start(command, &self.folder().join("dev.log")) }
     }
 

@@ -12,9 +12,15 @@ const HEADER: [u8; 8] = [0x00, 0x61, 0x73, 0x6d, 0x0d, 0x00, 0x01, 0x00];
 /// A signed component verifies, and signing it again changes nothing. Flipping one bit invalidates
 /// it. A valid signature is the one that its publisher produces.
 pub fn holds(data: &[u8]) {
+    if let Ok(table) = wattle_contracts::wire::decode::<artifact::LineTable>(data) {
+        for row in table.rows.iter().take(16) {
+            table.frames(row.function, row.first).for_each(drop);
+        }
+    }
     for component in [data.to_vec(), [&HEADER, data].concat()] {
         is_signed_by_its_publisher(&component);
         let _ = artifact::signers(&component);
+        let _ = artifact::LineTable::of(&component);
         let signed = match artifact::sign(&component, &member()) {
             Ok(signed) => signed,
             Err(

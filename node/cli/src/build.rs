@@ -42,13 +42,18 @@ impl Build {
 
 /// Builds a component. The caller may drop the future meanwhile.
 pub(super) async fn build(part: &Part) -> Result<Result<Built, BuildError>> {
-    let (part, (done, built)) = (part.clone(), oneshot::channel());
-    let work = move || {
-        let _ = done.send(part.build(&mut |line| show(&part, line)));
-    };
+    let part = part.clone();
+    on_thread(move || part.build(&mut |line| show(&part, line))).await
+}
+
+/// Runs a blocking step of a build. The caller may drop the future meanwhile.
+pub(super) async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T> {
+    let (done, outcome) = oneshot::channel();
     // Not a thread of the runtime, for which the process would wait on exit.
-    std::thread::Builder::new().name("build".into()).spawn(work)?;
-    built.await.context("the build was aborted")
+    std::thread::Builder::new().name("build".into()).spawn(move || _ = done.send(work()))?;
+    outcome.await.context("the build was aborted")
 }
 
 /// Prints the toolchain's output to standard error, because a build may take minutes.

@@ -71,6 +71,7 @@ impl Dev {
             worked = work(&mut node, &project, key, http) => worked,
             () = end.next() => Ok(()),
         };
+        wattle_project::stop_builds();
         // A second Ctrl-C does not wait for it.
         let stopped = tokio::select! {
             stopped = node.stop() => stopped,

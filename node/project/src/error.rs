@@ -111,6 +111,18 @@ pub enum BuildError {
         /// A description of the problem with the output.
         why: String,
     },
+    /// Several cargo targets could be the component.
+    #[error(
+        "`{component}` could be built from several targets ({}). Set `source` to the folder of one \
+         package and `default-run` in its Cargo.toml, or name the component like its target",
+        .targets.join(", ")
+    )]
+    SeveralTargets {
+        /// The component.
+        component: String,
+        /// The names of the targets.
+        targets: Vec<String>,
+    },
     /// A file can't be read or written.
     #[error("{}: {why}", .path.display())]
     File {

@@ -10,6 +10,7 @@ mod embedded;
 mod error;
 mod import;
 mod language;
+mod line_table;
 mod part;
 mod process;
 mod template;
@@ -24,6 +25,7 @@ pub use error::{BuildError, ProjectError, UnknownName};
 pub use import::{Imported, import};
 pub use language::Language;
 pub use part::{BuildLine, Built, Part};
+pub use process::stop_builds;
 pub use template::{Created, Template, create};
 pub use wit::Interfaces;
 

@@ -10,6 +10,7 @@ use wattle_contracts::id::LocalName;
 use wattle_contracts::manifest::ManifestComponent;
 
 use crate::process::{self, Tool};
+use crate::toolchain::CargoInputs;
 use crate::{BuildError, Interfaces, Language, ProjectError, componentize, toolchain};
 
 /// One component of a project, with the folder of its source.
@@ -27,6 +28,8 @@ pub struct Part {
     command: Option<String>,
     /// The files and folders that it shares with the project's other components.
     shared: Vec<PathBuf>,
+    /// The local crates that it depends on.
+    cargo: CargoInputs,
 }
 
 /// A line of build progress.
@@ -93,6 +96,7 @@ impl Part {
         };
         Ok(Some(Self {
             shared,
+            cargo: CargoInputs::of(&source),
             component: name.clone(),
             folder: source,
             language,
@@ -103,19 +107,22 @@ impl Part {
 
     /// The build's input files and folders, where a folder includes its contents. Build outputs are excluded.
     pub fn sources(&self) -> Vec<PathBuf> {
-        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        let folders = self.cargo.crates.iter().chain([&self.folder]);
+        let entries = folders.flat_map(fs::read_dir).flatten().flatten();
         let mut sources: Vec<PathBuf> = entries
             .filter(|entry| {
                 let name = entry.file_name();
                 let name = name.to_string_lossy();
+                let is_hidden = name.starts_with('.') && name != ".well-known";
                 // Skip logs, since a process that writes the build's output there would trigger endless rebuilds.
-                !name.starts_with('.') && !name.ends_with(".log") && !WRITTEN.contains(&&*name)
+                !is_hidden && !name.ends_with(".log") && !WRITTEN.contains(&&*name)
             })
             .map(|entry| entry.path())
             .filter(|path| !self.wasm.starts_with(path))
-            .chain(self.shared.iter().cloned())
+            .chain(self.shared.iter().chain(&self.cargo.settings).cloned())
             .collect();
         sources.sort();
+        sources.dedup();
         sources
     }
 
@@ -139,6 +146,10 @@ impl Part {
             let path = path.to_path_buf();
             move |why| BuildError::File { path, why }
         };
+        // Opening a pipe would block.
+        if self.wasm.exists() && !self.wasm.is_file() {
+            return Err(file(&self.wasm)(io::Error::other("it is not a regular file; remove it")));
+        }
         let before = fs::read(&self.wasm).ok();
         let scratch = self.scratch();
         fs::create_dir_all(&scratch).map_err(file(&scratch))?;

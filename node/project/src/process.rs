@@ -1,5 +1,7 @@
 //! Finds and runs external programs, and captures their output.
 
+mod running;
+
 use std::env;
 use std::ffi::{OsStr, OsString};
 use std::io::{BufRead as _, BufReader, ErrorKind, Read};
@@ -8,6 +10,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Sender};
 use std::thread::{self, JoinHandle};
 
+use self::running::RunningCommand;
+pub use self::running::stop_builds;
 use crate::{BuildError, BuildLine};
 
 /// The maximum number of output lines in an error.
@@ -134,7 +138,8 @@ pub(crate) fn listen(
     command: &mut Command,
     on_line: &mut dyn FnMut(String),
 ) -> std::io::Result<ExitStatus> {
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let (mut child, _running) =
+        RunningCommand::spawn(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?;
     let (lines, printed) = mpsc::channel();
     let readers: Vec<JoinHandle<()>> = [
         child.stdout.take().map(|pipe| forward(pipe, lines.clone())),

@@ -84,8 +84,9 @@ pub fn create(
         return Err(ProjectError::NoTemplate { template, language, languages });
     };
     match fs::read_dir(&absolute) {
-        Ok(entries) => {
-            if entries.count() > 0 {
+        Ok(mut entries) => {
+            // A new repository counts as empty.
+            if !entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == ".git")) {
                 return Err(ProjectError::Occupied { folder: folder.to_path_buf() });
             }
         }

@@ -8,6 +8,7 @@ mod rust;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use self::rust::CargoInputs;
 use crate::{BuildError, BuildLine, Language, Part};
 
 /// Compiles a component and returns the path of the output, a component or a core module. That path
@@ -18,7 +19,7 @@ pub(crate) fn compile(
     on_line: &mut dyn FnMut(BuildLine),
 ) -> Result<PathBuf, BuildError> {
     match part.language {
-        Language::Rust => rust::compile(part, on_line),
+        Language::Rust => rust::compile(part, scratch, on_line),
         Language::TypeScript | Language::JavaScript => npm::javascript(part, scratch, on_line),
         Language::AssemblyScript => npm::assemblyscript(part, scratch, on_line),
         Language::Python => python::compile(part, scratch, on_line),

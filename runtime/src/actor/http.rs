@@ -200,7 +200,12 @@ enum Event {
 impl Shared {
     fn response(&self, head: Head) -> Result<Response<HyperOutgoingBody>, CallError> {
         head.map_err(|code| {
-            let message = format!("{} responded with the error {code:?}", self.id);
+            let message = match code {
+                ErrorCode::InternalError(Some(why)) => {
+                    format!("{} returned an error: {why}", self.id)
+                }
+                code => format!("{} responded with the error {code:?}", self.id),
+            };
             CallError::new(ErrorKind::Trapped, message)
         })
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use wattle_contracts::artifact::LineTable;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::ComponentId;
 
@@ -21,6 +22,8 @@ pub(crate) struct Shared {
     pub(crate) files: Option<Arc<Files>>,
     /// The modification time of all files, since the Unix epoch.
     pub(crate) files_modified: Option<Duration>,
+    /// The source lines for stack traces.
+    pub(crate) line_table: Option<Arc<LineTable>>,
     pub(crate) limits: Limits,
     pub(crate) host_services: Arc<dyn HostServices>,
     pub(super) in_flight: AtomicUsize,
@@ -54,6 +57,7 @@ impl Shared {
             config,
             files,
             files_modified,
+            line_table: None,
             limits,
             host_services,
             in_flight: AtomicUsize::new(0),
@@ -126,7 +130,12 @@ impl Shared {
         self.calls.failed(&error);
         let is_its_own = matches!(error.kind, ErrorKind::Trapped | ErrorKind::Deadline);
         if is_its_own && self.host_services.clock_and_random().is_none() {
-            self.log(trace, LogLevel::Error, context, &error.to_string());
+            // `Trapped` also covers the errors that a handler returns, and the message tells them apart.
+            let text = match error.kind {
+                ErrorKind::Trapped => error.message.clone(),
+                _ => error.to_string(),
+            };
+            self.log(trace, LogLevel::Error, context, &text);
         }
         error
     }

@@ -15,6 +15,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use rustix::process::Signal;
+use wattle_contracts::artifact::LineTable;
 
 use super::abi::Abi;
 use super::free_memory::free_memory;
@@ -184,7 +185,10 @@ pub fn serve(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), EngineE
     let parts = Parts::read(&bytes);
     // The parent process selects the same engine for the same files.
     let abi = parts.as_ref().map_or(Abi::Sync, Parts::abi);
-    let engine = wasmtime::Engine::new(&common(&config, abi)).map_err(EngineError::Engine)?;
+    // An engine loads code with or without an address map.
+    let has_lines = parts.as_ref().is_ok_and(|parts| LineTable::of(parts.component).is_some());
+    let engine = wasmtime::Engine::new(common(&config, abi).generate_address_map(has_lines))
+        .map_err(EngineError::Engine)?;
     let composed = parts.and_then(|parts| parts.composed());
     let (kind, answer) = match composed.and_then(|bytes| engine.precompile_component(&bytes)) {
         Ok(code) => (CODE, code),

@@ -1,5 +1,6 @@
 //! wasmtime's settings: proposals, limits, and the pool of instances.
 
+use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use wasmtime::{Config, OptLevel, PoolingAllocationConfig};
@@ -15,6 +16,9 @@ const CALL_STACK_BYTES: usize = 2 << 20;
 
 /// The part of it that WebAssembly may use: a recursion deeper than this traps.
 const WASM_STACK_BYTES: usize = 512 << 10;
+
+/// Maximum number of frames captured at a trap. Rust's panic handling alone takes a dozen.
+const BACKTRACE_FRAMES: usize = 64;
 
 /// The extra address space reserved when an unpooled memory outgrows its reservation and is moved, in bytes.
 const GROWTH_RESERVATION: u64 = 1 << 30;
@@ -81,9 +85,10 @@ pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
         .cranelift_nan_canonicalization(config.deterministic)
         .relaxed_simd_deterministic(config.deterministic)
         .cranelift_opt_level(OptLevel::Speed)
-        // No backtrace shows offsets in the component. The map costs a tenth of the code size and
-        // of the compiler's memory, and function names are available without it.
-        .generate_address_map(false)
+        // The map costs a tenth of the code size and of the compiler's memory. The compiler process
+        // enables it for components with a line table, and `wattle dev` for all.
+        .generate_address_map(config.incremental)
+        .wasm_backtrace_max_frames(NonZeroUsize::new(BACKTRACE_FRAMES))
         .memory_init_cow(true)
         // Use explicit bounds checks to keep the reservation small. Eliding them needs 4 GiB per
         // instance, which exceeds the address space of small machines.

@@ -109,3 +109,95 @@ async fn dev_and_deploy_outside_a_project_fail_with_one_line() {
         assert!(said.contains("app.toml") && said.contains("wattle new"), "{said}");
     }
 }
+
+#[tokio::test]
+async fn dev_ignores_link_loops_and_pipes_and_watches_well_known() {
+    let project = TestProject::new("first");
+    let mut setup = std::process::Command::new("sh");
+    let script = "mkdir a b a/.well-known && ln -s ../a b/a && ln -s ../a b/c && ln -s ../b a/b && \
+                  ln -s .. up && ln -s self self && mkfifo pipe";
+    setup.args(["-c", script]).current_dir(project.folder().join("src"));
+    assert!(setup.status().unwrap().success());
+    let dev = project.dev();
+    dev.address().await;
+    project.write("src/a/.well-known/security.txt", "new");
+    dev.says("src/a/.well-known/security.txt was edited").await;
+}
+
+#[tokio::test]
+async fn a_terminated_dev_stops_its_build() {
+    let project = TestProject::new("first");
+    let build = "source = 'src'\nbuild = 'sleep 120 & echo $! >../pid; echo PID $((1 + 1)); wait'";
+    project.write("app.toml", format!("app = 'hello'\n[component.hello]\n{build}"));
+    let mut dev = project.dev();
+    dev.says("PID 2").await;
+    let id = fs::read_to_string(project.folder().join("pid")).unwrap();
+    let program = || fs::read_link(format!("/proc/{}/exe", id.trim()));
+    assert!(program().is_ok());
+    dev.process.terminate();
+    dev.process.end(PATIENCE).await;
+    eventually("the build ends", PATIENCE, async || holds(program().is_err(), program())).await;
+}
+
+#[tokio::test]
+async fn a_handlers_error_is_logged_as_it_was_returned() {
+    let project = TestProject::new("first");
+    project.write("src/component", fs::read(wattle_tests::paths::guest("streamer")).unwrap());
+    let dev = project.dev();
+    assert_eq!(get(dev.address().await, "any.example", "/error").await.status, 500);
+    dev.says("[http] hello/hello returned an error: no \"tea\"\n").await;
+}
+
+#[tokio::test]
+async fn new_accepts_an_empty_repository() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("hello");
+    fs::create_dir_all(project.join(".git")).unwrap();
+    let new = async || command::wattle([OsStr::new("new"), project.as_os_str()]).await;
+    new().await.ok();
+    assert!(new().await.refused().contains("not empty"));
+}
+
+#[tokio::test]
+async fn a_panic_in_a_cargo_workspace_is_logged_with_its_own_frames() {
+    let project = TestProject::new("first");
+    let package = |name| format!("[package]\nname = '{name}'\nedition = '2021'\n");
+    let tool = package("tool") + "default-run = 'serve'\n[dependencies]\ncommon.path = '../common'";
+    let common = "pub fn price(item: usize) -> u8 {\n    [1, 2][item]\n}";
+    let serve =
+        "fn main() {\n    println!(\"{}\", common::price(std::env::args().count() + 2));\n}";
+    for (name, content) in [
+        ("app.toml", "app = 'shop'\n[component.tool]\nsource = 'tool'"),
+        ("Cargo.toml", "workspace.members = ['tool', 'common']\nprofile.release.strip = true"),
+        ("common/Cargo.toml", &package("common")),
+        ("common/src/lib.rs", common),
+        ("tool/Cargo.toml", &tool),
+        ("tool/src/bin/serve.rs", serve),
+        ("tool/src/main.rs", "compile_error!(\"this helper is not for WebAssembly\");"),
+    ] {
+        fs::create_dir_all(project.folder().join(name).parent().unwrap()).unwrap();
+        project.write(name, content);
+    }
+    let frames = "at common::price (common/src/lib.rs:3) < serve::main (tool/src/bin/serve.rs:2)\n";
+    let dev = project.dev();
+    let said = dev.says("Press Ctrl-C").await;
+    let data = said.split_once("WATTLE_DATA=").unwrap().1.lines().next().unwrap();
+    project.write("common/src/lib.rs", format!("\n{common}"));
+    dev.says("shop is new").await;
+    command::wattle(["run", "--data", data, "shop/tool"]).await;
+    dev.says(frames).await;
+
+    // A mesh's node compiles in another process.
+    let built = project.folder().join("build/tool.wasm");
+    assert!(fs::metadata(&built).unwrap().len() < 150_000, "it has no debug information");
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    mesh.publisher().sign(&built, &built).await;
+    node.apply(&project.folder().join("app.toml")).await.ok();
+    node.verb(["run", "shop/tool"]).await;
+    eventually("the frames are logged", PATIENCE, async || {
+        let logged = node.verb(["logs", "shop"]).await.ok();
+        holds(logged.contains(frames), logged)
+    })
+    .await;
+}

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -25,7 +26,7 @@ use super::sources::{Sources, files};
 use super::watch::Watcher;
 use crate::apply::{Changes, SignedApp, as_declared};
 use crate::output::{notes, print};
-use crate::{build, logs};
+use crate::{build, compiling, logs};
 
 /// Interval between two checks whether the new version runs.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -33,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A project under development, and the node that runs it.
 pub(super) struct Session {
     folder: PathBuf,
-    key: SigningKey,
+    key: Arc<SigningKey>,
     client: Client,
     http: SocketAddr,
     data: PathBuf,
@@ -63,6 +64,7 @@ impl Session {
         let folder = project.manifest.parent().unwrap_or(Path::new("/")).to_path_buf();
         let watcher = Watcher::new(project.clone());
         let (sources, sent) = (BTreeMap::new(), BTreeSet::new());
+        let key = Arc::new(key);
         Self { folder, key, client, http, data, watcher, sources, sent, running: None }
     }
 
@@ -115,10 +117,16 @@ impl Session {
             is_built |= self.build(part).await?;
         }
         let begun = Instant::now();
-        let app =
-            SignedApp::read(&project.manifest, |_, file| Ok(artifact::sign(&file, &self.key)?))?;
+        // Downloads may take long, and Ctrl-C must work meanwhile.
+        let (path, key) = (project.manifest.clone(), self.key.clone());
+        let read = move || SignedApp::read(&path, |_, file| Ok(artifact::sign(&file, &key)?));
+        let app = build::on_thread(read).await??;
         let elsewhere = app.manifest().components.values().filter(|one| one.source.is_none());
-        let files = app.manifest().components.values().filter_map(|one| one.files.as_ref());
+        let files = app
+            .manifest()
+            .components
+            .values()
+            .flat_map(|one| one.files.iter().chain(&one.adapters));
         let others = elsewhere.map(|one| &one.wasm).chain(files);
         self.watcher.watch_others(others.map(|path| self.folder.join(path)).collect());
         let manifest = alone(app.manifest());
@@ -136,10 +144,11 @@ impl Session {
         if let Some(old) = self.running.take_if(|old| old.app != next.app) {
             self.remove(old.app).await?;
         }
-        let reply =
-            app.apply_as(manifest.clone(), &self.client, Changes::AT_ONCE, &mut self.sent).await?;
+        let declared =
+            app.apply_as(manifest.clone(), &self.client, Changes::AT_ONCE, &mut self.sent);
+        let reply = compiling::told(&self.client, None, declared).await?;
         self.until_migrated(&manifest).await?;
-        self.until_running(&next.app).await?;
+        compiling::told(&self.client, None, self.until_running(&next.app)).await?;
         print(&notes(&reply.notes))?;
         match self.running.replace(next) {
             Some(old) => print(&format!(

@@ -1,7 +1,8 @@
 //! Tracks a component's sources by content. Builds touch and rewrite files, and neither is an edit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use wattle_contracts::id::Digest;
@@ -9,6 +10,9 @@ use wattle_contracts::id::Digest;
 /// Maximum number of consecutive builds during which files change. After that, the changes are attributed to the
 /// build.
 const MAX_REPEATS: u32 = 3;
+
+/// The file with which cargo and other tools mark their output folders.
+const CACHE_MARKER: &str = "CACHEDIR.TAG";
 
 /// The files of a component at some moment.
 pub(super) type Files = BTreeMap<PathBuf, Digest>;
@@ -55,24 +59,39 @@ pub(super) fn files(paths: Vec<PathBuf>) -> Files {
     self::paths(paths).into_iter().filter_map(read).collect()
 }
 
-/// All files at or below `paths`, without editors' temporary files.
+/// All regular files at or below `paths`, without editors' temporary files and build caches. Symbolic links are
+/// followed, and each folder is visited once.
 pub(super) fn paths(paths: impl IntoIterator<Item = PathBuf>) -> Vec<PathBuf> {
-    let (mut files, mut left) = (Vec::new(), Vec::from_iter(paths));
-    while let Some(path) = left.pop() {
-        if path.is_dir() {
+    // In sorted order, a folder with several names is always found under the same one.
+    let (mut files, mut left) = (Vec::new(), BTreeSet::from_iter(paths));
+    let mut visited = BTreeSet::new();
+    while let Some(path) = left.pop_first() {
+        let Ok(is) = fs::metadata(&path) else { continue };
+        if is.is_file() {
+            files.push(path);
+        } else if is.is_dir()
+            && !links_to_ancestor(&path)
+            && !path.join(CACHE_MARKER).exists()
+            && visited.insert((is.dev(), is.ino()))
+        {
             let entries = fs::read_dir(&path).into_iter().flatten().flatten();
             left.extend(entries.map(|entry| entry.path()).filter(|path| !is_editor_file(path)));
-        } else {
-            files.push(path);
         }
     }
     files
 }
 
+/// Whether it links to a folder that contains it, and possibly the build's output or the whole disk.
+fn links_to_ancestor(path: &Path) -> bool {
+    let is_inside =
+        || Some(path.parent()?.canonicalize().ok()?.starts_with(path.canonicalize().ok()?));
+    path.is_symlink() && is_inside() == Some(true)
+}
+
 /// Whether it is hidden, a backup, or vim's write test.
 fn is_editor_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with(['.', '#']) || name.ends_with('~') || name == "4913"
+    name != ".well-known" && (name.starts_with(['.', '#']) || name.ends_with('~') || name == "4913")
 }
 
 #[cfg(test)]

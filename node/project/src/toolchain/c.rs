@@ -60,7 +60,10 @@ fn generate(interfaces: &Interfaces, folder: &Path) -> Result<Vec<PathBuf>, Buil
 fn c_files(part: &Path, folder: &str) -> Result<Vec<PathBuf>, BuildError> {
     let path = part.join(folder);
     let entries = fs::read_dir(&path).map_err(|why| BuildError::File { path, why })?;
-    let names = entries.flatten().map(|entry| Path::new(folder).join(entry.file_name()));
+    let names = entries
+        .flatten()
+        .filter(|entry| entry.path().is_file())
+        .map(|entry| Path::new(folder).join(entry.file_name()));
     let mut files: Vec<PathBuf> =
         names.filter(|name| name.extension().is_some_and(|extension| extension == "c")).collect();
     files.sort();

@@ -52,7 +52,11 @@ pub(super) async fn handle(
     let work = async move |component: &Accessor<State>| -> wasmtime::Result<()> {
         match service.handle(component, request).await? {
             Err(code) => {
-                let _ = set.send(Err(ErrorCode::InternalError(Some(format!("{code:?}")))));
+                let why = match code {
+                    p3::bindings::http::types::ErrorCode::InternalError(Some(why)) => why,
+                    code => format!("{code:?}"),
+                };
+                let _ = set.send(Err(ErrorCode::InternalError(Some(why))));
             }
             Ok(response) => {
                 let (end, delivered) = oneshot::channel();

@@ -6,6 +6,7 @@
 //! | `GET /events/N` | `N` server-sent events |
 //! | `/request`, with any suffix | the request as the component sees it, as text |
 //! | `/status/N` | status `N` with a body, even if that status allows none |
+//! | `/error` | none: the handler returns an error |
 //! | anything else | the request's body |
 #![no_std]
 
@@ -22,7 +23,7 @@ mod pump;
 mod reply;
 
 use bindings::exports::wasi::http::incoming_handler::{Guest, IncomingRequest, ResponseOutparam};
-use bindings::wasi::http::types::Method;
+use bindings::wasi::http::types::{ErrorCode, Method};
 
 lean::stand!();
 
@@ -34,6 +35,10 @@ impl Guest for Streamer {
         let is_get = matches!(request.method(), Method::Get);
         if path.starts_with("/request") {
             return reply::text(200, "text/plain", &mirror::describe(&request), outparam);
+        }
+        if path == "/error" {
+            let error = ErrorCode::InternalError(Some("no \"tea\"".into()));
+            return ResponseOutparam::set(outparam, Err(error));
         }
         let number = |prefix| path.strip_prefix(prefix).map(str::parse::<u64>);
         match (number("/status/"), number("/bytes/"), number("/events/")) {
