@@ -144,6 +144,12 @@ impl ManifestProvider {
     }
 }
 
+/// Whether a component's `wasm` or adapter is a URL, such as `oci://…`, instead of a path.
+pub fn is_url(file: &std::path::Path) -> bool {
+    let url = file.to_str().and_then(|text| text.split_once("://"));
+    url.is_some_and(|(scheme, _)| scheme.chars().all(|c| c.is_ascii_alphanumeric()))
+}
+
 impl Manifest {
     /// Reads a manifest. `file` is its name in errors.
     pub fn parse(file: &str, text: &str) -> Result<Self, ManifestError> {

@@ -33,6 +33,9 @@ use crate::simulated_mesh::{CallPlan, NodePlan, RequestPlan};
 /// Returns the name and text of a file that a scenario refers to, or the reason why it can't be read.
 pub type Read<'a> = dyn Fn(&str) -> Result<(String, String), String> + 'a;
 
+/// Returns the local file of a component that a manifest names by a URL.
+pub type Download<'a> = dyn Fn(&Path) -> std::io::Result<PathBuf> + 'a;
+
 /// A validated scenario.
 #[derive(Debug, Clone)]
 pub struct Scenario {
@@ -195,6 +198,12 @@ pub enum ScenarioFileError {
 impl Scenario {
     /// Reads a scenario, and the manifests that it names, relative to its folder.
     pub fn load(path: &Path) -> Result<Self, ScenarioFileError> {
+        Self::load_with(path, &no_download)
+    }
+
+    /// Like [`Scenario::load`], and downloads the components whose interfaces it needs. URLs remain in
+    /// [`Declared`].
+    pub fn load_with(path: &Path, download: &Download<'_>) -> Result<Self, ScenarioFileError> {
         let file = path.display().to_string();
         let read_file = |path: &Path| read_limited(std::fs::File::open(path)?, MAX_TEXT_FILE);
         let bytes = read_file(path);
@@ -207,12 +216,16 @@ impl Scenario {
             let bytes = bytes.map_err(|error| format!("can't read {file}: {error}"))?;
             decode(&file, &bytes).map(|text| (file, text)).map_err(|error| error.to_string())
         };
-        Ok(Self::parse(&file, &text, &read)?)
+        Ok(parse::scenario(&file, &text, &read, download)?)
     }
 
     /// Parses a scenario. `file` is its name in errors; `read` returns the name and text of a manifest that it
     /// refers to.
     pub fn parse(file: &str, text: &str, read: &Read<'_>) -> Result<Self, ScenarioError> {
-        parse::scenario(file, text, read)
+        parse::scenario(file, text, read, &no_download)
     }
+}
+
+fn no_download(_: &Path) -> std::io::Result<PathBuf> {
+    Err(std::io::ErrorKind::Unsupported.into())
 }

@@ -106,6 +106,11 @@ fn component(
     if wasm.get_ref().is_empty() {
         return Err(at.error(wasm.span(), "expected the path of a signed component"));
     }
+    if super::is_url(wasm.get_ref().as_ref()) && (raw.source.is_some() || raw.build.is_some()) {
+        let message = "a downloaded component is not built: remove `source` and `build`, or set \
+                       `wasm` to a path";
+        return Err(at.error(wasm.span(), message));
+    }
     if let Some(command) = raw.build.as_ref().filter(|command| command.get_ref().trim().is_empty())
     {
         return Err(at.error(command.span(), "expected a command that writes the component"));

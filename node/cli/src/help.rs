@@ -30,7 +30,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Run apps",
         &["deploy", "plan", "apply", "apps", "status", "why", "logs", "call", "run", "rm"],
     ),
-    ("Versions of apps", &["history", "revert"]),
+    ("Versions of apps", &["history", "revert", "push", "pull"]),
     ("Configure running apps", &["link", "config", "secret", "publish", "outbox"]),
     ("Data of apps", &["sql", "kv", "store"]),
     (

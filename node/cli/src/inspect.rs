@@ -1,6 +1,6 @@
 //! `wattle inspect`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -13,7 +13,7 @@ use super::output::{print, print_json};
 
 #[derive(Args)]
 pub(super) struct Inspect {
-    /// The component.
+    /// The component: a file, or an address as for `wattle pull`.
     file: PathBuf,
     /// Print JSON.
     #[arg(long)]
@@ -23,7 +23,7 @@ pub(super) struct Inspect {
 impl Inspect {
     pub(super) fn run(self) -> Result<()> {
         let name = self.file.display().to_string();
-        let bytes = super::sign::read(&self.file)?;
+        let bytes = super::sign::read(&crate::registry::locate(Path::new(""), &self.file)?)?;
         let signers = artifact::signers(&bytes).with_context(|| name.clone())?;
         let digest = Digest::of(&bytes);
         // The claimed signers, and whether each signature is valid.

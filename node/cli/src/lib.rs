@@ -42,7 +42,10 @@ mod plain_text;
 mod plan;
 mod publish;
 mod publishers;
+mod pull;
+mod push;
 mod questions;
+mod registry;
 mod revert;
 mod revoke;
 mod rm;
@@ -126,6 +129,8 @@ enum Verb {
     Sign(sign::Sign),
     /// Show a component's signers, imports and exports.
     Inspect(inspect::Inspect),
+    Push(push::Push),
+    Pull(pull::Pull),
     /// List the nodes of the mesh and their connectivity.
     Nodes(nodes::Nodes),
     /// Check the network, clock, certificates and disk for problems.
@@ -257,6 +262,8 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
             Verb::Publisher(verb) => done(verb.run().await),
             Verb::Sign(verb) => done(verb.run()),
             Verb::Inspect(verb) => done(verb.run()),
+            Verb::Push(verb) => done(verb.run()),
+            Verb::Pull(verb) => done(verb.run()),
             Verb::Doctor(verb) => done(verb.run().await),
             Verb::Nodes(verb) => done(verb.run().await),
             Verb::Survive(verb) => done(verb.run().await),

@@ -7,7 +7,7 @@ mod stores;
 mod topology;
 mod undeclare;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -124,7 +124,7 @@ fn apart<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 
 impl Run {
     fn run(self) -> Result<ExitCode> {
-        let scenario = Scenario::load(&self.scenario)?;
+        let scenario = read_scenario(&self.scenario, self.wasm)?;
         let seed = self.seed.unwrap_or(scenario.seed);
         let faults = if self.swarm {
             kept(explore::swarm(&scenario, seed), self.keep.as_deref())?
@@ -164,6 +164,20 @@ fn code(scenario: &Scenario, wasm: bool) -> Result<Option<Code>> {
     wasm.then(load).transpose().context("--wasm can't run this scenario")
 }
 
+/// Reads a scenario. With `wasm`, it downloads all remote components.
+fn read_scenario(path: &Path, wasm: bool) -> Result<Scenario> {
+    let locate = |file: &Path| crate::registry::locate(Path::new(""), file);
+    let download =
+        |url: &Path| locate(url).map_err(|why| std::io::Error::other(format!("{why:#}")));
+    let mut scenario = Scenario::load_with(path, &download)?;
+    for app in scenario.apps.iter_mut().filter(|_| wasm) {
+        for file in app.files.values_mut().chain(app.adapters.values_mut().flatten()) {
+            *file = locate(file)?;
+        }
+    }
+    Ok(scenario)
+}
+
 fn kept(all: Vec<Fault>, keep: Option<&[usize]>) -> Result<Vec<Fault>> {
     let Some(keep) = keep else { return Ok(all) };
     let one = |number: &usize| {
@@ -177,7 +191,7 @@ fn kept(all: Vec<Fault>, keep: Option<&[usize]>) -> Result<Vec<Fault>> {
 
 impl Explore {
     fn run(self) -> Result<ExitCode> {
-        let scenario = Scenario::load(&self.scenario)?;
+        let scenario = read_scenario(&self.scenario, self.wasm)?;
         if self.seeds == 0 {
             bail!("--seeds 0: expected at least one seed");
         }

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 
 use wattle_contracts::artifact::MAX_ARTIFACT;
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName, NodeValueName, PublisherKey};
-use wattle_contracts::manifest::{Manifest, UsesError, read_limited};
+use wattle_contracts::manifest::{Manifest, UsesError, is_url, read_limited};
 use wattle_contracts::record::{
     App, ComponentSpec, ProviderKind, ProviderSpec, ReplicaRange, ReplicationMode,
 };
 use wattle_mesh_core::placement::{Candidate, choose_home};
 
+use super::Download;
 use crate::simulated_mesh::{NodePlan, SimulatedMesh};
 
 /// An app that does not fit its scenario.
@@ -37,12 +38,16 @@ pub(super) enum AppError {
 }
 
 /// Turns the components in each `uses` into links. Only their files in `folder` are read, also for stubs.
-pub(super) fn link_used(manifest: &mut Manifest, folder: &Path) -> Result<(), AppError> {
+pub(super) fn link_used(
+    manifest: &mut Manifest,
+    folder: &Path,
+    download: &Download<'_>,
+) -> Result<(), AppError> {
     let (linked, mut interfaces) = (manifest.users_and_used(), BTreeMap::new());
     for (name, component) in manifest.components.iter().filter(|(name, _)| linked.contains(*name)) {
         let read = |path: &PathBuf| {
-            let bytes =
-                File::open(folder.join(path)).and_then(|file| read_limited(file, MAX_ARTIFACT));
+            let file = if is_url(path) { download(path) } else { Ok(folder.join(path)) };
+            let bytes = file.and_then(File::open).and_then(|file| read_limited(file, MAX_ARTIFACT));
             bytes.map_err(|why| {
                 AppError::NoInterfaces(name.clone(), format!("{}: {why}", path.display()))
             })

@@ -1,13 +1,13 @@
 //! Parses and validates a scenario.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
 use toml::Spanned;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::manifest::{Manifest, Text, as_toml, with_hint};
+use wattle_contracts::manifest::{Manifest, Text, as_toml, is_url, with_hint};
 use wattle_contracts::record::App;
 
 use super::nodes::Nodes;
@@ -16,8 +16,8 @@ use super::raw::{
     RawApp, RawCall, RawEdit, RawExpect, RawGossip, RawPublish, RawQuality, RawRequest, RawScenario,
 };
 use super::{
-    Courier, Declared, Expect, LoadKind, Read, Scenario, ScenarioError, ScheduledLoad, app,
-    courier, fault, request,
+    Courier, Declared, Download, Expect, LoadKind, Read, Scenario, ScenarioError, ScheduledLoad,
+    app, courier, fault, request,
 };
 use crate::machine::{Behaviour, GossipBy};
 use crate::oracle;
@@ -35,7 +35,12 @@ const CHITCHAT_NODES: usize = 100;
 /// The default start time of a load.
 const LOAD_FROM: Duration = Duration::from_secs(20);
 
-pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenario, ScenarioError> {
+pub(super) fn scenario(
+    file: &str,
+    text: &str,
+    read: &Read<'_>,
+    download: &Download<'_>,
+) -> Result<Scenario, ScenarioError> {
     let text = &*as_toml(text);
     let at = Text { file, text };
     let raw: RawScenario = toml::from_str(text)
@@ -73,7 +78,7 @@ pub(super) fn scenario(file: &str, text: &str, read: &Read<'_>) -> Result<Scenar
         })
     });
     let links = links.collect::<Result<Vec<_>, _>>()?;
-    let apps = raw.app.iter().map(|app| declared(at, app, &nodes, read));
+    let apps = raw.app.iter().map(|app| declared(at, app, &nodes, read, download));
     let apps: Vec<Declared> = apps.collect::<Result<_, _>>()?;
     let names = Names { at, nodes: &nodes, apps: &apps, until };
     let behaviours = names.behaviours(&raw)?;
@@ -132,6 +137,7 @@ fn declared(
     raw: &RawApp,
     nodes: &Nodes,
     read: &Read<'_>,
+    download: &Download<'_>,
 ) -> Result<Declared, ScenarioError> {
     let place = raw.manifest.span();
     let (file, text) = read(raw.manifest.get_ref()).map_err(|why| at.error(place.clone(), why))?;
@@ -142,14 +148,15 @@ fn declared(
         manifest = Manifest::parse(&file, &text).map_err(|why| invalid(&why.message))?;
     }
     let folder = Path::new(&file).parent().unwrap_or(Path::new(""));
-    app::link_used(&mut manifest, folder).map_err(|why| at.error(place.clone(), why))?;
+    app::link_used(&mut manifest, folder, download).map_err(|why| at.error(place.clone(), why))?;
     let migrations = super::migrations::read(&mut manifest, folder)
         .map_err(|why| at.error(place.clone(), why))?;
     let components = || manifest.components.iter();
-    let files = components().map(|(name, one)| (name.clone(), folder.join(&one.wasm))).collect();
+    let located = |path: &PathBuf| if is_url(path) { path.clone() } else { folder.join(path) };
+    let files = components().map(|(name, one)| (name.clone(), located(&one.wasm))).collect();
     let adapters = components().map(|(name, one)| {
         let paths = one.adapters.iter().chain(&one.files);
-        (name.clone(), paths.map(|path| folder.join(path)).collect())
+        (name.clone(), paths.map(located).collect())
     });
     let adapters = adapters.collect();
     let update = manifest.update.clone();

@@ -77,6 +77,7 @@ mod provider_settings;
 mod providers;
 mod proxy;
 mod publisher_rotation;
+mod registries;
 mod rehearsal;
 mod rehearsed;
 mod released;

@@ -38,6 +38,7 @@ const ETCD: &[(&str, &str)] = &[("etcd", "etcd-server")];
 const COUNTERPARTS: &[(&str, &str)] = &[
     ("chromium", "chromium"),
     ("curl", "curl"),
+    ("docker-registry", "docker-registry"),
     ("h2load", "nghttp2-client"),
     ("mosquitto", "mosquitto"),
     ("nats-server", "nats-server"),

@@ -3,22 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use http::Method;
 use wattle_contracts::id::{Digest, LocalName};
-use wattle_contracts::manifest::{MAX_TEXT_FILE, Manifest, ModelFolder, Process, as_toml, decode};
+use wattle_contracts::manifest::{
+    MAX_TEXT_FILE, Manifest, ModelFolder, Process, as_toml, decode, is_url,
+};
 use wattle_contracts::record::{App, ProviderKind};
-use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_contracts::{artifact, wire};
 use wattle_node_api::from_manifest::is_of_manifest;
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{AppFiles, ApplyReply, ApplyRequest, ArtifactReply, Client, NodesReply};
 use wattle_node_local::input::read_file;
 
 use super::Changes;
-use crate::sign;
 use crate::versions::{self, NOT_COUNTED};
+use crate::{registry, sign};
 
 /// A manifest with the components that it names.
 pub(crate) struct SignedApp {
@@ -40,6 +42,29 @@ struct SignedFile {
     bytes: Bytes,
 }
 
+impl SignedFile {
+    /// Reads a file that a manifest in `folder` names. A URL in `named` is replaced with the downloaded file, so no
+    /// node sees it.
+    fn read(
+        folder: &Path,
+        named: &mut PathBuf,
+        read: &dyn Fn(&Path) -> Result<Vec<u8>>,
+    ) -> Result<Self> {
+        let mut path = registry::locate(folder, named)?;
+        let bytes = Bytes::from(read(&path)?);
+        if is_url(named) {
+            ensure!(
+                !artifact::signers(&bytes)?.is_empty(),
+                "{} is not signed: wattle deploy signs it with your key, or its publisher signs it \
+                 before wattle push",
+                named.display()
+            );
+            std::mem::swap(&mut path, named);
+        }
+        Ok(Self { path, digest: Digest::of(&bytes), bytes })
+    }
+}
+
 impl SignedApp {
     /// Reads a manifest with its components, their adapters, and the programs, models and migrations of its providers. Each file
     /// is passed to `signed`, along with whether it is built in this project.
@@ -53,23 +78,25 @@ impl SignedApp {
         let mut written = Manifest::parse(&file, &text)?;
         let folder = path.parent().unwrap_or(Path::new("."));
         let (mut files, mut all) = (AppFiles::default(), Vec::new());
-        for (name, component) in &written.components {
+        for (name, component) in &mut written.components {
             let (line, column) = component.position;
-            let mut read = |path: &Path, read: fn(&Path) -> Result<Vec<u8>>, is_built_here| {
-                let path = folder.join(path);
-                let bytes = match read(&path).and_then(|file| signed(is_built_here, file)) {
-                    Ok(bytes) => Bytes::from(bytes),
-                    Err(error) => bail!("{file}:{line}:{column}: component `{name}`: {error:#}"),
+            let mut read =
+                |path: &mut PathBuf, read: fn(&Path) -> Result<Vec<u8>>, is_built_here| {
+                    let one =
+                        SignedFile::read(folder, path, &|path| signed(is_built_here, read(path)?));
+                    let one =
+                        one.with_context(|| format!("{file}:{line}:{column}: component `{name}`"))?;
+                    let digest = one.digest;
+                    all.push(one);
+                    anyhow::Ok(digest)
                 };
-                let digest = Digest::of(&bytes);
-                all.push(SignedFile { path, digest, bytes });
-                Ok(digest)
-            };
             let is_built_here = component.source.is_some() || component.build.is_some();
-            files.artifacts.insert(name.clone(), read(&component.wasm, sign::read, is_built_here)?);
-            let adapters = component.adapters.iter().map(|path| read(path, sign::read, false));
+            files
+                .artifacts
+                .insert(name.clone(), read(&mut component.wasm, sign::read, is_built_here)?);
+            let adapters = component.adapters.iter_mut().map(|path| read(path, sign::read, false));
             let mut adapters: Vec<Digest> = adapters.collect::<Result<_>>()?;
-            if let Some(folder) = &component.files {
+            if let Some(folder) = &mut component.files {
                 adapters.push(read(folder, sign::read_files, true)?);
             }
             if !adapters.is_empty() {

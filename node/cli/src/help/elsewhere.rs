@@ -38,7 +38,7 @@ const ELSEWHERE: &[(&[&str], &str)] = &[
         "`replicas` in an app's manifest sets how many nodes run a component; with \"1..8\" it \
          follows the load",
     ),
-    (&["push", "install"], "`wattle deploy` sends an app to every node that should run it"),
+    (&["install"], "`wattle deploy` sends an app to every node that should run it"),
     (&["top", "stats"], "`wattle metrics` shows a node's counters, and `wattle apps` its calls"),
     (&["version"], "`wattle --version`"),
 ];

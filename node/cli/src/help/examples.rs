@@ -59,6 +59,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("publisher rm", &["wattle publisher rm acme"]),
     ("publisher ls", &["wattle publisher ls"]),
     ("sign", &["wattle sign counter.wasm --key publisher.key"]),
+    ("push", &["wattle push build/web.wasm oci://ghcr.io/acme/web:1.2"]),
+    ("pull", &["wattle pull oci://ghcr.io/acme/web:1.2 --out web.wasm"]),
     ("inspect", &["wattle inspect counter.wasm"]),
     ("import", &["wattle import spin.toml > app.toml"]),
     (

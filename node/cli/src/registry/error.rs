@@ -1,0 +1,108 @@
+//! The failures of a server, with advice.
+
+use std::error::Error;
+use std::io;
+
+use oci_client::errors::{DigestError, OciDistributionError, OciErrorCode};
+use wattle_contracts::artifact::MAX_ARTIFACT;
+
+use super::access::{CA_VARIABLE, INSECURE_VARIABLE};
+use super::transfer::IDLE_TIMEOUT;
+
+/// Maximum number of characters of a server's text in an error.
+const MAX_QUOTED: usize = 300;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RegistryError {
+    #[error("the connection failed: {0}; check the address, the network and $HTTPS_PROXY")]
+    Connection(String),
+    #[error("the server sent nothing for {} s; try again later", IDLE_TIMEOUT.as_secs())]
+    Idle,
+    #[error(
+        "the server's certificate is not trusted ({0}); name the file of a private CA in ${CA_VARIABLE}"
+    )]
+    Certificate(String),
+    #[error(
+        "the server does not use TLS; list a registry with plain HTTP in ${INSECURE_VARIABLE}, as HOST:PORT"
+    )]
+    NoTls,
+    #[error("access is denied; check the repository's name, and log in: docker login {0}")]
+    Denied(String),
+    #[error("the registry does not have it; check the repository and the tag or digest")]
+    NotFound,
+    #[error(
+        "the server sent content with the digest {actual} instead of {expected}, so it was discarded; \
+         check the digest with the publisher"
+    )]
+    Digest { expected: String, actual: String },
+    #[error("the file is larger than the limit of {} MiB", MAX_ARTIFACT >> 20)]
+    TooLarge,
+    #[error("the server sent more than the {0} bytes that it announced, so they were discarded")]
+    Excess(u64),
+    #[error("the server's response is too large for an OCI registry; check the address")]
+    ResponseTooLarge,
+    #[error("the request failed: {0}")]
+    Other(String),
+}
+
+impl RegistryError {
+    /// Classifies an error of the registry at `host`.
+    pub(super) fn of_registry(error: OciDistributionError, host: &str) -> Self {
+        use OciDistributionError as Oci;
+        match &error {
+            Oci::RequestError(error) => Self::of_transport(error),
+            Oci::DigestError(error @ DigestError::VerificationError { .. }) => {
+                Self::of_transport(error)
+            }
+            Oci::AuthenticationFailure(_)
+            | Oci::UnauthorizedError { .. }
+            | Oci::ServerError { code: 401 | 403, .. } => Self::Denied(host.into()),
+            Oci::ServerError { code: 404, .. } => Self::NotFound,
+            Oci::ServerError { code, message, .. } => {
+                Self::Other(format!("status {code} {}", quoted(message)))
+            }
+            Oci::RegistryError { envelope, .. } => {
+                match envelope.errors.first().map(|one| &one.code) {
+                    Some(OciErrorCode::Denied | OciErrorCode::Unauthorized) => {
+                        Self::Denied(host.into())
+                    }
+                    Some(
+                        OciErrorCode::ManifestUnknown
+                        | OciErrorCode::NameUnknown
+                        | OciErrorCode::NotFound,
+                    ) => Self::NotFound,
+                    _ => Self::Other(quoted(&envelope.to_string())),
+                }
+            }
+            other => Self::Other(quoted(&other.to_string())),
+        }
+    }
+
+    /// Classifies the error of a request or body by its causes.
+    pub(super) fn of_transport(error: &(dyn Error + 'static)) -> Self {
+        if error.downcast_ref().is_some_and(reqwest::Error::is_timeout) {
+            return Self::Idle;
+        }
+        if let Some(DigestError::VerificationError { expected, actual }) = error.downcast_ref() {
+            return Self::Digest { expected: quoted(expected), actual: actual.clone() };
+        }
+        match error.downcast_ref() {
+            Some(rustls::Error::InvalidCertificate(why)) => {
+                return Self::Certificate(why.to_string());
+            }
+            Some(rustls::Error::InvalidMessage(_)) => return Self::NoTls,
+            _ => {}
+        }
+        // The `source` of an I/O error skips the error that it wraps.
+        match (error.downcast_ref().and_then(io::Error::get_ref), error.source()) {
+            (Some(wrapped), _) => Self::of_transport(wrapped),
+            (None, Some(cause)) => Self::of_transport(cause),
+            (None, None) => Self::Connection(quoted(&error.to_string())),
+        }
+    }
+}
+
+/// The start of a server's text, on one line.
+pub(super) fn quoted(text: &str) -> String {
+    text.trim().chars().take(MAX_QUOTED).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
