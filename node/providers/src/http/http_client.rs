@@ -2,6 +2,7 @@
 
 mod body;
 mod failure;
+mod http2;
 mod ssrf_guard;
 
 use std::error::Error;
@@ -20,6 +21,7 @@ use hyper_util::rt::TokioExecutor;
 use wattle_contracts::record::{Denial, ResolvesToLocalHost, Rule, hosts_allow};
 use wattle_runtime::{HttpBody, HttpOutError, HttpTimeouts};
 
+use super::grpc::is_grpc;
 use crate::backends::authorities;
 use ssrf_guard::Resolver;
 
@@ -44,8 +46,12 @@ static HOP_BY_HOP: [HeaderName; 8] = [
 
 /// Sends requests out of the mesh. Trusts the certificate authorities that this machine trusts.
 pub struct HttpClient {
-    client: Client<HttpsConnector<HttpConnector<Resolver>>, HttpBody>,
+    http1: Pool,
+    /// For gRPC, since `wasi:http` has no way to request a version.
+    http2: Pool,
 }
+
+type Pool = Client<HttpsConnector<HttpConnector<Resolver>>, HttpBody>;
 
 /// The reason why a request got no response.
 #[derive(Debug, PartialEq, Eq)]
@@ -89,13 +95,15 @@ impl HttpClient {
     }
 
     fn with(connector: HttpConnector<Resolver>, tls: rustls::ClientConfig, idle: Duration) -> Self {
+        let http2 = http2::pool(connector.clone(), tls.clone(), idle);
         let connector = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_or_http()
             .enable_http1()
             .wrap_connector(connector);
         Self {
-            client: Client::builder(TokioExecutor::new()).pool_idle_timeout(idle).build(connector),
+            http1: Client::builder(TokioExecutor::new()).pool_idle_timeout(idle).build(connector),
+            http2,
         }
     }
 
@@ -112,14 +120,19 @@ impl HttpClient {
         request.headers_mut().remove(header::HOST);
         let takes_trailers = takes_trailers(request.headers());
         remove_hop_by_hop(request.headers_mut());
-        if takes_trailers {
-            request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
-            request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("te"));
-        }
         remove_unchecked_length(&mut request);
-        let mut request = body::with_length(request).await;
+        let (pool, mut request) = if is_grpc(request.headers()) {
+            request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
+            (&self.http2, request)
+        } else {
+            if takes_trailers {
+                request.headers_mut().insert(header::TE, HeaderValue::from_static("trailers"));
+                request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("te"));
+            }
+            (&self.http1, body::with_length(request).await)
+        };
         let mut connection = capture_connection(&mut request);
-        let mut response = pin!(self.client.request(request));
+        let mut response = pin!(pool.request(request));
         let connect = timeouts.connect.unwrap_or(CONNECT_TIMEOUT).min(CONNECT_TIMEOUT);
         let connected = tokio::time::timeout(connect, async {
             tokio::select! {

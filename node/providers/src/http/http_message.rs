@@ -205,7 +205,7 @@ pub fn failure_of_host(error: &CallError, route: &CallRoute) -> Option<HttpOutEr
     Some(parse_http_failure(text).into())
 }
 
-/// The HTTP response that tells a caller outside the mesh how its call failed.
+/// The HTTP response that tells a caller outside the mesh how its call failed. The error is also an extension.
 pub fn error_response(error: &CallError) -> Response<HttpBody> {
     let text = format!("{error}\n");
     let mut response = Response::new(HttpBody::full(text));
@@ -215,6 +215,7 @@ pub fn error_response(error: &CallError) -> Response<HttpBody> {
     headers
         .insert(http::header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     headers.insert("wattle-error", HeaderValue::from_static(error.kind.name()));
+    response.extensions_mut().insert(error.clone());
     response
 }
 
