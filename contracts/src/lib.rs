@@ -26,4 +26,5 @@ pub mod seal;
 pub mod secret;
 pub mod signed_statement;
 pub mod trust;
+pub mod websocket;
 pub mod wire;

@@ -14,6 +14,7 @@ mod shared;
 mod sql;
 mod stats;
 mod timers;
+mod websocket;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use std::sync::atomic::Ordering;
 
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
-use wasmtime::component::Val;
+use wasmtime::component::{ComponentNamedList, Lift, Lower, Val};
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::LimitSpec;
@@ -335,12 +336,16 @@ impl Actor {
     }
 
     /// [`Actor::run`] for a statically known signature.
-    async fn run_plain<P: PlainList, R: PlainList>(
+    async fn run_plain<P, R>(
         &self,
         context: CallContext,
         export: &Export,
         arguments: P,
-    ) -> Result<R, CallError> {
+    ) -> Result<R, CallError>
+    where
+        P: ComponentNamedList + Lower + Send + Sync + 'static,
+        R: ComponentNamedList + Lift + Send + Sync + 'static,
+    {
         let _in_flight = self.shared.enter()?;
         let mut seat = self.instances.seat(&self.shared, context)?;
         let deadline = seat.store.data().deadline();

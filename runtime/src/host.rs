@@ -17,6 +17,7 @@ pub(crate) mod sql;
 mod stdio;
 #[cfg(feature = "wasi-0-3")]
 mod wasi_3;
+pub(crate) mod websocket;
 
 use wasmtime::component::{HasData, Linker, ResourceTable};
 use wasmtime_wasi::cli::{WasiCli, WasiCliView as _};
@@ -165,6 +166,7 @@ pub(crate) const INTERFACES: &[HostInterface] = interfaces! {
     "wattle:requests/responder" requests::VERSION => requests::add_responder;
     "wattle:secrets/store" secrets::VERSION => secrets::add;
     "wattle:sql/database" sql::VERSION => sql::add;
+    "wattle:websocket/connections" websocket::VERSION => websocket::add;
 };
 
 #[cfg(test)]

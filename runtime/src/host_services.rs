@@ -21,6 +21,9 @@ pub use wattle_contracts::provider::PublishError;
 use wattle_contracts::provider::{
     BlobRequest, KeyValueOperation, KeyValueReply, SqlError, SqlErrorKind,
 };
+use wattle_contracts::websocket::{
+    WebSocketCommand, WebSocketDelivery, WebSocketError, WebSocketReply,
+};
 
 use crate::actor::Actor;
 use crate::http_body::HttpBody;
@@ -217,6 +220,20 @@ pub trait HostServices: Send + Sync + 'static {
             let _ = (context, source, name);
             Ok(None)
         })
+    }
+
+    /// Executes a checked command on the WebSockets of `source`'s app. The default implementation has no connections.
+    fn websocket<'a>(
+        &'a self,
+        context: CallContext,
+        source: &'a ComponentId,
+        command: WebSocketCommand,
+    ) -> BoxFuture<'a, WebSocketReply> {
+        let _ = (context, source);
+        Box::pin(std::future::ready(match command.connection() {
+            Some(_) => Err(WebSocketError::Closed),
+            None => Ok(WebSocketDelivery::default()),
+        }))
     }
 
     /// The modification time of the files of `source` with this digest, since the Unix epoch.

@@ -182,6 +182,7 @@ impl App {
         let providers = self.providers.values().map(|spec| (&spec.on, &spec.per));
         components.chain(providers).any(|(on, per)| !on.is_plain() || per.is_some())
             || self.components.values().any(ComponentSpec::is_on_all_nodes)
+            || self.components.values().any(ComponentSpec::handles_websockets)
             || self.components.values().any(|spec| !spec.from_node.labels.is_empty())
             || self.providers.values().any(ProviderSpec::is_elected)
             || self.providers.values().any(|spec| spec.migrations.is_some())

@@ -25,6 +25,7 @@
 mod candidates;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub mod gateways;
 mod link;
 mod provider;
 pub mod relay;

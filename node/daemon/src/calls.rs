@@ -32,6 +32,7 @@ mod selection;
 mod sleeping;
 mod sockets;
 mod sql;
+mod websocket;
 
 use std::sync::Arc;
 
@@ -53,6 +54,7 @@ use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
 use crate::state::NodeState;
 use crate::telemetry::{Logs, Tracer};
+use crate::websockets::WebSocketRegistry;
 
 /// Routes the calls of components, the gateway and operators to a component or provider, here or on another node.
 pub(crate) struct CallRouter {
@@ -72,6 +74,7 @@ pub(crate) struct CallRouter {
     outbox_writer: OutboxWriter,
     chosen_replicas: replica_calls::ChosenReplicas,
     socket_quotas: sockets::SocketQuotas,
+    websockets: WebSocketRegistry,
 }
 
 impl CallRouter {
@@ -108,6 +111,7 @@ impl CallRouter {
             outbox_writer: OutboxWriter::new(SmallRng::from_os_rng().random()),
             chosen_replicas: Default::default(),
             socket_quotas: sockets::SocketQuotas::new(),
+            websockets: WebSocketRegistry::default(),
         }
     }
 

@@ -11,6 +11,7 @@ mod request_head;
 mod requests;
 mod socket;
 mod tls;
+mod websocket;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,6 +32,7 @@ use self::forwarded::Proxies;
 use self::refusal::Refusals;
 pub(crate) use self::request::RequestHandler;
 use self::tls::{Renewal, Tls};
+pub(crate) use self::websocket::WebSocketServer;
 
 /// Connections at once; more are answered with 503.
 const MAX_CONNECTIONS: usize = 4096;
@@ -105,6 +107,7 @@ impl Gateway {
         let Self { http, https, options } = self;
         let GatewayOptions { timeout, idle, proxies, .. } = options;
         let proxies = Arc::new(Proxies::new(proxies));
+        let websockets = Arc::clone(&handler.websockets);
         let server = Server::new(handler, timeout, idle, Arc::clone(&proxies), stop.clone());
         let entrance = Entrance {
             server: Arc::new(server),
@@ -126,11 +129,11 @@ impl Gateway {
             }
         };
         tokio::select! {
-            ((), ()) = async { tokio::join!(http, https) } => {}
+            ((), (), ()) = async { tokio::join!(http, https, websockets.follow_routes()) } => {}
             () = stop.cancelled() => {}
         }
         entrance.open.close();
-        entrance.open.wait().await;
+        websockets.drain(entrance.open.wait()).await;
     }
 }
 

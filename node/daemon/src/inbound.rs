@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_mesh_core::authorization::ingress::is_websocket_command;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, NodeView, PeerService, Reply};
 use wattle_node_storage::state::ArtifactStore;
@@ -173,6 +174,10 @@ impl InboundDispatcher {
             let served =
                 self.questions.serve_question(authorized.origin, &header.route, payload, body);
             return Box::pin(served).await;
+        }
+        if is_websocket_command(&header.route) {
+            return Box::pin(self.router.serve_websocket_command(&header.route.target, &payload))
+                .await;
         }
         match authorized.desired.target(&header.route.target)? {
             Target::Provider(spec) if spec.kind.is_key_value() => {

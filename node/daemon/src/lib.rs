@@ -40,6 +40,7 @@ mod timers;
 mod transfers;
 mod updates;
 mod upgrades;
+mod websockets;
 
 pub use api::HostName;
 pub use apps::{Readers, ValueSources};

@@ -35,7 +35,7 @@ use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats};
 use crate::data_access::{DataAccess, Uploads};
 use crate::deploy::Deployer;
 use crate::exporters::MetricSources;
-use crate::gateway::RequestHandler;
+use crate::gateway::{GatewayOptions, RequestHandler, WebSocketServer};
 use crate::inbound::InboundDispatcher;
 use crate::office_copies::OfficeCopies;
 use crate::outbox::OutboxAdmin;
@@ -380,11 +380,12 @@ impl Node {
     }
 
     /// The handler of the gateway's requests.
-    pub(crate) fn request_handler(&self) -> RequestHandler {
+    pub(crate) fn request_handler(&self, options: &GatewayOptions) -> RequestHandler {
         RequestHandler {
             state: self.state.clone(),
             router: self.router.clone(),
             tracer: self.tracer.clone(),
+            websockets: WebSocketServer::new(self.state.clone(), self.router.clone(), options),
         }
     }
 }

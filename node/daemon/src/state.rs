@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -31,6 +31,7 @@ pub(crate) struct NodeState {
     labels: Labels,
     started: Instant,
     desired: RwLock<Arc<DesiredState>>,
+    desired_changes: watch::Sender<()>,
     /// Set once, after the services are built: the mesh needs them to answer calls.
     mesh: OnceLock<Mesh>,
     /// Set once, right after the mesh.
@@ -51,6 +52,7 @@ impl NodeState {
             labels,
             started: Instant::now(),
             desired: RwLock::default(),
+            desired_changes: watch::Sender::new(()),
             mesh: OnceLock::new(),
             messenger: OnceLock::new(),
             reschedule: Notify::new(),
@@ -182,6 +184,12 @@ impl NodeState {
     /// Replaces the desired state.
     pub(crate) fn publish_desired(&self, desired: Arc<DesiredState>) {
         *self.desired.write().unwrap_or_else(PoisonError::into_inner) = desired;
+        self.desired_changes.send_replace(());
+    }
+
+    /// Subscribes to replacements of the desired state.
+    pub(crate) fn watch_desired(&self) -> watch::Receiver<()> {
+        self.desired_changes.subscribe()
     }
 
     /// Triggers a reconciliation.

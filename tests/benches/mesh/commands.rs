@@ -8,7 +8,7 @@ use crate::threads::Threads;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
-Measures all rows, or the named ones: across same-node http durable blobs bodies stores sql
+Measures all rows, or the named ones: across same-node http websockets durable blobs bodies stores sql
 replicas merge idle-stores new-replica bundles messages adapters declared telemetry update page
 first-call first-steps idle tcp quiet quiet-30 thin satellite. `lines` names the last five.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
@@ -16,10 +16,11 @@ WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they a
 WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with the benchmark.
 A run without --quick writes each section of docs/performance.md of which it has measured all rows.";
 
-const ROWS: [&str; 22] = [
+const ROWS: [&str; 23] = [
     "across",
     "same-node",
     "http",
+    "websockets",
     "durable",
     "blobs",
     "bodies",

@@ -6,7 +6,9 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context as _, Result, bail};
 
 use crate::threads::Threads;
-use crate::{framed, jetstream_rally, nats, plain_http, postgres_client, redis_client, streams};
+use crate::{
+    framed, jetstream_rally, nats, plain_http, postgres_client, redis_client, streams, websockets,
+};
 
 /// A process that plays a role until this is dropped.
 pub(crate) struct Helper {
@@ -55,6 +57,7 @@ pub(crate) async fn play(role: &str, argument: Option<&str>) -> Result<()> {
         (framed::SERVER, None) => framed::serve().await,
         (streams::SERVER, None) => streams::serve().await,
         (plain_http::SERVER, None) => plain_http::serve().await,
+        (websockets::SERVER, None) => websockets::serve().await,
         _ => bail!("there is no helper `{role}`, or not with this argument"),
     }
 }

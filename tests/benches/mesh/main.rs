@@ -49,6 +49,7 @@ mod telemetry;
 mod threads;
 mod timed;
 mod update;
+mod websockets;
 
 use std::process::ExitCode;
 
@@ -91,6 +92,9 @@ async fn measure(options: &Options) -> Result<()> {
     }
     if options.wants("http") {
         hello::measure(options, &mut report).await?;
+    }
+    if options.wants("websockets") {
+        websockets::measure(options, &mut report).await?;
     }
     if options.wants("durable") {
         durable::measure(options, &mut report).await?;

@@ -116,7 +116,7 @@ const CURL: &[(&[&str], &[&str])] = &[
     // Requests that can't be passed to a component.
     (
         &["-H", "connection: upgrade", "-H", "upgrade: websocket", "HTTP/chat"],
-        &["WebSocket is not supported", "server-sent events", "501"],
+        &["serves no WebSockets", "wattle:websocket/handler", "501"],
     ),
 ];
 

@@ -39,6 +39,8 @@ const COUNTERPARTS: &[(&str, &str)] = &[
     ("chromium", "chromium"),
     ("curl", "curl"),
     ("docker-registry", "docker-registry"),
+    // A library, so it is found by its absolute path.
+    ("/usr/lib/python3/dist-packages/grpc/__init__.py", "python3-grpcio"),
     ("h2load", "nghttp2-client"),
     ("mosquitto", "mosquitto"),
     ("nats-server", "nats-server"),

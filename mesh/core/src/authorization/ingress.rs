@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wattle_contracts::call::{CallRoute, Encoding};
+use wattle_contracts::call::{CallRoute, Encoding, Source};
 use wattle_contracts::id::{ComponentId, Labels, NodeId};
 use wattle_contracts::record::{AccessRequest, Declaration, Denial, Rule};
+use wattle_contracts::websocket;
 
 use super::Granted;
 use crate::desired_state::{DesiredState, Target};
@@ -107,12 +108,21 @@ pub fn check_gateway(
     route: &CallRoute,
     origin: &Labels,
 ) -> Result<(), Denial> {
-    let fits = route.encoding == Encoding::Message && route.contract.is_http_handler();
+    let is_handler = route.contract.is_http_handler() || route.contract == *websocket::HANDLER;
+    let fits = route.encoding == Encoding::Message && is_handler;
     if fits && desired.answers_http(&route.target, origin) {
         return Ok(());
     }
     let what = format!("no [[http]] route leads to `{}` from that node", route.target);
     Err(Denial::new(Rule::Route, what))
+}
+
+/// Whether `route` carries a component's commands for the WebSockets of its own app. They need no link, and name their
+/// caller as the target.
+pub fn is_websocket_command(route: &CallRoute) -> bool {
+    route.encoding == Encoding::Message
+        && route.contract == *websocket::CONNECTIONS
+        && matches!(&route.source, Source::Component(caller) if *caller == route.target)
 }
 
 /// Checks that another node, `origin`, has an HTTP gateway. `about` is its statement, if it is

@@ -157,6 +157,8 @@ pub(crate) fn is_built_in(contract: &ContractId) -> bool {
             "blobstore" | "http" => contract.interface() == Some("types"),
             _ => is_host_contract(contract),
         },
+        // It reaches only the clients of the component's own app.
+        "wattle" if contract.package() == "websocket" => is_host_contract(contract),
         // Secrets are put for one component by name, and expiry uses the link of its bucket.
         "wattle" => {
             matches!(contract.package(), "secrets" | "keyvalue") && is_host_contract(contract)

@@ -10,6 +10,7 @@ use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::{MessageId, MessageRequestError, Published, RequestFailure};
 use wattle_contracts::provider::{BlobRequest, SqlError};
 use wattle_contracts::record::{AccessRequest, AppVersion, ProviderKind, ProviderSpec};
+use wattle_contracts::websocket::{WebSocketCommand, WebSocketReply};
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::ImportTarget;
@@ -26,6 +27,7 @@ use wattle_runtime::{
 
 use super::import_route::LinkedImport;
 use super::messaging::Publication;
+use super::websocket::unavailable;
 use super::{CallRouter, keyvalue, sockets, sql};
 use crate::peers::call_header;
 use crate::providers::without_home;
@@ -102,6 +104,18 @@ impl HostServices for NodeHostServices {
         };
         tracing::debug!(component = %source, level, context, message, "component log");
         router.logs.push(source, trace, level, context, message);
+    }
+
+    fn websocket<'a>(
+        &'a self,
+        context: CallContext,
+        source: &'a ComponentId,
+        command: WebSocketCommand,
+    ) -> BoxFuture<'a, WebSocketReply> {
+        Box::pin(async move {
+            let router = upgrade(&self.router).map_err(unavailable)?;
+            router.websocket_command(&context, source, command).await
+        })
     }
 
     /// The time at which a version of the app last introduced these files. It is the same on all replicas.

@@ -11,7 +11,7 @@ use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::links::ImportTarget;
 use wattle_node_providers::http::http_message::{self, INCOMING};
-use wattle_runtime::{CallContext, HttpBody, HttpTimeouts, MovingDeadline};
+use wattle_runtime::{Actor, CallContext, HttpBody, HttpTimeouts, MovingDeadline};
 
 use super::CallRouter;
 use super::retry::{ForOlderNodes, RetryableCall};
@@ -46,10 +46,8 @@ impl CallRouter {
             Some(link) => &link.options,
             None => &UNCONSTRAINED,
         };
-        if let Some(actor) = self.running.actor(target)
+        if let Some(actor) = self.actor_with_room(target, options)
             && link.is_none_or(|link| self.answers(&self.state.desired(), link))
-            && !(actor.is_full()
-                && self.is_callable_elsewhere(&self.state.desired(), target, options))
         {
             let request = http_message::for_component(request);
             if let Some(backlog) = self.replicas.backlog(target) {
@@ -67,6 +65,16 @@ impl CallRouter {
             let message = format!("`{target}` gave no response: {code} {detail}");
             CallError::new(ErrorKind::Internal, message)
         })
+    }
+
+    /// The local replica of `target`, unless it is full and another node can take the call.
+    pub(super) fn actor_with_room(
+        &self,
+        target: &ComponentId,
+        options: &LinkOptions,
+    ) -> Option<Arc<Actor>> {
+        let is_elsewhere = || self.is_callable_elsewhere(&self.state.desired(), target, options);
+        self.running.actor(target).filter(|actor| !(actor.is_full() && is_elsewhere()))
     }
 
     /// Sends `request` to a node that serves the header's target, according to the link's options. The deadline

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use wattle_contracts::call::{CallError, CallHeader, CallRoute, Encoding, ErrorKind};
 use wattle_contracts::record::ProviderSpec;
+use wattle_contracts::websocket;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::COMMAND;
 use wattle_node_providers::http::http_client::{self, NoResponse};
@@ -19,6 +20,7 @@ use super::grants::AuthorizedCall;
 use super::operator_calls::wave_here;
 use super::provider_calls::Provided;
 use super::sleeping::in_turn;
+use super::websocket::serve_event;
 use crate::peers::not_running;
 use crate::providers::without_home;
 
@@ -106,6 +108,9 @@ impl CallRouter {
                     return Ok(Reply { payload: Bytes::new(), body: Some(lines) });
                 }
                 wave_here(&actor, context, contract, function, arguments).await.map(Reply::new)
+            }
+            _ if header.route.contract == *websocket::HANDLER => {
+                Box::pin(serve_event(actor, context, &payload)).await
             }
             // Its caller is on this node, too: the component has come here while the call was retried.
             _ if let Some(provided) = Provided::by(&header.route) => {

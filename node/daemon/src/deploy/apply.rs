@@ -334,9 +334,10 @@ impl Deployer {
                 .map_err(|error| error.to_string())?;
         }
         for route in app.http.iter().filter(|route| route.component == *name) {
-            if !component.answers_http() {
+            if !component.answers_http() && !spec.handles_websockets() {
                 return Err(format!(
-                    "it has the HTTP route `{}`, but does not export `wasi:http/incoming-handler`",
+                    "it has the HTTP route `{}`, but does not export `wasi:http/incoming-handler` or \
+                     `wattle:websocket/handler`",
                     route.path
                 ));
             }

@@ -66,8 +66,8 @@ impl Server {
         https.http1().timer(TokioTimer::new()).header_read_timeout(idle);
         let mut http2 = https.http2();
         http2.timer(TokioTimer::new()).keep_alive_interval(Some(Duration::from_secs(20)));
-        // Advertise extended CONNECT so that it can be refused with a reason, instead of a reset.
-        http2.max_header_list_size(MAX_HEAD).enable_connect_protocol();
+        // Extended CONNECT is not advertised, so browsers open their WebSockets over HTTP/1.1.
+        http2.max_header_list_size(MAX_HEAD);
         // Allow half-close, except over TLS.
         let mut http = https.clone();
         http.http1().half_close(true);
@@ -128,7 +128,8 @@ impl Server {
                 Ok::<_, Infallible>(response)
             }
         });
-        let mut connection = pin!(http.serve_connection(TokioIo::new(stream), answer));
+        let mut connection =
+            pin!(http.serve_connection_with_upgrades(TokioIo::new(stream), answer));
         let ended = async {
             tokio::select! {
                 () = silent(&requests) => End::AtOnce("the client sent no request".into()),

@@ -1,5 +1,6 @@
 //! Routes one external request to the component for its host and path, or returns an error.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +16,13 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::http::DirectClient;
 use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector};
+use wattle_node_providers::http::grpc;
 use wattle_node_providers::http::http_message::error_response;
 use wattle_runtime::{CallContext, HttpBody};
 
 use super::forwarded::{self, Proxies};
 use super::request_head;
+use super::websocket::{self, WebSocketServer};
 use crate::calls::CallRouter;
 use crate::state::NodeState;
 use crate::telemetry::{ActiveSpan, SpanKind, SpanStart, Tracer, http_method, trace_context};
@@ -32,6 +35,7 @@ pub(crate) struct RequestHandler {
     pub(crate) state: Arc<NodeState>,
     pub(crate) router: Arc<CallRouter>,
     pub(crate) tracer: Tracer,
+    pub(crate) websockets: Arc<WebSocketServer>,
 }
 
 /// Answers a request, within `timeout` until the answer begins.
@@ -43,10 +47,14 @@ pub(super) async fn handle(
     client: DirectClient,
 ) -> Response<HttpBody> {
     let (is_head, version) = (request.method() == Method::HEAD, request.version());
+    let is_grpc = version == Version::HTTP_2 && grpc::is_grpc(request.headers());
     let mut traced = TracedRequest::begin(&handler.tracer, proxies, &mut request, client);
     let mut response = respond(handler, timeout, proxies, request, client, &mut traced).await;
     let status = response.status();
     traced.end(status);
+    if is_grpc {
+        response = Box::pin(grpc::with_final_status(response)).await;
+    }
     let has_no_body =
         is_head || [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&status);
     // Components may send a body anyway. Hyper drops it for HTTP/1, but an HTTP/2 client would abort.
@@ -68,22 +76,16 @@ async fn respond(
     traced: &mut TracedRequest,
 ) -> Response<HttpBody> {
     if let Some(request_head::Answer { status, text }) = request_head::answer(&request) {
-        let is_empty = text.is_empty();
-        let body = if is_empty { HttpBody::empty() } else { HttpBody::full(format!("{text}\n")) };
-        let mut response = Response::new(body);
-        *response.status_mut() = status;
-        if !is_empty {
-            let text = HeaderValue::from_static("text/plain; charset=utf-8");
-            response.headers_mut().insert(CONTENT_TYPE, text);
-        }
-        return response;
+        return text_response(status, text);
     }
     request_head::normalize(&mut request);
     let is_own = proxies.set_forwarded_headers(&mut request, client);
     let outcome = match request_head::target(&request, forwarded::scheme(&request)) {
         Ok(target) => {
             *request.uri_mut() = target;
-            route(handler, timeout, request, traced).await
+            let address =
+                Some(client.address).filter(|address| !proxies.is_trusted_proxy(*address));
+            route(handler, timeout, request, address, traced).await
         }
         Err(_) => Err(CallError::new(ErrorKind::NotLinked, "the request's target is malformed")),
     };
@@ -103,10 +105,24 @@ async fn respond(
     })
 }
 
+/// A response with one line of text, or none.
+pub(super) fn text_response(status: StatusCode, text: &str) -> Response<HttpBody> {
+    let mut response = Response::new(HttpBody::empty());
+    *response.status_mut() = status;
+    if !text.is_empty() {
+        *response.body_mut() = HttpBody::full(format!("{text}\n"));
+        let plain = HeaderValue::from_static("text/plain; charset=utf-8");
+        response.headers_mut().insert(CONTENT_TYPE, plain);
+    }
+    response
+}
+
+/// Passes a request to its component. `address` is the client's, unless it is a trusted proxy.
 async fn route(
     handler: &RequestHandler,
     timeout: Duration,
     request: Request<Incoming>,
+    address: Option<IpAddr>,
     traced: &mut TracedRequest,
 ) -> Result<Response<HttpBody>, CallError> {
     let host = request.uri().host().unwrap_or("");
@@ -129,6 +145,10 @@ async fn route(
     let mut context = CallContext::new(Source::Gateway, Instant::now() + timeout);
     context.trace = traced.context;
     traced.leads_to(target);
+    if websocket::is_requested(request.headers()) {
+        // Boxed, to keep the futures of other requests small.
+        return Box::pin(handler.websockets.open(context, target, request, address)).await;
+    }
     let (head, body) = request.into_parts();
     let body =
         if head.headers.contains_key(EXPECT) { invite(body).await } else { HttpBody::new(body) };

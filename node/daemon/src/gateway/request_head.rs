@@ -2,8 +2,7 @@
 
 use http::header::{COOKIE, HOST};
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, Version, header};
-use hyper::ext::Protocol;
+use http::{HeaderValue, Method, Request, StatusCode, Uri, Version};
 
 /// A response from the gateway itself.
 #[derive(Debug, PartialEq, Eq)]
@@ -12,45 +11,22 @@ pub(super) struct Answer {
     pub(super) text: &'static str,
 }
 
-const NO_WEBSOCKET: &str = "WebSocket is not supported here: components receive requests through wasi:http 0.2, which \
-     has no upgrades. Use server-sent events (EventSource) or a streamed response to send to the \
-     client, and requests to send to the server.";
-
 /// The answer to a request that no component could be given.
 pub(super) fn answer<B>(request: &Request<B>) -> Option<Answer> {
-    // An unimplemented method or protocol is 501 (RFC 9110, section 9.1; RFC 9220, section 3, for extended CONNECT).
-    // The server could ignore `upgrade`, but a page instead of a WebSocket explains nothing, and 426 requests an
-    // upgrade instead of refusing one.
+    // An unimplemented method is 501 (RFC 9110, section 9.1).
     let no = |text| Some(Answer { status: StatusCode::NOT_IMPLEMENTED, text });
     let bad = |text| Some(Answer { status: StatusCode::BAD_REQUEST, text });
     if let Err(why) = check_host(request) {
         return bad(why);
     }
     let is_star = request.uri().path() == "*";
-    match request.extensions().get::<Protocol>() {
-        Some(protocol) if protocol.as_str() == "websocket" => no(NO_WEBSOCKET),
-        Some(_) => no("extended CONNECT is not supported here"),
-        None if *request.method() == Method::CONNECT => {
-            no("CONNECT is not supported here: this is not a proxy")
-        }
-        None if wants_websocket(request.headers()) => no(NO_WEBSOCKET),
+    match *request.method() {
+        Method::CONNECT => no("CONNECT is not supported here: this is not a proxy"),
         // It asks about the server, and not about anything on it (RFC 9110, section 9.3.7).
-        None if is_star && *request.method() == Method::OPTIONS => {
-            Some(Answer { status: StatusCode::OK, text: "" })
-        }
-        None if is_star => bad("only OPTIONS has the target `*`"),
-        None => None,
+        Method::OPTIONS if is_star => Some(Answer { status: StatusCode::OK, text: "" }),
+        _ if is_star => bad("only OPTIONS has the target `*`"),
+        _ => None,
     }
-}
-
-/// Whether a client requests a WebSocket upgrade (RFC 6455, section 4.1). Other upgrades, such as curl's to HTTP/2,
-/// are offers that a server may ignore.
-fn wants_websocket(headers: &HeaderMap) -> bool {
-    let lists = |name, token: &str| {
-        let values = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
-        values.flat_map(|value| value.split(',')).any(|one| one.trim().eq_ignore_ascii_case(token))
-    };
-    lists(header::UPGRADE, "websocket") && lists(header::CONNECTION, "upgrade")
 }
 
 /// Checks that a request names exactly one valid host (RFC 9112, section 3.2).
@@ -131,13 +107,7 @@ mod tests {
     #[test]
     fn a_request_that_no_component_could_accept_is_answered_by_the_gateway() {
         let host = ("host", "a");
-        let upgrade =
-            |protocol| [host, ("connection", "keep-alive, Upgrade"), ("upgrade", protocol)];
         for (method, target, headers, status) in [
-            ("GET", "/", &upgrade("WebSocket")[..], Some(501)),
-            ("GET", "/", &upgrade("h2c")[..], None),
-            // Only what `connection` names is meant for this server.
-            ("GET", "/", &[host, ("upgrade", "websocket")][..], None),
             ("CONNECT", "a:443", &[host][..], Some(501)),
             ("OPTIONS", "*", &[host][..], Some(200)),
             ("GET", "*", &[host][..], Some(400)),
@@ -148,10 +118,6 @@ mod tests {
             let given = given.map(|answer| answer.status.as_u16());
             assert_eq!(given, status, "{method} {target} {headers:?}");
         }
-        let mut extended = request("CONNECT", "https://a/chat", &[]);
-        extended.extensions_mut().insert(Protocol::from_static("websocket"));
-        *extended.version_mut() = Version::HTTP_2;
-        assert_eq!(answer(&extended).unwrap().text, NO_WEBSOCKET);
     }
 
     #[test]

@@ -227,7 +227,8 @@ async fn serve(
     tasks.spawn(audit::witness(audit.clone(), mesh.clone(), stop.clone()));
     tasks.spawn(credentials::keep_renewed(data_dir.clone(), mesh.clone(), stop.clone()));
     let gateway_stop = CancellationToken::new();
-    let gateway = work.spawn(gateway.serve(Arc::new(node.request_handler()), gateway_stop.clone()));
+    let handler = Arc::new(node.request_handler(&options.gateway));
+    let gateway = work.spawn(gateway.serve(handler, gateway_stop.clone()));
     for socket in [Some(socket), for_group].into_iter().flatten() {
         tasks.spawn(socket.serve(Arc::clone(&node), stop.clone()));
     }

@@ -75,6 +75,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         ],
     },
     Guest {
+        file: "chat.wasm",
+        source: Source::Rust("chat"),
+        may_import: &["wasi:", "wattle:websocket/"],
+        exports: &["wattle:websocket/handler@0.1.0", "wasi:http/incoming-handler@0.2.12"],
+    },
+    Guest {
         file: "clerk.wasm",
         source: Source::Rust("clerk"),
         may_import: &["wasi:", "wattle:"],
@@ -133,6 +139,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         source: Source::Rust("forwarder"),
         may_import: &["wasi:"],
         exports: &["wasi:http/handler@0.3.0"],
+    },
+    Guest {
+        file: "grpc.wasm",
+        source: Source::Rust("grpc"),
+        may_import: &["wasi:"],
+        exports: HTTP,
     },
     Guest {
         file: "guestbook.wasm",
@@ -265,6 +277,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         source: Source::Rust("streamer"),
         may_import: &["wasi:http/", "wasi:io/"],
         exports: HTTP,
+    },
+    Guest {
+        file: "switchboard.wasm",
+        source: Source::Rust("switchboard"),
+        may_import: &["wasi:clocks/", "wasi:io/", "wattle:websocket/"],
+        exports: &["wattle:websocket/handler@0.1.0"],
     },
     Guest {
         file: "teller.wasm",

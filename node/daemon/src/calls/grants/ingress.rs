@@ -139,6 +139,11 @@ impl CallAuthorizer {
             node => node.map_or(&unknown, |node| &node.about.labels),
         };
         let links: Arc<[(ContractId, ImportTarget)]> = match &route.source {
+            Source::Component(caller) if ingress::is_websocket_command(route) => {
+                self.check_caller_identity(&desired, origin, caller)?;
+                ingress::check_site(&desired, caller, labels)?;
+                Arc::default()
+            }
             Source::Component(caller) => {
                 let links_of = |route: &CallRoute| {
                     let is_provided = Provided::by(route).is_some();

@@ -1,0 +1,105 @@
+//! gRPC in both directions, against the client and the server of Python's `grpcio`.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use wattle_tests::certificate::Certificate;
+use wattle_tests::manifest::ManifestText;
+use wattle_tests::node::meet;
+use wattle_tests::process::Process;
+use wattle_tests::requirement::left_out;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, Up, paths, ports};
+
+/// The interpreter for which Debian installs its packages.
+const PYTHON: &str = "/usr/bin/python3";
+
+const METHODS: [&str; 3] = ["/test.Probe/Echo", "/test.Probe/EchoAndFail", "/test.Probe/Missing"];
+const OUTCOMES: [&str; 3] =
+    ["[1, 2, 3] OK", "[1, 2, 3] ABORTED sold out", "[] NOT_FOUND no such item item=7"];
+
+const APP: &str = r#"app = "probe"
+[component.probe]
+wasm = "grpc.wasm"
+uses = ["web"]
+[[http]]
+component = "probe"
+path = "/test.Probe"
+[provider.web]
+contract = "wasi:http/outgoing-handler"
+"#;
+
+fn peer(role: &str) -> Command {
+    let mut command = Command::new(PYTHON);
+    command.arg(paths::in_repository("tests/tests/nodes/grpc/peer.py")).arg(role);
+    command
+}
+
+/// The replies and the status of each method. An empty certificate means no TLS.
+async fn call(
+    (gateway, certificate): (SocketAddr, &str),
+    upstream: &str,
+    methods: &[&str],
+) -> Vec<String> {
+    let mut client = tokio::process::Command::from(peer("call"));
+    client.args([&gateway.to_string(), certificate, upstream]).args(methods);
+    let output = client.kill_on_drop(true).output().await.unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().lines().map(Into::into).collect()
+}
+
+#[tokio::test]
+async fn a_component_serves_and_calls_grpc_with_streams_and_errors() {
+    let import = Command::new(PYTHON).args(["-c", "import grpc"]).output();
+    if !import.is_ok_and(|import| import.status.success()) {
+        let test = "a_component_serves_and_calls_grpc_with_streams_and_errors";
+        return left_out(test, "python3-grpcio is not installed");
+    }
+    let mesh = TestMesh::new().await;
+    let certificate = Certificate::write(mesh.folder(), "localhost");
+    let file = certificate.file.to_str().unwrap();
+    let [https, plain, secure] = [(); 3].map(|()| ports::tcp());
+    let mut server = peer("serve");
+    server.args([&plain.to_string(), &secure.to_string(), file]).arg(&certificate.key);
+    let mut server = Process::start(server, &mesh.folder().join("server.log"));
+    let nodes = [mesh.node("a").http(), mesh.node("b").https(https, &certificate)];
+    let [a, b] = Up::start_all(nodes.map(|node| node.env("SSL_CERT_FILE", file))).await;
+    meet(&[&a, &b], PATIENCE).await;
+    eventually("the server listens", PATIENCE, async || {
+        holds(server.log().contains("ready"), server.log())
+    })
+    .await;
+
+    let (local, remote) = ((a.http().await, ""), (https, file));
+    let secure = format!("localhost:{}", secure.port());
+    let upstreams = [format!("http://{plain}"), format!("https://{secure}")];
+    for provider in ["b", "a"] {
+        let app = ManifestText::new(APP).and(&format!("hosts = [\"{plain}\", \"{secure}\"]\n"));
+        let app = app.on("component.probe", "a").on("provider.web", provider);
+        b.run(&app.write(&mesh, "app.toml").await, "probe/probe", &a).await;
+        for upstream in &upstreams {
+            assert_eq!(
+                call(local, upstream, &METHODS).await,
+                OUTCOMES,
+                "{upstream} from {provider}"
+            );
+        }
+    }
+    server.kill();
+    let outcome = call(local, &upstreams[0], &METHODS[..1]).await;
+    assert_eq!(outcome, ["[] UNAVAILABLE ErrorCode::ConnectionRefused"]);
+
+    let failures = [
+        ("/test.Other/Echo", "[] UNIMPLEMENTED not-linked: no route"),
+        ("/test.Probe/Trap", "[] INTERNAL trapped: "),
+        ("/test.Probe/EchoAndTrap", "[1, 2, 3] INTERNAL the response was interrupted"),
+        ("/test.Probe/NoStatus", "[1, 2, 3] INTERNAL the component's response has no grpc-status"),
+    ];
+    for gateway in [local, remote] {
+        assert_eq!(call(gateway, "", &METHODS).await, OUTCOMES);
+        let outcomes = call(gateway, "", &failures.map(|(method, _)| method)).await;
+        for (index, (_, expected)) in failures.iter().enumerate() {
+            assert!(outcomes[index].starts_with(expected), "{outcomes:#?}");
+        }
+    }
+}
