@@ -8,6 +8,7 @@ mod migration;
 mod publish;
 mod request_error;
 mod sql;
+mod sql_control;
 mod sql_script;
 mod store_access;
 mod stored_value;
@@ -19,6 +20,7 @@ pub use request_error::RequestError;
 pub use sql::{
     SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlRows, SqlStatement, SqlValue,
 };
+pub use sql_control::SqlControl;
 pub use sql_script::{ScriptError, ScriptStatement, SqlDialect};
 pub use stored_value::{Counter, CounterError, StoredValue, ValueChange};
 

@@ -2,7 +2,7 @@
 
 mod context;
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -16,10 +16,10 @@ use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
-use crate::host::inbox::InboxTransaction;
+use crate::host::sql::CallTransactions;
 use crate::host::sockets::InstanceSockets;
 use crate::host::{CommandOutput, CurrentTrace, InstanceClock};
-use crate::host_services::{CallContext, OutageWatch, ReplySlot, SqlTransaction};
+use crate::host_services::{CallContext, OutageWatch, ReplySlot};
 
 /// Maximum number of host resources (streams, pollables, headers, buckets …) per instance. They are
 /// held in host memory, which the component's limits don't cover.
@@ -48,15 +48,6 @@ pub(crate) struct ActiveCall {
     /// HTTP bodies that the component has begun to write.
     pub(crate) bodies: u32,
     transactions: CallTransactions,
-}
-
-/// The SQL transactions of one call, which its durable messages may join.
-#[derive(Default)]
-pub(crate) struct CallTransactions {
-    /// The transaction around a message handler.
-    pub(crate) inbox: Option<Arc<InboxTransaction>>,
-    /// Those that the component has begun, each with the name of its database.
-    pub(crate) begun: Vec<(Arc<str>, Weak<dyn SqlTransaction>)>,
 }
 
 impl ActiveCall {
@@ -165,9 +156,10 @@ impl State {
         self.wasi = Some(context::for_command(&self.call.actor, command, output));
     }
 
-    /// Releases the finished call's outage watch, so that it can be reused.
-    pub(crate) fn end_watch(&mut self) {
+    /// Releases the finished call's outage watch, so that it can be reused, and rolls back what `BEGIN` has left open.
+    pub(crate) fn end_call(&mut self) {
         self.call.outage = None;
+        self.call.transactions.end_sessions();
     }
 
     pub(crate) fn transactions(&mut self) -> &mut CallTransactions {

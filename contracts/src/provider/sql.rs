@@ -172,6 +172,24 @@ impl SqlStatement {
     pub const MAX_TEXT: usize = 1024 * 1024;
     /// The maximum number of parameters, which is SQLite's highest parameter number.
     pub const MAX_PARAMETERS: usize = 32_766;
+    /// Marks a recoverable statement. It is a comment, so a node of version 0.2 runs the statement as any other.
+    const RECOVERABLE: &str = "/* wattle:recoverable */";
+
+    /// Asks the serving node to keep the transaction open if the statement fails, as far as the database does.
+    #[must_use]
+    pub fn recoverable(mut self) -> Self {
+        self.text.insert_str(0, Self::RECOVERABLE);
+        self
+    }
+
+    /// Removes the mark of [`Self::recoverable`], and returns whether the statement had it.
+    pub fn take_recoverable(&mut self) -> bool {
+        let is_marked = self.text.starts_with(Self::RECOVERABLE);
+        if is_marked {
+            self.text.drain(..Self::RECOVERABLE.len());
+        }
+        is_marked
+    }
 
     /// A statement that returns the number of changed rows.
     pub fn change(text: &str, parameters: Vec<SqlValue>) -> Self {

@@ -69,6 +69,16 @@ impl SqlDialect {
         Ok(statements)
     }
 
+    /// The words, quoted texts and other characters of `text`, without comments, up to the first unterminated token.
+    pub fn tokens(self, mut text: &str) -> impl Iterator<Item = &str> {
+        let all = std::iter::from_fn(move || {
+            let (token, rest) = (!text.is_empty()).then(|| self.token(text))?.ok()?;
+            text = rest;
+            Some(token)
+        });
+        all.filter(|token| !is_blank(token))
+    }
+
     /// Splits the first token off `text`, which is not empty.
     fn token(self, text: &str) -> Result<(&str, &str), &'static str> {
         const OPEN_STRING: &str = "a string begins here and does not end";

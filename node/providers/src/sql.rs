@@ -2,7 +2,6 @@
 
 mod answer;
 mod component;
-mod control;
 mod files;
 mod managed;
 mod migrator;
@@ -143,6 +142,11 @@ fn has_no_files() -> SqlError {
 pub trait Transaction: Send {
     /// Runs a statement in the transaction, which must not be used after an error.
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>>;
+
+    /// Like [`Self::run`], but returns [`SqlReply::Failed`] for an error after which the transaction is still open.
+    fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        self.run(statement)
+    }
 
     /// Commits or rolls back the transaction.
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>>;

@@ -132,7 +132,7 @@ impl Instances {
     /// Releases a seat after a successful call.
     pub(super) fn give_back(&self, mut seat: Seat) {
         seat.ticking = None;
-        seat.store.data_mut().end_watch();
+        seat.store.data_mut().end_call();
         seat.calls_left = seat.calls_left.saturating_sub(1);
         if seat.calls_left == 0 {
             return;

@@ -1,16 +1,21 @@
-//! `wattle:sql` over whatever [`SqlDatabase`] the node links a component to.
+//! `wattle:sql` over whatever [`crate::SqlDatabase`] the node links a component to.
+
+mod call;
+mod recoverable;
+mod session;
 
 use std::sync::Arc;
 
 use wasmtime::component::{HasData, Linker, Resource};
 use wattle_contracts::provider::{
-    SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement, SqlValue,
+    SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue,
 };
 
 use self::wattle::sql::database;
 pub(crate) use self::wattle::sql::database::{Answer, Error, Value};
-use super::inbox::InboxTransaction;
-use crate::host_services::{CallContext, SqlDatabase, SqlTransaction};
+pub(crate) use self::call::{CallTransactions, SqlCall};
+pub(crate) use self::session::Session;
+use crate::host_services::{CallContext, SqlTransaction};
 use crate::state::State;
 
 wasmtime::component::bindgen!({
@@ -36,10 +41,10 @@ impl HasData for HasState {
     type Data<'a> = &'a mut State;
 }
 
-/// A database that a component has open, and its name.
+/// A database that a component has open.
 #[derive(Clone)]
 #[expect(unreachable_pub, reason = "the generated code exports it again, inside this module")]
-pub struct Connection(Arc<dyn SqlDatabase>, Arc<str>);
+pub struct Connection(Arc<Session>);
 
 /// A transaction that a component has open.
 #[derive(Clone)]
@@ -117,21 +122,20 @@ fn result<T>(
     reply: Result<SqlReply, SqlError>,
     read: impl FnOnce(SqlReply) -> Option<T>,
 ) -> Result<T, database::Error> {
-    let reply = match reply? {
-        SqlReply::Failed(error) => return Err(error.into()),
-        reply => reply,
-    };
-    read(reply).ok_or_else(|| {
+    read(reply?).ok_or_else(|| {
         database::Error::Other("internal: the response does not match the request".into())
     })
 }
 
-/// Passes on a reply, after reporting it if the database was unavailable.
+/// Turns a failed reply into its error, and reports it if the database was unavailable.
 fn noted(context: &CallContext, reply: Result<SqlReply, SqlError>) -> Result<SqlReply, SqlError> {
-    if let Ok(SqlReply::Failed(error)) | Err(error) = &reply {
-        context.note_sql(error);
+    match reply {
+        Ok(SqlReply::Failed(error)) | Err(error) => {
+            context.note_sql(&error);
+            Err(error)
+        }
+        reply => reply,
     }
-    reply
 }
 
 fn answer(reply: SqlReply) -> Option<Answer> {
@@ -149,32 +153,13 @@ fn changed(reply: SqlReply) -> Option<u64> {
 }
 
 impl State {
-    /// The open transactions of this call, each with the name of its database, the newest last.
-    pub(super) fn open_transactions(&mut self) -> Vec<(String, Arc<dyn SqlTransaction>)> {
-        let all = self.transactions();
-        let inbox = all.inbox.clone();
-        let inbox = inbox.map(|inbox| (inbox.database.clone(), inbox as Arc<dyn SqlTransaction>));
-        let begun = all.begun.iter();
-        let begun = begun.filter_map(|(name, open)| Some((name.to_string(), open.upgrade()?)));
-        inbox.into_iter().chain(begun).collect()
-    }
-
-    fn inbox_on(&mut self, database: &str) -> Option<Arc<InboxTransaction>> {
-        self.transactions().inbox.clone().filter(|inbox| inbox.database == database)
-    }
-
-    async fn run_alone(
+    async fn run_on(
         &mut self,
         connection: &Resource<Connection>,
         statement: SqlStatement,
     ) -> wasmtime::Result<Result<SqlReply, SqlError>> {
-        let context = self.outbound()?;
-        let Connection(database, name) = self.table().get(connection)?.clone();
-        let reply = match self.inbox_on(&name) {
-            Some(inbox) => inbox.run(&context, statement).await,
-            None => database.run(&context, statement).await,
-        };
-        Ok(noted(&context, reply))
+        let Connection(session) = self.table().get(connection)?.clone();
+        Ok(self.sql_call(session)?.run(statement).await)
     }
 
     async fn run_in(
@@ -199,12 +184,8 @@ impl database::Host for State {}
 
 impl database::HostConnection for State {
     async fn open(&mut self, name: String) -> Outcome<Resource<Connection>> {
-        self.count_host_call();
-        let actor = self.actor();
-        let opened =
-            SqlRequest::check_name(&name).and_then(|()| actor.host_services.sql(&actor.id, &name));
-        match opened.inspect_err(|error| self.context().note_sql(error)) {
-            Ok(database) => Ok(Ok(self.table().push(Connection(database, name.into()))?)),
+        match self.open_session(&name) {
+            Ok(session) => Ok(Ok(self.table().push(Connection(session))?)),
             Err(error) => Ok(Err(error.into())),
         }
     }
@@ -215,7 +196,7 @@ impl database::HostConnection for State {
         text: String,
         parameters: Vec<Value>,
     ) -> Outcome<Answer> {
-        let reply = self.run_alone(&connection, statement(text, parameters, true)).await?;
+        let reply = self.run_on(&connection, statement(text, parameters, true)).await?;
         Ok(result(reply, answer))
     }
 
@@ -225,22 +206,16 @@ impl database::HostConnection for State {
         text: String,
         parameters: Vec<Value>,
     ) -> Outcome<u64> {
-        let reply = self.run_alone(&connection, statement(text, parameters, false)).await?;
+        let reply = self.run_on(&connection, statement(text, parameters, false)).await?;
         Ok(result(reply, changed))
     }
 
     async fn begin(&mut self, connection: Resource<Connection>) -> Outcome<Resource<Transaction>> {
-        let context = self.outbound()?;
-        let Connection(database, name) = self.table().get(&connection)?.clone();
-        let begun = match self.inbox_on(&name) {
-            Some(inbox) => inbox.begin(&context).await,
-            None => database.begin(&context).await,
-        };
-        match begun.inspect_err(|error| context.note_sql(error)) {
+        let Connection(session) = self.table().get(&connection)?.clone();
+        let call = self.sql_call(session)?;
+        match call.begin().await {
             Ok(transaction) => {
-                let begun = &mut self.transactions().begun;
-                begun.retain(|(_, open)| open.strong_count() > 0);
-                begun.push((name, Arc::downgrade(&transaction)));
+                self.transactions().add(&call, &transaction);
                 Ok(Ok(self.table().push(Transaction(transaction))?))
             }
             Err(error) => Ok(Err(error.into())),

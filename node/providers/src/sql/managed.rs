@@ -2,12 +2,12 @@
 //!
 //! A statement by itself shares no connection with the next one, so it can't control a transaction and is refused. Inside a
 //! transaction of the contract, `BEGIN` opens a block that is a savepoint: a script may bring its own `BEGIN` and `COMMIT`,
-//! and no statement can end the transaction around it.
+//! and no statement can end the transaction around it. A `BEGIN` on a component's connection does not get here: the runtime
+//! turns it into a transaction of the contract.
 
 use futures::future::BoxFuture;
-use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
+use wattle_contracts::provider::{SqlControl, SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
-use super::control::Control;
 use super::{Databases, RowCollector, Transaction};
 use crate::error::BackendError;
 
@@ -53,9 +53,9 @@ impl Databases for Managed<'_> {
         database: &'a str,
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
-        let error = match Control::parse(&statement.text) {
+        let error = match SqlControl::parse(&statement.text) {
             None => return self.0.run(database, statement),
-            Some(Control::TwoPhase) => ControlError::TwoPhase,
+            Some(SqlControl::TwoPhase) => ControlError::TwoPhase,
             Some(_) => ControlError::NoTransaction,
         };
         Box::pin(std::future::ready(Err(error.into())))
@@ -126,22 +126,22 @@ impl ManagedTransaction {
 impl Transaction for ManagedTransaction {
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         Box::pin(async move {
-            match Control::parse(&statement.text) {
-                None | Some(Control::Savepoint) => {
+            match SqlControl::parse(&statement.text) {
+                None | Some(SqlControl::Savepoint(_) | SqlControl::Release(_) | SqlControl::RollBackTo(_)) => {
                     if self.block == Block::Empty {
                         self.execute(format!("SAVEPOINT {SAVEPOINT}")).await?;
                         self.block = Block::Saved;
                     }
                     return self.inner.run(statement).await;
                 }
-                Some(Control::SetModes) => return self.inner.run(statement).await,
-                Some(Control::TwoPhase) => return Err(ControlError::TwoPhase.into()),
-                Some(Control::Malformed) => return Err(ControlError::Malformed.into()),
+                Some(SqlControl::SetModes) => return self.inner.run(statement).await,
+                Some(SqlControl::TwoPhase) => return Err(ControlError::TwoPhase.into()),
+                Some(SqlControl::Malformed) => return Err(ControlError::Malformed.into()),
                 Some(_) if !statement.parameters.is_empty() => {
                     return Err(ControlError::Parameters.into());
                 }
-                Some(Control::Begin { modes }) => self.begin_block(modes).await?,
-                Some(Control::End { commit, chain }) => self.end_block(commit, chain).await?,
+                Some(SqlControl::Begin { modes }) => self.begin_block(modes).await?,
+                Some(SqlControl::End { commit, chain }) => self.end_block(commit, chain).await?,
             }
             Ok(if statement.returns_rows {
                 RowCollector::default().into()
@@ -149,6 +149,14 @@ impl Transaction for ManagedTransaction {
                 SqlReply::Changed(0)
             })
         })
+    }
+
+    fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        use SqlControl::{Release, RollBackTo, Savepoint};
+        match (SqlControl::parse(&statement.text), self.block) {
+            (None | Some(Savepoint(_) | Release(_) | RollBackTo(_)), Block::Closed) => self.inner.try_run(statement),
+            _ => self.run(statement),
+        }
     }
 
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {

@@ -22,7 +22,7 @@ use postgres_protocol::message::frontend;
 use tokio::time::timeout;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{
-    SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement, SqlValue,
+    SqlControl, SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement, SqlValue,
 };
 
 use self::catalog::Catalog;
@@ -228,11 +228,13 @@ async fn commit(mut connection: InUse) -> Result<(), Failure> {
             Err(SqlError::new(SqlErrorKind::Unavailable, why).into())
         }
         (None, Err(failure)) => Err(failure),
-        (Some(false), _) | (None, Ok(())) => {
-            let why = "the transaction was rolled back, because one of its statements had failed";
-            Err(SqlError::new(SqlErrorKind::RolledBack, why).into())
-        }
+        (Some(false), _) | (None, Ok(())) => Err(rolled_back().into()),
     }
+}
+
+fn rolled_back() -> SqlError {
+    let why = "the transaction was rolled back, because one of its statements had failed";
+    SqlError::new(SqlErrorKind::RolledBack, why)
 }
 
 /// This can't fail: a connection that does not roll back is closed, which has the same effect.
@@ -291,7 +293,7 @@ impl Databases for PostgresDatabases {
             let database = self.database(database)?;
             let connection = self.repeat(|| database.begin()).await?;
             let servers = Arc::clone(&self.servers);
-            Ok(Box::new(PostgresTransaction { connection, database, servers })
+            Ok(Box::new(PostgresTransaction { connection, database, servers, has_failed: false })
                 as Box<dyn Transaction>)
         })
     }
@@ -321,26 +323,41 @@ struct PostgresTransaction {
     connection: InUse,
     database: Arc<Database>,
     servers: Arc<str>,
+    /// Whether a statement has failed since the last rollback to a savepoint. The server does not see every such error.
+    has_failed: bool,
 }
 
 impl Transaction for PostgresTransaction {
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         Box::pin(async move {
-            let Self { connection, database, servers } = self;
+            let Self { connection, database, servers, has_failed } = self;
+            if *has_failed && !matches!(SqlControl::parse(&statement.text), Some(SqlControl::RollBackTo(_))) {
+                let why = "an earlier statement of the transaction has failed: run ROLLBACK, or ROLLBACK TO a savepoint";
+                return Err(SqlError::new(SqlErrorKind::RolledBack, why));
+            }
             let outcome = run(connection, &database.catalog, &statement, Scope::Transaction).await;
+            *has_failed = outcome.is_err();
             database.note_refused_write(&outcome);
             outcome.map_err(|failure| explain(servers, failure))
         })
     }
 
+    fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        Box::pin(async move {
+            let outcome = self.run(statement).await;
+            let is_open = self.connection.state() == SessionState::InTransaction;
+            outcome.or_else(|error| if is_open { Ok(SqlReply::Failed(error)) } else { Err(error) })
+        })
+    }
+
     fn end(self: Box<Self>, is_commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
         Box::pin(async move {
-            let Self { connection, servers, .. } = *self;
-            if is_commit {
+            let Self { connection, servers, has_failed, .. } = *self;
+            if is_commit && !has_failed {
                 return commit(connection).await.map_err(|failure| explain(&servers, failure));
             }
             roll_back(connection).await;
-            Ok(())
+            if is_commit { Err(rolled_back()) } else { Ok(()) }
         })
     }
 }

@@ -1,10 +1,9 @@
 //! Runs the statements of a script: an operator's, or a migration.
 
-use wattle_contracts::provider::{
+use wattle_contracts::provider::{SqlControl, 
     ScriptStatement, SqlError, SqlErrorKind, SqlReply, SqlRows, SqlStatement, SqlValue,
 };
 
-use super::control::Control;
 use super::{Databases, Managed};
 
 /// The error of a script, with the line of the statement that caused it, if one did.
@@ -60,11 +59,11 @@ pub async fn run_script(
 pub(super) fn check_blocks(statements: &[ScriptStatement<'_>]) -> Result<(), ScriptFailure> {
     let mut open = None;
     for statement in statements {
-        match Control::parse(statement.text) {
-            Some(Control::Begin { .. } | Control::End { chain: true, .. }) => {
+        match SqlControl::parse(statement.text) {
+            Some(SqlControl::Begin { .. } | SqlControl::End { chain: true, .. }) => {
                 open = Some(statement)
             }
-            Some(Control::End { .. }) => open = None,
+            Some(SqlControl::End { .. }) => open = None,
             _ => {}
         }
     }

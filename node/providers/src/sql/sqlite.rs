@@ -173,16 +173,24 @@ impl SqliteTransaction {
         let over = || SqlError::new(SqlErrorKind::RolledBack, "the transaction is over");
         self.0.take().ok_or_else(over)
     }
+
+    async fn work(
+        &mut self,
+        run: impl FnOnce(&connection::Guarded) -> Result<SqlReply, SqlError> + Send + 'static,
+    ) -> Result<SqlReply, SqlError> {
+        let (reply, connection) = self.take()?.work(run).await?;
+        self.0 = Some(connection);
+        Ok(reply)
+    }
 }
 
 impl Transaction for SqliteTransaction {
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
-        Box::pin(async move {
-            let run = move |connection: &_| statement::run(connection, &statement);
-            let (reply, connection) = self.take()?.work(run).await?;
-            self.0 = Some(connection);
-            Ok(reply)
-        })
+        Box::pin(self.work(move |connection| statement::run(connection, &statement)))
+    }
+
+    fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        Box::pin(self.work(move |connection| statement::try_run(connection, &statement)))
     }
 
     fn end(mut self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {

@@ -70,12 +70,13 @@ impl Transactions {
         Ok(id)
     }
 
-    /// Runs a statement in the transaction `id` of `owner`. An error ends it.
+    /// Runs a statement in the transaction `id` of `owner`. An error ends it, unless the statement is
+    /// [recoverable](SqlStatement::recoverable).
     pub async fn run(
         &self,
         id: u64,
         owner: &Owner,
-        statement: SqlStatement,
+        mut statement: SqlStatement,
     ) -> Result<SqlReply, SqlError> {
         let (mut transaction, until) = {
             let mut table = self.0.lock();
@@ -83,7 +84,8 @@ impl Transactions {
             let found = open.and_then(|open| Some((open.transaction.take()?, open.until)));
             found.ok_or_else(is_over)?
         };
-        let ran = timeout_at(until, transaction.run(statement)).await;
+        let running = if statement.take_recoverable() { transaction.try_run(statement) } else { transaction.run(statement) };
+        let ran = timeout_at(until, running).await;
         let reply = ran.unwrap_or_else(|_| Err(is_over())).inspect_err(|_| {
             self.0.lock().remove(&id);
         })?;

@@ -215,7 +215,7 @@ impl ServerError {
     }
 }
 
-/// The code comes last, where the adapter for `spin:postgres` looks for it.
+/// The adapters for PostgreSQL split this text into its parts again (`runtime/src/adapters/sql/server_error.rs`).
 impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)?;

@@ -53,6 +53,7 @@ struct State {
     switch: Option<bool>,
     /// The table that the current statement drops, and the other tables that its foreign key actions write to.
     dropped: Option<(String, BTreeSet<String>)>,
+    has_cascaded: bool,
 }
 
 impl ForeignKeys {
@@ -92,7 +93,7 @@ impl ForeignKeys {
     /// Forgets the previous statement, which may have failed.
     pub(super) fn start_statement(&self) {
         let mut state = self.state();
-        (state.switch, state.dropped) = (None, None);
+        (state.switch, state.dropped, state.has_cascaded) = (None, None, false);
     }
 
     /// Completes a statement that has run, and has changed this many rows in all tables together. After an error, the
@@ -110,6 +111,7 @@ impl ForeignKeys {
             && !children.is_empty()
             && total_changes > connection.changes()
         {
+            state.has_cascaded = true;
             let children = Vec::from_iter(children).join("`, `");
             return Err(ForeignKeyError::Cascade { table, children }.into());
         }
@@ -123,6 +125,11 @@ impl ForeignKeys {
                 .map_err(explain)?;
         }
         Ok(())
+    }
+
+    /// Whether the current statement was refused for changes that it has already made.
+    pub(super) fn has_cascaded(&self) -> bool {
+        self.state().has_cascaded
     }
 
     /// Checks all foreign keys before a commit, if SQLite has not enforced them throughout.

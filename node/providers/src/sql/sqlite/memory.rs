@@ -151,6 +151,11 @@ impl Transaction for MemoryTransaction {
         Box::pin(ready(statement::run(&self.copy, &statement)))
     }
 
+    fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        let _charged = self.quota.enter();
+        Box::pin(ready(statement::try_run(&self.copy, &statement)))
+    }
+
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
         let _charged = self.quota.enter();
         let mut ended = statement::end(&self.copy, commit);

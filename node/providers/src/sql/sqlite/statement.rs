@@ -59,6 +59,18 @@ pub(super) fn run(connection: &Guarded, statement: &SqlStatement) -> Result<SqlR
     run_prepared(connection, prepare(connection, statement)?, statement)
 }
 
+/// Like [`run`], but an error is a reply if SQLite has undone only the statement.
+pub(super) fn try_run(connection: &Guarded, statement: &SqlStatement) -> Result<SqlReply, SqlError> {
+    use SqlErrorKind::{Constraint, NoSuchTable, Refused, Syntax};
+    run(connection, statement).or_else(|error| {
+        // Other errors, such as a result that is too large, may follow the statement's changes.
+        let is_undone = matches!(error.kind, Constraint | NoSuchTable | Refused | Syntax)
+            && !connection.foreign_keys().has_cascaded();
+        let is_open = !connection.of_component().is_autocommit();
+        if is_undone && is_open { Ok(SqlReply::Failed(error)) } else { Err(error) }
+    })
+}
+
 /// Begins a write transaction. Taking the lock now avoids wasted work in a transaction that would fail to get it
 /// later.
 pub(super) fn begin(connection: &Guarded) -> Result<(), SqlError> {

@@ -108,16 +108,27 @@ impl Databases for LeaderDatabases {
     }
 }
 
+/// Runs a statement of a transaction, and holds its outcome back until the transaction's `snapshot` is safe.
+async fn while_leading(
+    lead: &Lead,
+    snapshot: Shared<Pending>,
+    statement: BoxFuture<'_, Result<SqlReply, SqlError>>,
+) -> Result<SqlReply, SqlError> {
+    let outcome = tokio::select! {
+        outcome = statement => outcome,
+        () = lead.tenure.ended() => return Err(rolled_back()),
+    };
+    let is_current = snapshot.await.is_ok() && !lead.tenure.is_over();
+    if is_current { outcome } else { Err(rolled_back()) }
+}
+
 impl Transaction for LeaderTransaction {
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
-        Box::pin(async move {
-            let outcome = tokio::select! {
-                outcome = self.local.run(statement) => outcome,
-                () = self.lead.tenure.ended() => return Err(rolled_back()),
-            };
-            let is_current = self.snapshot.clone().await.is_ok() && !self.lead.tenure.is_over();
-            if is_current { outcome } else { Err(rolled_back()) }
-        })
+        Box::pin(while_leading(&self.lead, self.snapshot.clone(), self.local.run(statement)))
+    }
+
+    fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        Box::pin(while_leading(&self.lead, self.snapshot.clone(), self.local.try_run(statement)))
     }
 
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {

@@ -4,13 +4,25 @@
 
 /// A statement that controls a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Control<'a> {
-    /// `BEGIN` or `START TRANSACTION`, with the text of its transaction modes, such as `READ ONLY`.
-    Begin { modes: Option<&'a str> },
-    /// `COMMIT`, `END`, `ROLLBACK` or `ABORT`, possibly with `AND CHAIN`.
-    End { commit: bool, chain: bool },
-    /// `SAVEPOINT`, `RELEASE` or `ROLLBACK TO`.
-    Savepoint,
+pub enum SqlControl<'a> {
+    /// `BEGIN` or `START TRANSACTION`.
+    Begin {
+        /// The text of its transaction modes, such as `READ ONLY`.
+        modes: Option<&'a str>,
+    },
+    /// `COMMIT`, `END`, `ROLLBACK` or `ABORT`.
+    End {
+        /// Whether the changes are kept.
+        commit: bool,
+        /// Whether it has `AND CHAIN`, which begins the next transaction.
+        chain: bool,
+    },
+    /// `SAVEPOINT`, with the name. Names are without their quotes.
+    Savepoint(&'a str),
+    /// `RELEASE`.
+    Release(&'a str),
+    /// `ROLLBACK TO`.
+    RollBackTo(&'a str),
     /// `SET TRANSACTION`.
     SetModes,
     /// `PREPARE TRANSACTION`, `COMMIT PREPARED` or `ROLLBACK PREPARED`.
@@ -19,9 +31,9 @@ pub(super) enum Control<'a> {
     Malformed,
 }
 
-impl<'a> Control<'a> {
+impl<'a> SqlControl<'a> {
     /// Returns `None` for an ordinary statement.
-    pub(super) fn parse(text: &'a str) -> Option<Self> {
+    pub fn parse(text: &'a str) -> Option<Self> {
         let mut cursor = Cursor::new(text);
         // Both databases ignore empty statements.
         cursor.skip_semicolons();
@@ -35,8 +47,10 @@ impl<'a> Control<'a> {
             Some(Self::end(cursor, true))
         } else if cursor.eat(&["rollback", "abort"]) {
             Some(Self::end(cursor, false))
-        } else if cursor.eat(&["savepoint", "release"]) {
-            Some(Self::Savepoint)
+        } else if cursor.eat(&["savepoint"]) {
+            Some(Self::Savepoint(cursor.name()))
+        } else if cursor.eat(&["release"]) {
+            Some(Self::Release(cursor.savepoint_name()))
         } else if cursor.eat(&["set"]) {
             cursor.eat(&["local", "session"]);
             cursor.eat(&["transaction"]).then_some(Self::SetModes)
@@ -71,7 +85,7 @@ impl<'a> Control<'a> {
         }
         cursor.eat(&["transaction", "work"]);
         if !commit && cursor.eat(&["to"]) {
-            return Self::Savepoint;
+            return Self::RollBackTo(cursor.savepoint_name());
         }
         let mut chain = false;
         if cursor.eat(&["and"]) {
@@ -106,6 +120,29 @@ impl<'a> Cursor<'a> {
     fn word(&self) -> &'a str {
         let ends = |c: char| c.is_ascii() && !c.is_ascii_alphanumeric() && c != '_' && c != '$';
         self.0.split(ends).next().unwrap_or_default()
+    }
+
+    /// The next name, without its quotes.
+    fn name(&self) -> &'a str {
+        let (close, rest) = match self.0.split_at_checked(1) {
+            Some(("[", rest)) => ("]", rest),
+            Some((quote @ ("\"" | "'" | "`"), rest)) => (quote, rest),
+            _ => return self.word(),
+        };
+        let mut quotes = rest.match_indices(close).map(|(at, _)| at).peekable();
+        while let Some(at) = quotes.next() {
+            // A doubled quote is part of the name.
+            if quotes.next_if_eq(&(at + 1)).is_none() {
+                return rest.split_at(at).0;
+            }
+        }
+        rest
+    }
+
+    /// The name after the optional keyword `SAVEPOINT`, which may also be the name.
+    fn savepoint_name(mut self) -> &'a str {
+        let first = self.name();
+        if self.eat(&["savepoint"]) && !self.name().is_empty() { self.name() } else { first }
     }
 
     /// Consumes the next word if it is one of `keywords`.
@@ -147,11 +184,11 @@ mod tests {
 
     use super::*;
 
-    const BEGIN: Option<Control<'_>> = Some(Control::Begin { modes: None });
-    const COMMIT: Option<Control<'_>> = Some(Control::End { commit: true, chain: false });
-    const ROLLBACK: Option<Control<'_>> = Some(Control::End { commit: false, chain: false });
+    const BEGIN: Option<SqlControl<'_>> = Some(SqlControl::Begin { modes: None });
+    const COMMIT: Option<SqlControl<'_>> = Some(SqlControl::End { commit: true, chain: false });
+    const ROLLBACK: Option<SqlControl<'_>> = Some(SqlControl::End { commit: false, chain: false });
 
-    const STATEMENTS: &[(&str, Option<Control<'_>>)] = &[
+    const STATEMENTS: &[(&str, Option<SqlControl<'_>>)] = &[
         ("BEGIN", BEGIN),
         ("BEGIN WORK", BEGIN),
         ("BEGIN IMMEDIATE TRANSACTION", BEGIN),
@@ -159,19 +196,21 @@ mod tests {
         ("COMMIT", COMMIT),
         ("END TRANSACTION", COMMIT),
         ("COMMIT WORK AND NO CHAIN", COMMIT),
-        ("COMMIT AND CHAIN", Some(Control::End { commit: true, chain: true })),
+        ("COMMIT AND CHAIN", Some(SqlControl::End { commit: true, chain: true })),
         ("ROLLBACK", ROLLBACK),
         ("ABORT WORK", ROLLBACK),
-        ("SAVEPOINT a", Some(Control::Savepoint)),
-        ("RELEASE a", Some(Control::Savepoint)),
-        ("ROLLBACK TRANSACTION TO SAVEPOINT a", Some(Control::Savepoint)),
-        ("SET LOCAL TRANSACTION READ ONLY", Some(Control::SetModes)),
-        ("PREPARE TRANSACTION 'a'", Some(Control::TwoPhase)),
-        ("COMMIT PREPARED 'a'", Some(Control::TwoPhase)),
-        ("ROLLBACK PREPARED 'a'", Some(Control::TwoPhase)),
-        ("BEGIN ; DELETE FROM a ; COMMIT", Some(Control::Malformed)),
-        ("COMMIT ; DELETE FROM a", Some(Control::Malformed)),
-        ("COMMIT AND", Some(Control::Malformed)),
+        ("SAVEPOINT a", Some(SqlControl::Savepoint("a"))),
+        ("RELEASE a", Some(SqlControl::Release("a"))),
+        ("RELEASE SAVEPOINT [a-1]", Some(SqlControl::Release("a-1"))),
+        ("SAVEPOINT 'a''b'", Some(SqlControl::Savepoint("a''b"))),
+        ("ROLLBACK TRANSACTION TO SAVEPOINT a", Some(SqlControl::RollBackTo("a"))),
+        ("SET LOCAL TRANSACTION READ ONLY", Some(SqlControl::SetModes)),
+        ("PREPARE TRANSACTION 'a'", Some(SqlControl::TwoPhase)),
+        ("COMMIT PREPARED 'a'", Some(SqlControl::TwoPhase)),
+        ("ROLLBACK PREPARED 'a'", Some(SqlControl::TwoPhase)),
+        ("BEGIN ; DELETE FROM a ; COMMIT", Some(SqlControl::Malformed)),
+        ("COMMIT ; DELETE FROM a", Some(SqlControl::Malformed)),
+        ("COMMIT AND", Some(SqlControl::Malformed)),
         ("SELECT 'commit'", None),
         ("COMMITTED", None),
         ("SET transaction_timeout = 5", None),
@@ -185,7 +224,7 @@ mod tests {
     fn transaction_modes_are_kept() {
         for modes in ["ISOLATION LEVEL SERIALIZABLE, READ ONLY;", "read write", "NOT DEFERRABLE"] {
             let text = format!("START TRANSACTION {modes}");
-            assert_eq!(Control::parse(&text), Some(Control::Begin { modes: Some(modes) }));
+            assert_eq!(SqlControl::parse(&text), Some(SqlControl::Begin { modes: Some(modes) }));
         }
     }
 
@@ -199,7 +238,7 @@ mod tests {
         ) {
             let text = if is_lowercase { text.to_lowercase() } else { text.to_owned() };
             let text = format!("{gap}{semicolons}{gap}{}{gap}{semicolons}", text.replace(' ', &gap));
-            prop_assert_eq!(Control::parse(&text), expected);
+            prop_assert_eq!(SqlControl::parse(&text), expected);
         }
 
         #[test]
@@ -207,7 +246,7 @@ mod tests {
             text in r"(/\*|\*/|--|[;\n ]|begin|end|read|\PC){0,12}",
         ) {
             let has_keyword = text.contains("begin") || text.contains("end");
-            prop_assert!(Control::parse(&text).is_none() || has_keyword);
+            prop_assert!(SqlControl::parse(&text).is_none() || has_keyword);
         }
     }
 }
