@@ -142,7 +142,11 @@ impl<'a> Cursor<'a> {
     /// The name after the optional keyword `SAVEPOINT`, which may also be the name.
     fn savepoint_name(mut self) -> &'a str {
         let first = self.name();
-        if self.eat(&["savepoint"]) && !self.name().is_empty() { self.name() } else { first }
+        if self.eat(&["savepoint"]) && self.0.starts_with(|c| c != ';') {
+            self.name()
+        } else {
+            first
+        }
     }
 
     /// Consumes the next word if it is one of `keywords`.

@@ -9,6 +9,7 @@
 )]
 
 pub mod http;
+pub mod sql_literals;
 #[path = "../target.rs"]
 pub mod target;
 pub mod value;
@@ -19,6 +20,7 @@ use target::Target;
 /// All targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "http", holds: http::holds, seeds: http::seeds },
+    Target { name: "sql_literals", holds: sql_literals::holds, seeds: sql_literals::seeds },
     Target { name: "value", holds: value::holds, seeds: value::seeds },
     Target { name: "wave", holds: wave::holds, seeds: wave::seeds },
 ];

@@ -148,6 +148,11 @@ pub trait Transaction: Send {
         self.run(statement)
     }
 
+    /// Runs a component's statement, with [`Self::try_run`] if it is [recoverable](SqlStatement::recoverable).
+    fn serve(&mut self, mut statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
+        if statement.take_recoverable() { self.try_run(statement) } else { self.run(statement) }
+    }
+
     /// Commits or rolls back the transaction.
     fn end(self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>>;
 }

@@ -7,14 +7,12 @@ mod session;
 use std::sync::Arc;
 
 use wasmtime::component::{HasData, Linker, Resource};
-use wattle_contracts::provider::{
-    SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue,
-};
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 
-use self::wattle::sql::database;
-pub(crate) use self::wattle::sql::database::{Answer, Error, Value};
 pub(crate) use self::call::{CallTransactions, SqlCall};
 pub(crate) use self::session::Session;
+use self::wattle::sql::database;
+pub(crate) use self::wattle::sql::database::{Answer, Error, Value};
 use crate::host_services::{CallContext, SqlTransaction};
 use crate::state::State;
 

@@ -151,3 +151,29 @@ async fn a_message_commits_with_its_transaction_and_a_redelivery_changes_nothing
     assert_eq!(run(&shop, forged).await, "ok([])");
     shop.has_logged("a message stays in the database's outbox").await;
 }
+
+#[tokio::test]
+async fn a_transaction_from_statements_has_the_outbox_and_the_inbox_and_ends_with_its_call() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("shop").start().await;
+    let reused = "[component.till]\nlimits = { reuse = 100, time = \"30s\" }";
+    let manifest = ManifestText::new(MANIFEST).with("[component.till]", reused);
+    node.run(&manifest.write(&mesh, "chain.toml").await, "chain/till", &node).await;
+    sql(&node, "books", "CREATE TABLE booked (what text, id text)").await;
+    let sell = async |body: &str, end: &str| {
+        let result =
+            run(&node, &format!("BEGIN; SAVEPOINT a; publish sales.a {body}; {end}")).await;
+        assert!(result.starts_with("ok("), "{end}: {result}");
+    };
+    // A transaction that stayed open would make the next `BEGIN` fail with `busy`.
+    for end in ["ROLLBACK", "ROLLBACK TO a; COMMIT", "SELECT 1", "leak"] {
+        sell(&book("lost"), end).await;
+    }
+    let steps = ["ROLLBACK", "COMMIT", "leak"].map(|end| {
+        format!("BEGIN|{}|publish replies {}|{end}", book(end), book(&format!("re:{end}")))
+    });
+    sell(&steps.join("|"), "COMMIT").await;
+    becomes(&node, "shop", WAITING, "0").await;
+    becomes(&node, "books", WAITING, "0").await;
+    assert_eq!(sql(&node, "books", BOOKED).await, "COMMIT re:COMMIT");
+}

@@ -96,6 +96,7 @@ mod site_health;
 mod site_stores;
 mod site_updates;
 mod sockets;
+mod sql_adapters;
 mod sql_replicas;
 mod store_backups;
 mod store_transfers;

@@ -127,7 +127,10 @@ impl Transaction for ManagedTransaction {
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         Box::pin(async move {
             match SqlControl::parse(&statement.text) {
-                None | Some(SqlControl::Savepoint(_) | SqlControl::Release(_) | SqlControl::RollBackTo(_)) => {
+                None
+                | Some(
+                    SqlControl::Savepoint(_) | SqlControl::Release(_) | SqlControl::RollBackTo(_),
+                ) => {
                     if self.block == Block::Empty {
                         self.execute(format!("SAVEPOINT {SAVEPOINT}")).await?;
                         self.block = Block::Saved;
@@ -154,7 +157,9 @@ impl Transaction for ManagedTransaction {
     fn try_run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         use SqlControl::{Release, RollBackTo, Savepoint};
         match (SqlControl::parse(&statement.text), self.block) {
-            (None | Some(Savepoint(_) | Release(_) | RollBackTo(_)), Block::Closed) => self.inner.try_run(statement),
+            (None | Some(Savepoint(_) | Release(_) | RollBackTo(_)), Block::Closed) => {
+                self.inner.try_run(statement)
+            }
             _ => self.run(statement),
         }
     }

@@ -331,7 +331,9 @@ impl Transaction for PostgresTransaction {
     fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Result<SqlReply, SqlError>> {
         Box::pin(async move {
             let Self { connection, database, servers, has_failed } = self;
-            if *has_failed && !matches!(SqlControl::parse(&statement.text), Some(SqlControl::RollBackTo(_))) {
+            if *has_failed
+                && !matches!(SqlControl::parse(&statement.text), Some(SqlControl::RollBackTo(_)))
+            {
                 let why = "an earlier statement of the transaction has failed: run ROLLBACK, or ROLLBACK TO a savepoint";
                 return Err(SqlError::new(SqlErrorKind::RolledBack, why));
             }

@@ -1,7 +1,7 @@
 //! Runs the statements of a script: an operator's, or a migration.
 
-use wattle_contracts::provider::{SqlControl, 
-    ScriptStatement, SqlError, SqlErrorKind, SqlReply, SqlRows, SqlStatement, SqlValue,
+use wattle_contracts::provider::{
+    ScriptStatement, SqlControl, SqlError, SqlErrorKind, SqlReply, SqlRows, SqlStatement, SqlValue,
 };
 
 use super::{Databases, Managed};

@@ -76,7 +76,7 @@ impl Transactions {
         &self,
         id: u64,
         owner: &Owner,
-        mut statement: SqlStatement,
+        statement: SqlStatement,
     ) -> Result<SqlReply, SqlError> {
         let (mut transaction, until) = {
             let mut table = self.0.lock();
@@ -84,8 +84,7 @@ impl Transactions {
             let found = open.and_then(|open| Some((open.transaction.take()?, open.until)));
             found.ok_or_else(is_over)?
         };
-        let running = if statement.take_recoverable() { transaction.try_run(statement) } else { transaction.run(statement) };
-        let ran = timeout_at(until, running).await;
+        let ran = timeout_at(until, transaction.serve(statement)).await;
         let reply = ran.unwrap_or_else(|_| Err(is_over())).inspect_err(|_| {
             self.0.lock().remove(&id);
         })?;

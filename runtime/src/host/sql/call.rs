@@ -61,7 +61,8 @@ impl State {
     pub(crate) fn open_session(&mut self, name: &str) -> Result<Arc<Session>, SqlError> {
         self.count_host_call();
         let actor = self.actor();
-        let opened = SqlRequest::check_name(name).and_then(|()| actor.host_services.sql(&actor.id, name));
+        let opened =
+            SqlRequest::check_name(name).and_then(|()| actor.host_services.sql(&actor.id, name));
         let database = opened.inspect_err(|error| self.context().note_sql(error))?;
         Ok(Arc::new(Session::new(database, name)))
     }
@@ -128,12 +129,23 @@ impl SqlCall {
         begun.inspect_err(|error| self.context.note_sql(error))
     }
 
-    pub(crate) async fn run_in(&self, transaction: &dyn SqlTransaction, statement: SqlStatement) -> Result<SqlReply, SqlError> {
+    pub(crate) async fn run_in(
+        &self,
+        transaction: &dyn SqlTransaction,
+        statement: SqlStatement,
+    ) -> Result<SqlReply, SqlError> {
         noted(&self.context, transaction.run(&self.context, statement).await)
     }
 
-    pub(crate) async fn end(&self, transaction: &dyn SqlTransaction, commit: bool) -> Result<(), SqlError> {
-        transaction.end(&self.context, commit).await.inspect_err(|error| self.context.note_sql(error))
+    pub(crate) async fn end(
+        &self,
+        transaction: &dyn SqlTransaction,
+        commit: bool,
+    ) -> Result<(), SqlError> {
+        transaction
+            .end(&self.context, commit)
+            .await
+            .inspect_err(|error| self.context.note_sql(error))
     }
 
     /// Sends a statement to the database as it is.

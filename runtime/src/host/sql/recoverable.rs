@@ -22,7 +22,11 @@ impl Recoverable {
 }
 
 impl SqlTransaction for Recoverable {
-    fn run<'a>(&'a self, context: &'a CallContext, statement: SqlStatement) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
+    fn run<'a>(
+        &'a self,
+        context: &'a CallContext,
+        statement: SqlStatement,
+    ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
         Box::pin(async move {
             let transaction = self.replace(None).ok_or(SessionError::RolledBack)?;
             let reply = match transaction.run(context, statement.recoverable()).await {
@@ -37,7 +41,11 @@ impl SqlTransaction for Recoverable {
         })
     }
 
-    fn end<'a>(&'a self, context: &'a CallContext, commit: bool) -> BoxFuture<'a, Result<(), SqlError>> {
+    fn end<'a>(
+        &'a self,
+        context: &'a CallContext,
+        commit: bool,
+    ) -> BoxFuture<'a, Result<(), SqlError>> {
         Box::pin(async move {
             match self.replace(None) {
                 Some(transaction) => transaction.end(context, commit).await,

@@ -5,7 +5,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use wattle_contracts::provider::{SqlControl, SqlError, SqlErrorKind, SqlReply, SqlRows, SqlStatement};
+use wattle_contracts::provider::{
+    SqlControl, SqlError, SqlErrorKind, SqlReply, SqlRows, SqlStatement,
+};
 
 use super::call::SqlCall;
 use super::recoverable::Recoverable;
@@ -16,11 +18,15 @@ const MAX_KEPT_BYTES: usize = 16 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SessionError {
-    #[error("no transaction is open on this connection: run BEGIN first, on the same connection and in the same call")]
+    #[error(
+        "no transaction is open on this connection: run BEGIN first, on the same connection and in the same call"
+    )]
     NoTransaction,
     #[error("a transaction is already open on this connection: end it first, or use SAVEPOINT")]
     Nested,
-    #[error("the transaction was rolled back, because a statement was cancelled or got no response: run ROLLBACK, and begin again")]
+    #[error(
+        "the transaction was rolled back, because a statement was cancelled or got no response: run ROLLBACK, and begin again"
+    )]
     RolledBack,
     #[error("two-phase commit is not supported: use COMMIT or ROLLBACK")]
     TwoPhase,
@@ -28,7 +34,9 @@ pub(super) enum SessionError {
     Malformed,
     #[error("a transaction statement takes no parameters")]
     Parameters,
-    #[error("the transaction's savepoint names and modes exceed {MAX_KEPT_BYTES} bytes: release some savepoints")]
+    #[error(
+        "the transaction's savepoint names and modes exceed {MAX_KEPT_BYTES} bytes: release some savepoints"
+    )]
     TooLarge,
 }
 
@@ -75,7 +83,11 @@ impl Session {
         *self.open() = None;
     }
 
-    pub(super) async fn run(&self, call: &SqlCall, statement: SqlStatement) -> Result<SqlReply, SqlError> {
+    pub(super) async fn run(
+        &self,
+        call: &SqlCall,
+        statement: SqlStatement,
+    ) -> Result<SqlReply, SqlError> {
         let Some(control) = SqlControl::parse(&statement.text) else {
             return call.forward(statement).await;
         };
@@ -84,10 +96,19 @@ impl Session {
         }
         // Boxed, so that the future of an ordinary statement stays small.
         Box::pin(self.control(call, control, &statement)).await?;
-        Ok(if statement.returns_rows { SqlReply::Rows(SqlRows::default()) } else { SqlReply::Changed(0) })
+        Ok(if statement.returns_rows {
+            SqlReply::Rows(SqlRows::default())
+        } else {
+            SqlReply::Changed(0)
+        })
     }
 
-    async fn control(&self, call: &SqlCall, control: SqlControl<'_>, statement: &SqlStatement) -> Result<(), SqlError> {
+    async fn control(
+        &self,
+        call: &SqlCall,
+        control: SqlControl<'_>,
+        statement: &SqlStatement,
+    ) -> Result<(), SqlError> {
         let kept = self.open().as_ref().map(Open::kept_bytes);
         let added = match control {
             SqlControl::Begin { modes: Some(text) } | SqlControl::Savepoint(text) => text.len(),
@@ -116,7 +137,8 @@ impl Session {
             (SqlControl::End { commit, chain }, true) => self.end(call, commit, chain).await,
             (_, true) => {
                 call.forward(statement.clone()).await?;
-                let commits = self.open().as_mut().is_some_and(|open| open.note(control, &statement.text));
+                let commits =
+                    self.open().as_mut().is_some_and(|open| open.note(control, &statement.text));
                 if commits { self.end(call, true, false).await } else { Ok(()) }
             }
         }
@@ -132,7 +154,8 @@ impl Session {
     }
 
     async fn end(&self, call: &SqlCall, commit: bool, chain: bool) -> Result<(), SqlError> {
-        let Open { transaction, modes, .. } = self.open().take().ok_or(SessionError::NoTransaction)?;
+        let Open { transaction, modes, .. } =
+            self.open().take().ok_or(SessionError::NoTransaction)?;
         call.end(&*transaction, commit).await?;
         if chain { self.begin(call, modes).await } else { Ok(()) }
     }
@@ -143,7 +166,11 @@ impl Session {
 }
 
 impl Open {
-    fn new(transaction: Arc<dyn SqlTransaction>, modes: Vec<String>, savepoints: Vec<String>) -> Self {
+    fn new(
+        transaction: Arc<dyn SqlTransaction>,
+        modes: Vec<String>,
+        savepoints: Vec<String>,
+    ) -> Self {
         Self { transaction: Arc::new(Recoverable::new(transaction)), modes, savepoints }
     }
 

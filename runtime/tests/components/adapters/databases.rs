@@ -80,6 +80,9 @@ async fn values_of_postgresql_have_the_width_of_their_columns() {
         ("postgres://shop@db.example/carts", "carts"),
         ("host=db.example user=shop dbname=carts password=x", "carts"),
         ("host=db.example user=shop", "default"),
+        ("host=db.example password=a://b dbname = 'carts'", "carts"),
+        ("postgres://shop:a/b@db.example/carts", "carts"),
+        ("postgres://db.example?sslrootcert=/ca.pem&dbname=carts", "carts"),
         ("", "default"),
     ] {
         let found = outcome(ask(&probe, "spin-postgres", &[address, "bool"]).await).unwrap();

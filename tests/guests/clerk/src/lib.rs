@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `begin`, `commit`, `roll-back`, `drop` | begins or ends the transaction |
 //! | `publish SUBJECT BODY` | publishes a durable message; `|` in the body becomes `;` |
+//! | `leak` | returns without closing the connection |
 //! | any other | is run as SQL, in the transaction if one is open |
 //!
 //! In a message, `$id` stands for its id. A call returns the ids of the messages that it has published.
@@ -34,6 +35,10 @@ impl Script for Clerk {
                 ("begin", None) => connection.begin().map(|begun| open = Some(begun)),
                 ("commit", Some(transaction)) => Transaction::commit(transaction),
                 ("roll-back", Some(transaction)) => Transaction::roll_back(transaction),
+                ("leak", None) => {
+                    std::mem::forget(connection);
+                    break;
+                }
                 ("drop", Some(_)) => Ok(()),
                 (_, Some(transaction)) => open.insert(transaction).execute(step, &[]).map(drop),
                 (_, None) => connection.execute(step, &[]).map(drop),

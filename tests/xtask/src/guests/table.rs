@@ -65,6 +65,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         ],
     },
     Guest {
+        file: "bookkeeper.wasm",
+        source: Source::Rust("bookkeeper"),
+        may_import: &["fermyon:spin/", "spin:", "wasi:", "wasmcloud:postgres/", "wattle:sql/"],
+        exports: &["example:bookkeeper/books@0.1.0"],
+    },
+    Guest {
         file: "cache.wasm",
         source: Source::Rust("cache"),
         may_import: &["wasi:"],

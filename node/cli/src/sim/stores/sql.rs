@@ -82,7 +82,7 @@ impl SimulatedSql {
             Op::RunIn(id, statement) => {
                 // An error drops the transaction.
                 let mut open = take(id).ok_or_else(is_over)?;
-                let reply = open.transaction.run(statement.clone()).await?;
+                let reply = open.transaction.serve(statement.clone()).await?;
                 self.open.insert(*id, open);
                 Ok(reply)
             }

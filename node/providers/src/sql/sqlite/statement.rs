@@ -60,7 +60,10 @@ pub(super) fn run(connection: &Guarded, statement: &SqlStatement) -> Result<SqlR
 }
 
 /// Like [`run`], but an error is a reply if SQLite has undone only the statement.
-pub(super) fn try_run(connection: &Guarded, statement: &SqlStatement) -> Result<SqlReply, SqlError> {
+pub(super) fn try_run(
+    connection: &Guarded,
+    statement: &SqlStatement,
+) -> Result<SqlReply, SqlError> {
     use SqlErrorKind::{Constraint, NoSuchTable, Refused, Syntax};
     run(connection, statement).or_else(|error| {
         // Other errors, such as a result that is too large, may follow the statement's changes.
