@@ -3,6 +3,7 @@
 mod blobs;
 mod command;
 mod exports;
+mod handler_input;
 mod http;
 mod instances;
 mod key_value;
@@ -36,7 +37,7 @@ pub use self::latency::LatencyHistogram;
 pub(crate) use self::shared::Shared;
 pub use self::sql::ComponentTransaction;
 pub use self::stats::{CallStats, FailedCall, Measures};
-use crate::bind::{self, BindError, ImportedFunction};
+use crate::bind::{self, BindError, ImportedFunction, UnsupportedImport};
 use crate::component::Component;
 use crate::host_services::{CallContext, HostServices, LocalSpan};
 use crate::limits::Limits;
@@ -59,6 +60,7 @@ pub struct ActorConfig {
 pub struct Actor {
     shared: Arc<Shared>,
     component: Component,
+    unsupported: Vec<UnsupportedImport>,
     exports: Exports,
     instances: Arc<Instances>,
     /// Its HTTP handler, if it exports one.
@@ -81,7 +83,7 @@ impl Actor {
         let component = &component
             .with_memory(limits.memory)
             .map_err(|error| BindError::Engine { id: id.clone(), error })?;
-        let instances = bind::bind(&id, component)?;
+        let (instances, unsupported) = bind::bind(&id, component)?;
         let exports = Exports::of(component);
         let handler = Handler::of(&exports, &instances)
             .map_err(|error| BindError::Engine { id: id.clone(), error })?;
@@ -91,7 +93,15 @@ impl Actor {
         let shared = Arc::new(shared);
         let component = component.clone();
         let instances = Arc::new(Instances::new(instances, component.engine().clone()));
-        Ok(Arc::new(Self { shared, component, exports, instances, handler, spin_routes }))
+        Ok(Arc::new(Self {
+            shared,
+            component,
+            unsupported,
+            exports,
+            instances,
+            handler,
+            spin_routes,
+        }))
     }
 
     /// Its name in the mesh.
@@ -102,6 +112,16 @@ impl Actor {
     /// The compiled component.
     pub fn component(&self) -> &Component {
         &self.component
+    }
+
+    /// Its imports that neither the host nor a link can serve. They fail when they are called.
+    pub fn unsupported_imports(&self) -> &[UnsupportedImport] {
+        &self.unsupported
+    }
+
+    /// Whether nodes of version 0.2 can't run it, because they lack one of its adapters or refuse one of its imports.
+    pub fn needs_release_0_3(&self) -> bool {
+        self.component.adapters().need_release_0_3() || !self.unsupported.is_empty()
     }
 
     /// The limits of its calls.

@@ -2,10 +2,11 @@
 //!
 //! Host interfaces are defined if the component imports them. Every other interface becomes a set
 //! of functions that resolve their target on each call. This needs no generated code, and works for
-//! any WIT without resources.
+//! any WIT without resources. The remaining imports fail when they are called.
 
 mod known;
-mod out;
+pub(crate) mod out;
+mod unsupported;
 
 use std::sync::Arc;
 
@@ -13,14 +14,14 @@ use wasmtime::component::types::{ComponentInstance, ComponentItem};
 use wasmtime::component::{InstancePre, Linker, LinkerInstance, ResourceType};
 use wattle_contracts::id::{ComponentId, ContractId};
 
-use crate::adapters::{adapted, instead_of};
 use crate::component::Component;
-use crate::host::{HostInterface, INTERFACES};
+use crate::host::HostInterface;
 use crate::state::State;
-use crate::value::{FunctionSignature, ShapeError};
+use crate::value::FunctionSignature;
 
 pub(crate) use self::known::KnownSignature;
 pub(crate) use self::out::ImportedFunction;
+pub use self::unsupported::UnsupportedImport;
 
 /// Why a component can't be run with these settings.
 #[derive(Debug, thiserror::Error)]
@@ -35,43 +36,6 @@ pub enum BindError {
         id: ComponentId,
         /// The name of the import.
         name: String,
-    },
-    /// It imports an interface that passes process-local handles, and that the host does not implement.
-    #[error(
-        "{id} imports {contract}, and `{item}` can't be linked to another component: {why}. \
-         Interfaces like that must come from the host, which implements {available}"
-    )]
-    Handle {
-        /// The component.
-        id: ComponentId,
-        /// The interface.
-        contract: Box<ContractId>,
-        /// The function or resource.
-        item: String,
-        /// The reason why it can't be linked.
-        why: String,
-        /// The interfaces that the host implements.
-        available: String,
-    },
-    /// It imports an interface for which nodes have no equivalent.
-    #[error("{id} imports {contract}, which no node serves: {instead}")]
-    WithoutMatch {
-        /// The component.
-        id: ComponentId,
-        /// The interface.
-        contract: Box<ContractId>,
-        /// The suggested alternative.
-        instead: &'static str,
-    },
-    /// It imports another version of an interface that the host implements.
-    #[error("{id} imports {contract}; this host implements version {available} of it")]
-    Version {
-        /// The component.
-        id: ComponentId,
-        /// The interface.
-        contract: Box<ContractId>,
-        /// The version that the host implements.
-        available: &'static str,
     },
     /// Its memory limit exceeds what the engine supports.
     #[error(
@@ -93,15 +57,16 @@ pub enum BindError {
     },
 }
 
-/// A component with all its imports bound.
+/// A component with all its imports bound, and those of them that nothing can serve.
 pub(crate) fn bind(
     id: &ComponentId,
     component: &Component,
-) -> Result<InstancePre<State>, BindError> {
+) -> Result<(InstancePre<State>, Vec<UnsupportedImport>), BindError> {
     let engine = component.engine().wasmtime();
     let failed = |error| BindError::Engine { id: id.clone(), error };
     let mut linker = Linker::<State>::new(engine);
     let mut defined: Vec<(&'static str, &'static str)> = Vec::new();
+    let mut unsupported = Vec::new();
     // A world or interface that `use`s one of these only aliases it.
     let mut host_resources: Vec<ResourceType> = Vec::new();
     for (name, item) in component.wasmtime().component_type().imports(engine) {
@@ -116,81 +81,68 @@ pub(crate) fn bind(
             }
             return Err(BindError::NotAnInterface { id: id.clone(), name: name.into() });
         };
-        match HostInterface::find(&contract) {
-            Some(host) if host.serves(&contract) => {
-                // A component can import two versions of an interface that map to the same implementation.
-                if !defined.contains(&(host.name, host.version)) {
-                    host.add(&mut linker).map_err(failed)?;
-                    defined.push((host.name, host.version));
-                }
-                host_resources.extend(instance.exports(engine).filter_map(
-                    |(_, item)| match item.ty {
-                        ComponentItem::Resource(resource) => Some(resource),
-                        _ => None,
-                    },
-                ));
+        let native = HostInterface::find(&contract).filter(|host| host.serves(&contract));
+        // An interface that only names types needs no adapter, whose functions might need another engine.
+        let is_used =
+            instance.exports(engine).any(|(_, item)| !matches!(item.ty, ComponentItem::Type(_)));
+        let adapted = || component.adapters().implementation(&contract).filter(|_| is_used);
+        if let Some(host) = native.or_else(adapted) {
+            // A component can import two versions of an interface that map to the same implementation.
+            if !defined.contains(&(host.name, host.version)) {
+                host.add(&mut linker).map_err(failed)?;
+                defined.push((host.name, host.version));
             }
-            Some(host) => {
-                let (id, contract) = (id.clone(), Box::new(contract));
-                return Err(BindError::Version { id, contract, available: host.version });
-            }
-            None => dynamic(id, name, &contract, instance, &host_resources, engine, &mut linker)?,
+        } else if let Some(import) =
+            UnsupportedImport::of(&contract, instance, &host_resources, engine)
+        {
+            let functions = linker.instance(name).map_err(failed)?;
+            import.define(instance, &host_resources, engine, functions).map_err(failed)?;
+            unsupported.push(import);
+        } else if is_used {
+            let functions = linker.instance(name).map_err(failed)?;
+            dynamic(id, &contract, instance, engine, functions).map_err(failed)?;
         }
+        host_resources.extend(instance.exports(engine).filter_map(|(_, item)| match item.ty {
+            ComponentItem::Resource(resource) => Some(resource),
+            _ => None,
+        }));
     }
-    linker.instantiate_pre(component.wasmtime()).map_err(failed)
+    Ok((linker.instantiate_pre(component.wasmtime()).map_err(failed)?, unsupported))
 }
 
 /// Defines each function of `instance` to resolve its target on each call.
 fn dynamic(
     id: &ComponentId,
-    name: &str,
     contract: &ContractId,
     instance: &ComponentInstance,
-    host_resources: &[ResourceType],
     engine: &wasmtime::Engine,
-    linker: &mut Linker<State>,
-) -> Result<(), BindError> {
-    let refused = |item: &str, why: String| {
-        let (id, contract) = (id.clone(), Box::new(contract.clone()));
-        match instead_of(&contract) {
-            Some(instead) => BindError::WithoutMatch { id, contract, instead },
-            None => {
-                BindError::Handle { id, contract, item: item.into(), why, available: packages() }
-            }
-        }
-    };
-    let failed = |error| BindError::Engine { id: id.clone(), error };
-    let mut functions = linker.instance(name).map_err(failed)?;
+    mut functions: LinkerInstance<'_, State>,
+) -> wasmtime::Result<()> {
     for (function, item) in instance.exports(engine) {
-        match &item.ty {
-            ComponentItem::ComponentFunc(ty) => {
-                let signature = FunctionSignature::of(ty)
-                    .map_err(|why: ShapeError| refused(function, why.to_string()))?;
-                let import = ImportedFunction::new(contract.clone(), function, signature);
-                let define: fn(&mut LinkerInstance<'_, State>, Arc<ImportedFunction>) -> _ =
-                    match KnownSignature::find(&import.signature) {
-                        #[cfg(feature = "wasi-0-3")]
-                        _ if ty.async_() => out::define_async,
-                        Some(known) => known.define,
-                        None => out::define,
-                    };
-                define(&mut functions, Arc::new(import)).map_err(failed)?;
-            }
-            ComponentItem::Type(_) => {}
-            ComponentItem::Resource(resource) if host_resources.contains(resource) => {}
-            ComponentItem::Resource(_) => {
-                return Err(refused(function, "it is a resource".into()));
-            }
-            _ => return Err(refused(function, "it is neither a function nor a type".into())),
+        let ComponentItem::ComponentFunc(ty) = &item.ty else { continue };
+        let mut import =
+            ImportedFunction::new(contract.clone(), function, FunctionSignature::of(ty)?);
+        if is_of_platform(contract) {
+            import.unlinked =
+                unsupported::error_value(ty, &format!("{id} has no link for {contract}"));
         }
+        let define: fn(&mut LinkerInstance<'_, State>, Arc<ImportedFunction>) -> _ =
+            match KnownSignature::find(&import.signature) {
+                #[cfg(feature = "wasi-0-3")]
+                _ if ty.async_() => out::define_async,
+                Some(known) => known.define,
+                None => out::define,
+            };
+        define(&mut functions, Arc::new(import))?;
     }
     Ok(())
 }
 
-/// Lists the host's packages (`wasi:io, wasi:clocks, …`) and the adapted interfaces, for users.
-fn packages() -> String {
-    let mut packages: Vec<&str> =
-        INTERFACES.iter().filter_map(|interface| Some(interface.name.split_once('/')?.0)).collect();
-    packages.dedup();
-    format!("{}, and has adapters for {}", packages.join(", "), adapted())
+/// Whether the errors of this interface come from a platform. Those of an app's own interface come from its callee,
+/// and are never made up.
+fn is_of_platform(contract: &ContractId) -> bool {
+    matches!(
+        (contract.namespace(), contract.package()),
+        ("fermyon" | "spin" | "wasi" | "wasmcloud", _) | ("wattle", "inference")
+    )
 }

@@ -6,7 +6,7 @@ use wasmtime::component::types::{ComponentFunc, ComponentItem};
 use wattle_contracts::artifact::{self, LineTable};
 use wattle_contracts::id::{ContractId, Digest};
 
-use crate::adapters::Adapter;
+use crate::adapters::{Adapter, BuiltInAdapters};
 use crate::engine::{Engine, EngineError, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
 use crate::files::{Files, FilesError};
 use crate::interface_names::InterfaceNames;
@@ -31,6 +31,7 @@ struct Inner {
     functions: Vec<Function>,
     files: Option<Arc<Files>>,
     line_table: Option<Arc<LineTable>>,
+    built_in: BuiltInAdapters,
 }
 
 /// An interface that a component imports or exports.
@@ -61,6 +62,7 @@ pub struct Function {
     /// Its name.
     pub name: String,
     /// Its type as in WIT, without the names of types: `func(key: string) -> option<u32>`.
+    /// Empty for a function that only a built-in adapter uses.
     pub signature: String,
 }
 
@@ -126,8 +128,8 @@ impl Component {
         Self::load_adapted(engine, digest, bytes, &[])
     }
 
-    /// Like [`Component::load`], but first composes the component with its adapters. The imports
-    /// and exports are those of the composition. The caller must have verified each adapter too.
+    /// Like [`Component::load`], but with adapters. The imports and exports are those behind the
+    /// adapters. The caller must have verified each adapter too.
     /// One of them may be the component's files, which are signed and distributed like adapters.
     pub fn load_adapted(
         engine: &Engine,
@@ -136,7 +138,8 @@ impl Component {
         adapters: &[Adapter],
     ) -> Result<Self, LoadError> {
         check_kind(bytes)?;
-        let (files, adapters) = files_among(adapters)?;
+        let (files, mut adapters) = files_among(adapters)?;
+        let built_in = BuiltInAdapters::take(&mut adapters);
         let adapters = adapters.as_slice();
         let engine = &engine.for_component(bytes, adapters)?;
         let refused = |names: InterfaceNames| {
@@ -155,14 +158,16 @@ impl Component {
         if let Some(error) = refused(names) {
             return Err(error);
         }
-        let imports = ty
+        let mut imports = ty
             .imports(engine_handle)
             .filter_map(|(name, item)| interface(engine_handle, name, &item.ty))
             .collect();
-        let exports = ty
+        let mut exports = ty
             .exports(engine_handle)
             .filter_map(|(name, item)| interface(engine_handle, name, &item.ty))
             .collect();
+        built_in.replace_imports(&mut imports);
+        built_in.add_handlers(ty.exports(engine_handle).map(|(name, _)| name), &mut exports);
         let functions = ty
             .exports(engine_handle)
             .filter_map(|(name, item)| match &item.ty {
@@ -181,6 +186,7 @@ impl Component {
                 functions,
                 files,
                 line_table: LineTable::of(bytes).map(Arc::new),
+                built_in,
             }),
         })
     }
@@ -235,6 +241,10 @@ impl Component {
         };
         let component = engine.adopt(&self.inner.component)?;
         Ok(Self { inner: Arc::new(Inner { engine, component, ..Inner::clone(&self.inner) }) })
+    }
+
+    pub(crate) fn adapters(&self) -> &BuiltInAdapters {
+        &self.inner.built_in
     }
 
     pub(crate) fn files(&self) -> Option<Arc<Files>> {

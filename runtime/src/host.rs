@@ -2,11 +2,11 @@
 
 pub(crate) mod blobstore;
 mod clock;
-mod config;
+pub(crate) mod config;
 mod filesystem;
 mod http;
 pub(crate) mod inbox;
-mod keyvalue;
+pub(crate) mod keyvalue;
 mod logging;
 pub(crate) mod messaging;
 mod pipe;
@@ -45,12 +45,12 @@ pub(crate) struct HostInterface {
     pub(crate) name: &'static str,
     /// The version that is implemented.
     pub(crate) version: &'static str,
-    add: fn(&mut Linker<State>) -> wasmtime::Result<()>,
+    pub(crate) add: fn(&mut Linker<State>) -> wasmtime::Result<()>,
 }
 
 impl HostInterface {
     /// All host interfaces, older versions first.
-    fn all() -> impl Iterator<Item = &'static Self> {
+    pub(crate) fn all() -> impl Iterator<Item = &'static Self> {
         #[cfg(feature = "wasi-0-3")]
         let later = wasi_3::INTERFACES;
         #[cfg(not(feature = "wasi-0-3"))]
@@ -105,8 +105,7 @@ macro_rules! interfaces {
         &[$(HostInterface { name: $name, version: $version, add: $add }),*]
     };
 }
-#[cfg(feature = "wasi-0-3")]
-use interfaces;
+pub(crate) use interfaces;
 
 /// All host interfaces except those of WASI 0.3.
 pub(crate) const INTERFACES: &[HostInterface] = interfaces! {

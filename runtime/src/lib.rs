@@ -12,6 +12,7 @@ mod bind;
 mod component;
 mod deadline;
 mod engine;
+mod event_loop;
 mod files;
 mod host;
 mod host_services;
@@ -28,8 +29,8 @@ pub use actor::{
     Actor, ActorConfig, CallStats, Command, CommandEvent, ComponentTransaction, FailedCall,
     LatencyHistogram, Measures,
 };
-pub use adapters::{Adapter, instead_of};
-pub use bind::BindError;
+pub use adapters::Adapter;
+pub use bind::{BindError, UnsupportedImport};
 pub use component::{Component, Function, Interface, LoadError};
 pub use deadline::MovingDeadline;
 pub use engine::{

@@ -119,6 +119,8 @@ pub(crate) struct State {
     elements_left: usize,
     /// Whether a memory allocation was denied, which may explain a later trap.
     memory_refused: bool,
+    /// The bucket that `wasi:keyvalue` opens for any name, once the component has chosen a link as in wasmCloud.
+    pub(crate) chosen_bucket: Option<String>,
 }
 
 impl State {
@@ -132,6 +134,7 @@ impl State {
             memory_left: limits.memory,
             elements_left: limits.table_elements,
             memory_refused: false,
+            chosen_bucket: None,
             table,
             wasi: None,
             network: None,

@@ -15,6 +15,7 @@ mod replicated_stores;
 mod secrets;
 mod store_move;
 mod stores;
+mod unserved;
 mod update;
 mod versions;
 mod write;

@@ -15,6 +15,7 @@ use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValu
 
 use super::Actor;
 use super::session::Session;
+use crate::event_loop;
 use crate::host_services::CallContext;
 
 static STORE: LazyLock<ContractId> =
@@ -69,6 +70,16 @@ impl From<Error> for KeyValueReply {
 impl Actor {
     /// Executes `request` on the store that the component exports.
     pub async fn key_value(
+        self: &Arc<Self>,
+        context: CallContext,
+        request: KeyValueRequest,
+    ) -> Result<KeyValueReply, CallError> {
+        let actor = Arc::clone(self);
+        event_loop::outside(Box::pin(async move { actor.serve_store(context, request).await }))
+            .await
+    }
+
+    async fn serve_store(
         self: &Arc<Self>,
         context: CallContext,
         request: KeyValueRequest,

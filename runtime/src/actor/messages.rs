@@ -3,12 +3,13 @@
 use std::sync::{Arc, LazyLock};
 
 use wasmtime::PoolConcurrencyLimitError;
-use wasmtime::component::{ComponentNamedList, ComponentType, Lower};
+use wasmtime::component::{ComponentType, Lower};
 use wattle_contracts::call::{CallError, ErrorKind, Source};
 use wattle_contracts::id::ContractId;
 use wattle_contracts::message::InboxEntry;
 use wattle_contracts::provider::SqlError;
 
+use super::handler_input::{Callee, Delivery, HandlerInput, MessageInterface};
 use super::{Actor, Export};
 use crate::host::inbox::InboxTransaction;
 use crate::host_services::{CallContext, IncomingMessage, OutageWatch, SqlTransaction as _};
@@ -29,9 +30,9 @@ struct MessageId {
 /// `types.message`.
 #[derive(ComponentType, Lower)]
 #[component(record)]
-struct Message {
-    subject: String,
-    body: Vec<u8>,
+pub(super) struct Message {
+    pub(super) subject: String,
+    pub(super) body: Vec<u8>,
     id: Option<MessageId>,
 }
 
@@ -46,16 +47,18 @@ impl Actor {
         mut context: CallContext,
         message: IncomingMessage,
     ) -> Result<(), CallError> {
-        let export = self.export(HANDLER.as_ref(), "handle")?;
+        let (interface, export) = self.message_handler()?;
         let IncomingMessage { subject, body, id, inbox, reply } = message;
         let id =
             id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
-        let message = Message { subject, body, id };
+let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
+        let message =
+            Delivery { interface, message: Message { subject, body, id }, reply_to };
         let watch = OutageWatch::begin(&mut context);
         let handled = match inbox {
             None => {
                 let prepare = |state: &mut State| *state.reply_slot() = reply.map(Box::new);
-                self.call_handler(context, export, (message,), "the message", prepare).await
+                self.call_handler(context, export, message, "the message", prepare).await
             }
             // Boxed, to keep each message's future small.
             Some(entry) => Box::pin(self.handle_once(context, export, message, entry)).await,
@@ -71,12 +74,21 @@ impl Actor {
         })
     }
 
+    fn message_handler(&self) -> Result<(MessageInterface, &Export), CallError> {
+        let own = |export| (MessageInterface::Wattle, export);
+        let found = self.exports.find(HANDLER.as_ref(), "handle").map(own);
+        match found.or_else(|| self.exports.adapted_handler()) {
+            Some(found) => Ok(found),
+            None => self.export(HANDLER.as_ref(), "handle").map(own),
+        }
+    }
+
     /// Handles a message in one transaction with its `entry` in the inbox, unless that exists.
     async fn handle_once(
         &self,
         context: CallContext,
         export: &Export,
-        message: Message,
+        message: Delivery,
         entry: InboxEntry,
     ) -> Result<(), CallError> {
         let id = self.id();
@@ -90,7 +102,7 @@ impl Actor {
         let opened = InboxTransaction::open(&*database, &own, entry).await;
         let Some(inbox) = opened.map_err(failed)? else { return Ok(()) };
         let joined = |state: &mut State| state.transactions().inbox = Some(Arc::clone(&inbox));
-        let handled = self.call_handler(context, export, (message,), "the message", joined).await;
+        let handled = self.call_handler(context, export, message, "the message", joined).await;
         let ended = inbox.end(&own, handled.is_ok()).await;
         handled.and_then(|()| ended.map_err(failed))
     }
@@ -106,7 +118,7 @@ impl Actor {
         prepare: impl FnOnce(&mut State),
     ) -> Result<(), CallError>
     where
-        P: ComponentNamedList + Lower + Send + Sync + 'static,
+        P: HandlerInput,
     {
         let _in_flight = self.shared.enter()?;
         let mut seat = self.instances.seat(&self.shared, context)?;
@@ -114,9 +126,7 @@ impl Actor {
         let deadline = seat.store.data().deadline();
         let called = self.in_time(deadline, async {
             let instance = seat.instance(self.instances.pre()).await?;
-            let handle = instance
-                .get_typed_func::<P, (Result<(), String>,)>(&mut seat.store, export.index)?;
-            handle.call_async(&mut seat.store, arguments).await
+            arguments.pass_to(Callee { store: &mut seat.store, instance, export }).await
         });
         let called = called.await;
         let not_begun = matches!(
@@ -124,7 +134,7 @@ impl Actor {
             Ok(Err(error)) if error.downcast_ref::<PoolConcurrencyLimitError>().is_some()
         );
         let outcome = self.outcome(seat, export, called);
-        let (answer,) = outcome.map_err(|error| if not_begun { error } else { begun(error) })?;
+        let answer = outcome.map_err(|error| if not_begun { error } else { begun(error) })?;
         answer.map_err(|why| {
             let message = format!("{} did not handle {what}: {why}", self.id());
             let error = CallError::new(ErrorKind::Trapped, message);

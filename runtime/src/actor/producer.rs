@@ -8,6 +8,7 @@ use wattle_contracts::provider::{PublishError, PublishRequest};
 
 use super::Actor;
 use super::session::Session;
+use crate::event_loop;
 use crate::host::messaging::{Error, MessageId};
 use crate::host_services::CallContext;
 
@@ -22,17 +23,21 @@ impl Actor {
         context: CallContext,
         request: PublishRequest,
     ) -> Result<Result<Option<(String, u64)>, PublishError>, CallError> {
-        let mut session = Session::begin(self, context)?;
-        let function = (&*PRODUCER, request.function());
-        let arguments = (request.subject.to_string(), request.body);
-        let published = if request.durable {
-            let kept: Result<MessageId, Error> = session.call(function, arguments).await?;
-            kept.map(|id| Some((id.publisher, id.sequence)))
-        } else {
-            let passed: Result<(), Error> = session.call(function, arguments).await?;
-            passed.map(|()| None)
-        };
-        session.end();
-        Ok(published.map_err(Into::into))
+        let actor = Arc::clone(self);
+        event_loop::outside(Box::pin(async move {
+            let mut session = Session::begin(&actor, context)?;
+            let function = (&*PRODUCER, request.function());
+            let arguments = (request.subject.to_string(), request.body);
+            let published = if request.durable {
+                let kept: Result<MessageId, Error> = session.call(function, arguments).await?;
+                kept.map(|id| Some((id.publisher, id.sequence)))
+            } else {
+                let passed: Result<(), Error> = session.call(function, arguments).await?;
+                passed.map(|()| None)
+            };
+            session.end();
+            Ok(published.map_err(PublishError::from))
+        }))
+        .await
     }
 }

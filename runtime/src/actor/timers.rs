@@ -5,6 +5,8 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
 
 use super::Actor;
+use super::handler_input::CronEvent;
+use crate::adapters::types::CRON_HANDLER;
 use crate::host_services::{CallContext, TimerFiring};
 
 /// The interface, in the version that is called.
@@ -29,7 +31,14 @@ impl Actor {
         let contract: ContractId = HANDLER
             .parse()
             .map_err(|error| CallError::new(ErrorKind::Internal, format!("{error}")))?;
-        let export = self.export(Some(&contract), "handle")?;
+        let export = match self.export(Some(&contract), "handle") {
+            Ok(export) => export,
+            Err(missing) => {
+                let export = self.exports.find(None, CRON_HANDLER).ok_or(missing)?;
+                let event = CronEvent { planned: firing.planned };
+                return self.call_handler(context, export, event, "the timer", |_| ()).await;
+            }
+        };
         let TimerFiring { timer, planned, attempt } = firing;
         let firing = Firing { timer, planned, attempt };
         self.call_handler(context, export, (firing,), "the timer", |_| {}).await

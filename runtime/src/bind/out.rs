@@ -22,19 +22,32 @@ pub(crate) struct ImportedFunction {
     pub(crate) contract: ContractId,
     pub(crate) function: String,
     pub(crate) signature: FunctionSignature,
+    /// The result of a call without a link. If there is none, such a call traps.
+    pub(super) unlinked: Option<Val>,
     /// Set on the first call, because the component has no node yet when its imports are bound.
     import_route: OnceLock<Arc<dyn ImportRoute>>,
 }
 
 impl ImportedFunction {
     pub(crate) fn new(contract: ContractId, function: &str, signature: FunctionSignature) -> Self {
-        Self { contract, function: function.into(), signature, import_route: OnceLock::new() }
+        Self {
+            contract,
+            function: function.into(),
+            signature,
+            unlinked: None,
+            import_route: OnceLock::new(),
+        }
     }
 
     fn destination(&self, caller: &Shared) -> Result<Destination, CallError> {
         let import_route =
             || caller.host_services.import_route(&caller.id, &self.contract, &self.function);
         self.import_route.get_or_init(import_route).destination()
+    }
+
+    /// The result of a call that has no destination, because of `error`.
+    fn fallback(&self, error: CallError) -> Result<Val, CallError> {
+        self.unlinked.clone().filter(|_| error.kind == ErrorKind::NotLinked).ok_or(error)
     }
 
     fn error(&self, source: &ComponentId, why: impl std::fmt::Display) -> CallError {
@@ -68,7 +81,7 @@ pub(super) fn define_plain<P: PlainList, R: PlainList>(
 /// The context of a counted outbound call, and its caller.
 type Begun = (CallContext, Arc<Shared>);
 
-fn begin(state: &mut State) -> Result<Begun, CallError> {
+pub(crate) fn begin(state: &mut State) -> Result<Begun, CallError> {
     Ok((state.outbound()?, Arc::clone(state.actor())))
 }
 
@@ -79,12 +92,13 @@ async fn call(
     arguments: &[Val],
     results: &mut [Val],
 ) -> Result<(), CallError> {
-    match import.destination(&caller)? {
-        Destination::Local(callee) => {
+    match import.destination(&caller) {
+        Err(error) => import.fallback(error).map(|result| results.fill(result)),
+        Ok(Destination::Local(callee)) => {
             // Boxed, so that it does not enlarge the future of remote calls.
             Box::pin(callee.call_local(&caller, context, import, arguments, results)).await
         }
-        Destination::Remote(remote) => {
+        Ok(Destination::Remote(remote)) => {
             let (contract, function) = (&import.contract, &import.function);
             let arguments = import
                 .signature
@@ -99,16 +113,21 @@ async fn call(
 }
 
 /// [`call`] for statically known types.
-async fn call_plain<P: PlainList, R: PlainList>(
+pub(crate) async fn call_plain<P: PlainList, R: PlainList>(
     (context, caller): Begun,
     import: &ImportedFunction,
     arguments: P,
 ) -> Result<R, CallError> {
-    match import.destination(&caller)? {
-        Destination::Local(callee) => {
+    match import.destination(&caller) {
+        Err(error) => {
+            let bytes = import.signature.encode_results(&[import.fallback(error)?]);
+            let bytes = bytes.map_err(|error| import.error(&caller.id, error))?;
+            decode_plain(&bytes).map_err(|error| import.error(&caller.id, error))
+        }
+        Ok(Destination::Local(callee)) => {
             Box::pin(callee.call_plain_local(&caller, context, import, arguments)).await
         }
-        Destination::Remote(remote) => {
+        Ok(Destination::Remote(remote)) => {
             let (contract, function) = (&import.contract, &import.function);
             let arguments = import.signature.encode_plain_arguments(&arguments);
             let bytes = remote.call(context, &caller.id, contract, function, arguments).await?;

@@ -1,7 +1,7 @@
-//! Composes a component with its adapters for compilation. The result is neither signed nor stored.
+//! Composes a component with its custom adapters for compilation. The result is neither signed nor stored.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use wac_graph::types::Package;
 use wac_graph::{CompositionGraph, EncodeOptions, NodeId, PackageId};
@@ -11,7 +11,7 @@ use wattle_contracts::artifact;
 use wattle_contracts::id::{ContractId, Digest};
 use wattle_contracts::manifest::ComponentInterfaces;
 
-use crate::adapters::Adapter;
+use crate::adapters::{Adapter, BuiltInAdapters};
 use crate::component::LoadError;
 use crate::interface_names::InterfaceNames;
 
@@ -35,11 +35,17 @@ pub fn interfaces_of(
     let own = adapters.iter().filter(|file| artifact::files(file).is_none());
     let own = own.map(|file| Adapter { digest: Digest::of(file), file: file.to_vec().into() });
     let own: Vec<Adapter> = own.collect();
-    let built_in = Adapter::needed_by(component, &own);
-    let files: Vec<&[u8]> = own.iter().chain(&built_in).map(|adapter| &*adapter.file).collect();
+    let built_in = BuiltInAdapters::take(&mut Adapter::needed_by(component, &own));
+    let files: Vec<&[u8]> = own.iter().map(|adapter| &*adapter.file).collect();
     let names = InterfaceNames::of(&compose(component, &files).map_err(LoadError::Invalid)?);
-    let contracts = |all: BTreeSet<String>| all.iter().filter_map(|one| one.parse().ok()).collect();
-    Ok(ComponentInterfaces { imports: contracts(names.imports), exports: contracts(names.exports) })
+    let imports = names.imports.iter().filter_map(|name| name.parse().ok());
+    let mut handlers = Vec::new();
+    built_in.add_handlers(names.exports.iter().map(String::as_str), &mut handlers);
+    let exports = names.exports.iter().filter_map(|name| name.parse().ok());
+    Ok(ComponentInterfaces {
+        imports: imports.flat_map(|import| built_in.contracts_of(import)).collect(),
+        exports: exports.chain(handlers.into_iter().map(|handler| handler.contract)).collect(),
+    })
 }
 
 /// Composes a component with the `adapters` that satisfy its imports. An adapter that satisfies
@@ -57,9 +63,8 @@ pub(super) fn compose<'a>(component: &'a [u8], adapters: &[&[u8]]) -> Result<Cow
         names.exports.iter().map(|name| (name.clone(), instance)).collect();
     let mut open = names.imports.clone();
     for (at, file) in adapters.iter().enumerate() {
-        let file = assemble(file, &names.imports).context("an adapter can't be read")?;
-        let own = InterfaceNames::of(&file);
-        let adapter = self::package(&mut graph, &format!("adapter-{at}"), &file)?;
+        let own = InterfaceNames::of(file);
+        let adapter = self::package(&mut graph, &format!("adapter-{at}"), file)?;
         let adapter = graph.instantiate(adapter);
         let given = open.iter().filter_map(|import| Some((import.clone(), own.serving(import)?)));
         let given: Vec<(String, &String)> = given.collect();
@@ -114,27 +119,4 @@ fn package(graph: &mut CompositionGraph, name: &str, bytes: &[u8]) -> Result<Pac
     let package = Package::from_bytes(name, None, bytes, graph.types_mut());
     let package = package.map_err(|error| wasmtime::format_err!("{error:#}"))?;
     Ok(graph.register_package(package)?)
-}
-
-/// Returns the binary component of an adapter's file. Of a WAT text, only the sections for
-/// interfaces in `imports` are kept, so a component that only reads variables needs no link to a
-/// store.
-fn assemble<'a>(file: &'a [u8], imports: &BTreeSet<String>) -> Result<Cow<'a, [u8]>> {
-    if file.starts_with(b"\0asm") {
-        return Ok(Cow::Borrowed(file));
-    }
-    let text = std::str::from_utf8(file)?;
-    let mut is_wanted = true;
-    let lines = text.lines().filter(|line| {
-        match line.trim().strip_prefix(";; ") {
-            Some("end") => is_wanted = true,
-            Some(comment) => {
-                let has_one = |all: &str| all.split(", ").any(|one| imports.contains(one));
-                is_wanted = comment.strip_prefix("for ").map_or(is_wanted, has_one);
-            }
-            None => {}
-        }
-        is_wanted
-    });
-    Ok(Cow::Owned(wat::parse_str(lines.collect::<Vec<_>>().join("\n"))?))
 }

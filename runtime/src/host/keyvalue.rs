@@ -10,7 +10,8 @@ use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply};
 
 use self::wasi::keyvalue::store::{self, KeyResponse};
 use self::wasi::keyvalue::{atomics, batch};
-use crate::host_services::{KeyValue, KeyValueError};
+use crate::actor::Shared;
+use crate::host_services::{CallContext, KeyValue, KeyValueError};
 use crate::state::State;
 
 wasmtime::component::bindgen!({
@@ -80,14 +81,40 @@ impl State {
 
     async fn ask_store<T>(
         &mut self,
-        Bucket { name, store }: Bucket,
+        bucket: Bucket,
         operation: Op,
         read: impl FnOnce(KeyValueReply) -> Option<T> + Send,
     ) -> Outcome<T> {
         let context = self.outbound()?;
-        let reply = store.handle(&context, &name, operation).await;
-        let result = reply.and_then(|reply| result(reply, read));
-        Ok(result.inspect_err(|error| context.note_failure(error)).map_err(Into::into))
+        Ok(bucket.execute(&context, operation, read).await.map_err(Into::into))
+    }
+}
+
+impl Bucket {
+    pub(crate) async fn open(
+        actor: &Shared,
+        context: &CallContext,
+        name: String,
+    ) -> Result<Self, KeyValueError> {
+        if name.len() > MAX_BUCKET {
+            let why = format!("the bucket's name has more than {MAX_BUCKET} bytes");
+            return Err(KeyValueError::Other(why));
+        }
+        let store = actor.host_services.key_value(&actor.id, &name);
+        let store = store.inspect_err(|error| context.note_failure(error))?;
+        let bucket = Self { name: name.into(), store };
+        bucket.execute(context, Op::Open, done).await?;
+        Ok(bucket)
+    }
+
+    pub(crate) async fn execute<T>(
+        &self,
+        context: &CallContext,
+        operation: Op,
+        read: impl FnOnce(KeyValueReply) -> Option<T> + Send,
+    ) -> Result<T, KeyValueError> {
+        let reply = self.store.handle(context, &self.name, operation).await;
+        reply.and_then(|reply| result(reply, read)).inspect_err(|error| context.note_failure(error))
     }
 }
 
@@ -106,7 +133,7 @@ fn result<T>(
     }
 }
 
-fn done(reply: KeyValueReply) -> Option<()> {
+pub(crate) fn done(reply: KeyValueReply) -> Option<()> {
     (reply == KeyValueReply::Done).then_some(())
 }
 
@@ -129,22 +156,11 @@ fn answers(keys: &[String], values: &[Option<(String, Vec<u8>)>]) -> bool {
 impl store::Host for State {
     async fn open(&mut self, identifier: String) -> Outcome<Resource<Bucket>> {
         let context = self.outbound()?;
-        if identifier.len() > MAX_BUCKET {
-            let why = format!("the bucket's name has more than {MAX_BUCKET} bytes");
-            return Ok(Err(store::Error::Other(why)));
+        let name = self.chosen_bucket.clone().unwrap_or(identifier);
+        match Bucket::open(self.actor(), &context, name).await {
+            Ok(bucket) => Ok(Ok(self.table().push(bucket)?)),
+            Err(error) => Ok(Err(error.into())),
         }
-        let actor = self.actor();
-        let store = actor.host_services.key_value(&actor.id, &identifier);
-        let store = match store.inspect_err(|error| context.note_failure(error)) {
-            Ok(store) => store,
-            Err(error) => return Ok(Err(error.into())),
-        };
-        let opened = store.handle(&context, &identifier, Op::Open).await;
-        if let Err(error) = opened.and_then(|reply| result(reply, done)) {
-            context.note_failure(&error);
-            return Ok(Err(error.into()));
-        }
-        Ok(Ok(self.table().push(Bucket { name: identifier.into(), store })?))
     }
 }
 

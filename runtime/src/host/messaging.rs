@@ -1,12 +1,15 @@
 //! `wattle:messaging/producer`, backed by the node's messaging.
 
+use std::sync::Arc;
+
 use wasmtime::component::{HasData, Linker};
+use wattle_contracts::call::CallError;
 use wattle_contracts::message::Published;
 
 use self::wattle::messaging::producer;
 use self::wattle::messaging::types;
 pub(crate) use self::wattle::messaging::types::{Error, MessageId};
-use crate::host_services::{PublishError, ReplySlot, sent};
+use crate::host_services::{CallContext, PublishError, ReplySlot, sent};
 use crate::state::State;
 
 wasmtime::component::bindgen!({
@@ -45,7 +48,7 @@ impl From<PublishError> for types::Error {
 
 impl From<Error> for PublishError {
     fn from(error: Error) -> Self {
-        let cut = wattle_contracts::call::CallError::truncate;
+        let cut = CallError::truncate;
         match error {
             Error::BadSubject(why) => Self::BadSubject(cut(why)),
             Error::NotAllowed(why) => Self::NotAllowed(cut(why)),
@@ -56,12 +59,51 @@ impl From<Error> for PublishError {
     }
 }
 
+/// Reports a full queue as an outage: it drains when its subscriber is back.
+pub(crate) fn note_refusal<T>(context: &CallContext, published: &Result<T, PublishError>) {
+    if let Err(PublishError::Full(why)) = published {
+        context.note_outage(why);
+    }
+}
+
 impl State {
-    /// Reports a full queue as an outage: it drains when its subscriber is back.
-    fn note_refusal<T>(&self, published: &Result<T, PublishError>) {
-        if let Err(PublishError::Full(why)) = published {
-            self.context().note_outage(why);
-        }
+    /// Publishes a durable message, as part of an open transaction if that has an outbox. The future does not borrow
+    /// the state, so the component may run meanwhile.
+    pub(crate) fn start_durable(
+        &mut self,
+        subject: String,
+        body: Vec<u8>,
+    ) -> Result<impl Future<Output = Result<MessageId, PublishError>> + Send + use<>, CallError>
+    {
+        let (context, actor) = (self.outbound()?, Arc::clone(self.actor()));
+        let (databases, open): (Vec<_>, Vec<_>) = self.open_transactions().into_iter().unzip();
+        Ok(async move {
+            let (host, source) = (&actor.host_services, &actor.id);
+            let published = if open.is_empty() {
+                host.publish(context.clone(), source, subject, body, true).await.and_then(sent)
+            } else {
+                host.publish_in(context.clone(), (source, databases), subject, body).await
+            };
+            note_refusal(&context, &published);
+            let id = match published? {
+                Published::Sent(id) => id,
+                Published::Staged { id, transaction, statements } => {
+                    let Some(transaction) = open.get(transaction) else {
+                        return Err(PublishError::Other("internal: an unknown transaction".into()));
+                    };
+                    for statement in statements {
+                        if let Err(error) = transaction.run(&context, statement).await {
+                            context.note_sql(&error);
+                            let why =
+                                format!("failed to add the message to the transaction: {error}");
+                            return Err(PublishError::Other(why));
+                        }
+                    }
+                    id
+                }
+            };
+            Ok(MessageId { publisher: id.publisher.to_string(), sequence: id.sequence })
+        })
     }
 }
 
@@ -73,7 +115,7 @@ impl producer::Host for State {
         }
         let actor = self.actor();
         let published = actor.host_services.publish(context, &actor.id, subject, body, false).await;
-        self.note_refusal(&published);
+        note_refusal(&self.context(), &published);
         Ok(published.map(drop).map_err(Into::into))
     }
 
@@ -82,32 +124,6 @@ impl producer::Host for State {
         subject: String,
         body: Vec<u8>,
     ) -> Outcome<types::MessageId> {
-        let context = self.outbound()?;
-        let (databases, open): (Vec<_>, Vec<_>) = self.open_transactions().into_iter().unzip();
-        let (host, source) = (&self.actor().host_services, &self.actor().id);
-        let published = if open.is_empty() {
-            host.publish(context.clone(), source, subject, body, true).await.and_then(sent)
-        } else {
-            host.publish_in(context.clone(), (source, databases), subject, body).await
-        };
-        self.note_refusal(&published);
-        let id = match published {
-            Ok(Published::Sent(id)) => id,
-            Ok(Published::Staged { id, transaction, statements }) => {
-                let Some(transaction) = open.get(transaction) else {
-                    return Ok(Err(Error::Other("internal: an unknown transaction".into())));
-                };
-                for statement in statements {
-                    if let Err(error) = transaction.run(&context, statement).await {
-                        context.note_sql(&error);
-                        let why = format!("failed to add the message to the transaction: {error}");
-                        return Ok(Err(Error::Other(why)));
-                    }
-                }
-                id
-            }
-            Err(error) => return Ok(Err(error.into())),
-        };
-        Ok(Ok(types::MessageId { publisher: id.publisher.to_string(), sequence: id.sequence }))
+        Ok(self.start_durable(subject, body)?.await.map_err(Into::into))
     }
 }

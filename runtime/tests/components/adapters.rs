@@ -1,18 +1,22 @@
-//! Components that were built for other systems, composed with adapters.
+//! Components that were built for other systems, and their adapters.
 
+#[cfg(feature = "wasi-0-3")]
+mod concurrent;
 mod databases;
 mod files;
+mod interfaces;
 mod postgres;
 mod redis;
 mod rowids;
+mod unserved;
 mod wasmcloud;
 
 use std::sync::Arc;
 
 use wattle_contracts::id::Digest;
-use wattle_runtime::{Actor, Adapter, Component, Engine, Limits, Val};
+use wattle_runtime::{Actor, Adapter, Component, Engine, IncomingMessage, Val};
 
-use crate::common::{Node, actor, actor_with, component, context, contract, engine, guest_bytes};
+use crate::common::{Node, actor, component, context, contract, engine, guest_bytes};
 
 /// A component with the adapters that a node gives it.
 fn adapted(engine: &Engine, bytes: &[u8]) -> Component {
@@ -21,9 +25,9 @@ fn adapted(engine: &Engine, bytes: &[u8]) -> Component {
         .unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// Builds a component from the adapters' `heap.wat` followed by `text`.
+/// Builds a component from `heap.wat` followed by `text`.
 fn with_heap(text: &str) -> Component {
-    let text = [include_str!("../../src/adapters/heap.wat"), text, ")"].concat();
+    let text = [include_str!("adapters/heap.wat"), text, ")"].concat();
     adapted(&engine(), &wat::parse_str(text).unwrap())
 }
 
@@ -32,6 +36,11 @@ async fn call(probe: &Actor, function: &str, arguments: &str) -> String {
     let contract = contract("test:spin/probe");
     let result = probe.call_wave(context(), Some(&contract), function, arguments).await;
     result.unwrap_or_else(|error| panic!("{function}({arguments}): {error}"))
+}
+
+/// A live message.
+fn message(subject: &str, body: &str) -> IncomingMessage {
+    IncomingMessage { subject: subject.into(), body: body.into(), id: None, inbox: None, reply: None }
 }
 
 /// The imports that a component calls. Interfaces without functions only name types.
@@ -127,7 +136,7 @@ async fn a_variable_of_spin_is_a_configuration_value_or_a_secret() {
     assert_eq!(get("none").await, r#"Error::Undefined("none")"#);
     assert_eq!(get("sealed").await, r#"Error::Provider("this node can't open it")"#);
     let noise = get("noise").await;
-    assert!(noise.contains("Error::Other") && noise.contains("is no text"), "{noise}");
+    assert!(noise.contains("Error::Other") && noise.contains("is not UTF-8 text"), "{noise}");
 }
 
 #[tokio::test]
@@ -183,7 +192,7 @@ fn a_component_imports_what_its_adapters_do_and_no_more() {
     // Without `atomics` and expiry, the second draft is adapted to the first, which earlier releases serve.
     let all = imports(&adapted(
         &engine,
-        &wat::parse_str(r#"(component (import "wasi:keyvalue/store@0.2.0-draft2" (instance)))"#)
+        &wat::parse_str(r#"(component (import "wasi:keyvalue/store@0.2.0-draft2" (instance (export "open" (func)))))"#)
             .unwrap(),
     ));
     assert_eq!(all, ["wasi:keyvalue/store@0.2.0-draft"]);
@@ -212,22 +221,6 @@ fn a_component_imports_what_its_adapters_do_and_no_more() {
     )
     .unwrap();
     assert_eq!(imports(&adapted(&engine, &embedder)), ["wattle:inference/models@0.1.0"]);
-}
-
-#[tokio::test]
-async fn all_server_interfaces_of_spin_fit_into_one_adapter() {
-    let others = [
-        "fermyon:spin/llm@2.0.0",
-        "fermyon:spin/mqtt@2.0.0",
-        "fermyon:spin/postgres@2.0.0",
-        "fermyon:spin/sqlite@2.0.0",
-        "spin:postgres/postgres@3.0.0",
-        "spin:postgres/postgres@4.0.0",
-        "spin:sqlite/sqlite@3.0.0",
-    ];
-    let others = others.map(|name| format!("(import \"{name}\" (instance))")).concat();
-    let probe = actor(&with_heap(&(others + redis::PROBE)), "shop/probe", &Node::new());
-    assert_eq!(call(&probe, "sadd", r#""set", ["a"]"#).await, "ok(1)");
 }
 
 #[test]
@@ -262,19 +255,6 @@ fn a_mismatched_adapter_is_refused_with_the_cause() {
     assert!(error.contains("`a:b/c@1.0.0` does not fit"), "{error}");
     let error = load(&fits, adapter("d:e/f")).unwrap_err();
     assert!(error.contains("d:e/f is unused"), "{error}");
-}
-
-#[test]
-fn an_unsupported_import_is_refused_with_an_alternative() {
-    let (engine, node) = (engine(), Node::new());
-    let text = r#"(component (import "fermyon:spin/mysql@2.0.0" (instance
-        (export "connection" (type (sub resource))))))"#;
-    let component = adapted(&engine, &wat::parse_str(text).unwrap());
-    let error = actor_with(&component, "t/a", &node, Limits::default()).unwrap_err().to_string();
-    assert!(
-        error.contains("fermyon:spin/mysql") && error.contains("use `fermyon:spin/postgres`"),
-        "{error}"
-    );
 }
 
 #[cfg(not(feature = "wasi-0-3"))]

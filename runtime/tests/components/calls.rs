@@ -223,18 +223,8 @@ fn an_import_that_cannot_be_linked_is_named() {
         actor_with(&component, "t/importer", &node, Limits::default()).unwrap_err()
     };
 
-    let error =
-        refused(r#"(import "a:blobs/blobs" (instance (export "blob" (type (sub resource)))))"#);
-    assert!(matches!(error, BindError::Handle { .. }));
-    let text = error.to_string();
-    assert!(text.contains("a:blobs/blobs") && text.contains("`blob`"), "{text}");
-    assert!(text.contains("wasi:keyvalue") && text.contains("wasi:http"), "{text}");
-
     let error = refused(r#"(import "run" (func))"#);
     assert!(matches!(error, BindError::NotAnInterface { .. }), "{error}");
-
-    let error = refused(r#"(import "wasi:keyvalue/store@0.2.0-draft3" (instance))"#);
-    assert!(matches!(error, BindError::Version { available: "0.2.0-draft", .. }), "{error}");
 
     let error = refused(
         r#"(import "wasi:random/random@0.2.0" (instance (export "get-dice" (func (result u8)))))"#,

@@ -158,3 +158,12 @@ async fn components_call_each_other_with_async_functions_within_their_limits() {
     assert_eq!(late.kind, ErrorKind::Deadline, "{late}");
     assert_eq!(engine.live_instances(), Some(0));
 }
+
+#[test]
+fn a_component_may_import_both_the_draft_and_the_release() {
+    let imports = ["0.3.0-rc-2026-03-15", "0.3.0"].map(|version| {
+        format!(r#"(import "wasi:random/random@{version}" (instance (export "get-random-u64" (func (result u64)))))"#)
+    });
+    let both = component(&engine(), &crate::common::wat::importing(&imports.concat()));
+    assert_eq!(actor(&both, "t/both", &Node::new()).unsupported_imports(), []);
+}

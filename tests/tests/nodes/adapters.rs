@@ -4,8 +4,8 @@ use wattle_tests::command::wattle;
 use wattle_tests::http::{get, served};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
-use wattle_tests::wait::PATIENCE;
-use wattle_tests::{TestMesh, Up, paths, requirement};
+use wattle_tests::wait::{PATIENCE, eventually};
+use wattle_tests::{TestMesh, Up, paths};
 
 const SPIN: &str = r#"
 spin_manifest_version = 2
@@ -45,7 +45,7 @@ const BILL: &str = r#"(component
     (export "shop:bill/bill" (instance $e)))"#;
 
 #[tokio::test]
-async fn an_app_for_spin_runs_unchanged_and_every_node_composes_it_alike() {
+async fn an_app_for_spin_runs_unchanged_and_every_node_adapts_it_alike() {
     let mesh = TestMesh::new().await;
     let [first, second] =
         Up::start_all([mesh.node("first").http(), mesh.node("second").http()]).await;
@@ -105,18 +105,63 @@ async fn an_app_for_spin_runs_unchanged_and_every_node_composes_it_alike() {
         let said = node.call("shop/probe", "file", "\"index.html\"").await.unwrap();
         assert!(said.contains("size: Ok(5)"), "{said}");
     }
-    // An import without an adapter is refused, and the error names the alternative.
-    let mysql = r#"(component (import "fermyon:spin/mysql@2.0.0" (instance (export "f" (func)))))"#;
-    let built = mesh.write("old.built", wat::parse_str(mysql).unwrap());
-    mesh.publisher().sign(&built, &mesh.folder().join("old.wasm")).await;
-    let old = mesh.write("old.toml", "app = \"old\"\n[component.old]\nwasm = \"old.wasm\"\n");
-    let why = first.apply(&old).await.refused();
-    assert!(why.contains("use `fermyon:spin/postgres`"), "{why}");
     // Two stores that differ by their name only are two buckets, and a component has those that its link grants.
     let said = first.call("shop/probe", "spin-store", "\"other\"").await.unwrap();
     assert!(said.contains("open: Error::"), "{said}");
     let said = first.call("shop/probe", "spin-sqlite", "\"other\", \"SELECT 1\"").await.unwrap();
     assert_eq!(said, "err(\"Error::AccessDenied\")");
+}
+
+const UNLINKED: &str = "app = \"shop\"\n[component.juggler]\nwasm = \"juggler.wasm\"\n";
+
+/// The component's timer publishes a message, which its subscription stores.
+const LINKS: &str = r#"
+uses = ["data", "events"]
+
+[provider.data]
+contract = "wasi:keyvalue"
+
+[provider.events]
+contract = "wattle:messaging"
+subjects = ["tick"]
+
+[[timer]]
+component = "juggler"
+name = "tick"
+every = "1s"
+
+[[subscribe]]
+component = "juggler"
+subjects = ["tick"]
+"#;
+
+#[tokio::test]
+async fn imports_fail_when_they_are_called_until_they_are_linked_and_apply_warns() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let applied = node.apply(&ManifestText::new(UNLINKED).write(&mesh, "app.toml").await).await;
+    for part in
+        ["without a link", "`wasi:keyvalue`", "`spin:mysql/mysql@3.0.0` (use `spin:postgres`"]
+    {
+        assert!(applied.stderr.contains(part), "{part}: {}", applied.stderr);
+    }
+    applied.ok();
+    let call =
+        async |function, arguments| node.call("shop/juggler", function, arguments).await.unwrap();
+    assert_eq!(call("store", r#""default""#).await, r#""Error::AccessDenied""#);
+    assert_eq!(call("servers", "").await.matches("Err(").count(), 3);
+    let said = call("models", r#""small""#).await;
+    assert!(said.contains("RuntimeError") && said.contains("wattle:inference"), "{said}");
+
+    let linked = ManifestText::new(UNLINKED).and(LINKS);
+    let applied = node.apply(&linked.write(&mesh, "app.toml").await).await;
+    assert!(!applied.stderr.contains("`wasi:keyvalue`"), "{}", applied.stderr);
+    applied.ok();
+    eventually("both triggers have run", PATIENCE, async || {
+        let said = call("store", r#""redis""#).await;
+        if said.starts_with("\"1 keys") { Ok(()) } else { Err(said) }
+    })
+    .await;
 }
 
 /// A WASI 0.3 component with its store on the other node, which makes external requests.
@@ -165,12 +210,7 @@ async fn a_component_for_wasi_0_3_is_served_by_every_node_with_its_store_on_anot
     meet(&[&near, &far], PATIENCE).await;
     let gateway = near.http().await.to_string();
     let text = ManifestText::new(FORWARDER).with("GATEWAY", &gateway);
-    let applied = near.apply(&text.write(&mesh, "edge.toml").await).await;
-    if applied.stderr.contains("--features wasi-0-3") {
-        let test = "a_component_for_wasi_0_3_is_served_by_every_node_with_its_store_on_another";
-        return requirement::left_out(test, "this binary was built without `wasi-0-3`");
-    }
-    applied.ok();
+    near.apply(&text.write(&mesh, "edge.toml").await).await.ok();
     for (visit, node) in [&near, &far].into_iter().enumerate() {
         let hello = served(node.http().await, "edge.example", "/hello").await.text;
         let path = format!("/{gateway}/hello");
@@ -183,8 +223,10 @@ async fn a_component_for_wasi_0_3_is_served_by_every_node_with_its_store_on_anot
 async fn a_connection_of_spin_has_its_own_rowid_on_a_database_that_callers_share() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
-    let parts =
-        ["runtime/src/adapters/heap.wat", "runtime/tests/components/adapters/spin-sqlite-3.wat"];
+    let parts = [
+        "runtime/tests/components/adapters/heap.wat",
+        "runtime/tests/components/adapters/spin-sqlite-3.wat",
+    ];
     let text = parts.map(|part| std::fs::read_to_string(paths::in_repository(part)).unwrap());
     let built = mesh.write("probe.built", wat::parse_str(text.concat() + ")").unwrap());
     mesh.publisher().sign(&built, &mesh.folder().join("probe.wasm")).await;

@@ -18,13 +18,12 @@ use wattle_mesh_core::links::Links;
 use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
 use wattle_node_providers::backends::shared_data_warnings;
-use wattle_node_providers::http::http_message;
 use wattle_runtime::{Actor, ActorConfig, Component, Interface, is_host_contract};
 
-use super::Deployer;
 use super::downgrade::VERSION_NOT_KEPT;
 use super::release_gate::ReleaseError;
 use super::stores::StoreChangeError;
+use super::{Deployer, unserved};
 use crate::apps::{Notes, link_check};
 use crate::artifacts::{Adapters, check_provider_file, file_named_by, limits, load};
 
@@ -191,8 +190,13 @@ impl Deployer {
         self.check_releases(&app, request).await?;
         for (name, declared) in &manifest.components {
             let Some((_, found)) = loaded.get(name) else { continue };
-            self.check_component(&app, name, &found.component)
+            let actor = self
+                .check_component(&app, name, &found.component)
                 .map_err(|why| failed(request, name, declared, why))?;
+            if actor.needs_release_0_3() {
+                self.check_members("this app has a component whose interfaces need").await?;
+            }
+            notes.extend(unserved::warnings(&actor, &self.links_with(&app)));
         }
         self.check_hubs(&app)?;
         self.check_migrations(&app, &manifest, request).await?;
@@ -269,42 +273,17 @@ impl Deployer {
         Links::new([(app, unsigned)], overrides)
     }
 
-    /// Whether every import of a component is served: by the node itself, or through a link to
-    /// something that has what is imported.
+    /// Checks that a component fits its links, routes, subscriptions and timers, and binds its imports.
     fn check_component(
         &self,
         app: &App,
         name: &LocalName,
         component: &Component,
-    ) -> Result<(), String> {
+    ) -> Result<Arc<Actor>, String> {
         let id = ComponentId::new(app.name.clone(), name.clone());
         let links = self.links_with(app);
         for ImportSpec { contract, .. } in &link_check::imports(component) {
-            let Some(import) = links.get(&id, contract) else {
-                if link_check::is_responder(contract) {
-                    continue;
-                }
-                // Compilers of some languages let every component import it. Its requests are denied.
-                if contract.unversioned() == *http_message::OUTGOING {
-                    continue;
-                }
-                if let Some(instead) = wattle_runtime::instead_of(contract) {
-                    return Err(format!(
-                        "it imports `{contract}`, which nodes don't serve: {instead}"
-                    ));
-                }
-                if contract.namespace() == "wasi" && !is_host_contract(contract) {
-                    return Err(format!(
-                        "it imports `{contract}`, which nodes don't serve: build it without that, or link it to a \
-                         component that exports it"
-                    ));
-                }
-                return Err(format!(
-                    "it imports `{contract}`, and no [[link]] says where that goes; the app \
-                     declares {}",
-                    offers(app)
-                ));
-            };
+            let Some(import) = links.get(&id, contract) else { continue };
             // Overrides were checked when they were put, and may be another app's.
             for target in import.targets().iter().filter(|target| target.to.app == app.name) {
                 let Some(found) = app.components.get(&target.to.name) else {
@@ -379,9 +358,20 @@ impl Deployer {
             }
         }
         // The runtime reports any other import that it can't bind.
-        let config = ActorConfig { id, config: spec.config.clone(), limits: limits(spec) };
+        let config =
+            ActorConfig { id: id.clone(), config: spec.config.clone(), limits: limits(spec) };
         let host_services = Arc::new(self.host_services.clone());
-        Actor::new(component, config, host_services).map(drop).map_err(|error| error.to_string())
+        let actor =
+            Actor::new(component, config, host_services).map_err(|error| error.to_string())?;
+        let is_component =
+            |to: &ComponentId| to.app == app.name && app.components.contains_key(&to.name);
+        for import in actor.unsupported_imports() {
+            let targets = links.get(&id, &import.contract).map(|linked| linked.targets());
+            if targets.is_some_and(|all| all.iter().any(|target| is_component(&target.to))) {
+                return Err(format!("its link can't carry its import {import}"));
+            }
+        }
+        Ok(actor)
     }
 }
 

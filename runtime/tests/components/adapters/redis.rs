@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 
 use wattle_runtime::Actor;
 
-use super::{call, with_heap};
-use crate::common::{Node, actor};
+use super::{call, message, with_heap};
+use crate::common::{Node, actor, context};
 
-pub(super) const PROBE: &str = include_str!("spin-redis.wat");
+const PROBE: &str = include_str!("spin-redis.wat");
 
 fn probe() -> (Arc<Node>, Arc<Actor>) {
     let node = Node::new();
@@ -97,8 +97,8 @@ async fn commands_reply_as_redis_does() {
 async fn an_unsupported_command_is_refused_with_the_supported_ones() {
     let (node, probe) = probe();
     for (line, part) in [
-        ("HSET a b c", "`HSET` is no command"),
-        ("se a b", "`se` is no command"),
+        ("HSET a b c", "`HSET` is not a command"),
+        ("se a b", "`se` is not a command"),
         ("set a b EX 5", "without options: APPEND DEL"),
         ("get", "a wrong number of arguments"),
         ("mset a b c", "a wrong number of arguments"),
@@ -149,4 +149,28 @@ async fn a_set_of_several_pages_is_read_and_deleted_as_a_whole() {
     node.store.operations.store(0, Ordering::Relaxed);
     assert_eq!(run(&probe, "del k6").await, "ok([int64(1)])");
     assert_eq!(node.store.operations.load(Ordering::Relaxed), 3);
+}
+
+#[tokio::test]
+async fn the_redis_trigger_of_spin_2_receives_messages() {
+    // It fails if the first byte of the message is odd.
+    let handler = r#"
+        (core module $m
+            (import "heap" "memory" (memory 1))
+            (func (export "handle") (param i32 i32) (result i32)
+                (i32.store8 (i32.const 16) (i32.and (i32.load8_u (local.get 0)) (i32.const 1)))
+                (i32.const 16)))
+        (core instance $m (instantiate $m (with "heap" (instance $heap))))
+        (type $cases (enum "success" "error"))
+        (export $error "error" (type $cases))
+        (func $handle (param "message" (list u8)) (result (result (error $error)))
+            (canon lift (core func $m "handle") (memory (core memory $heap "memory")) (realloc (core func $heap "realloc"))))
+        (instance $inbound (export "handle-message" (func $handle)))
+        (export "fermyon:spin/inbound-redis" (instance $inbound))"#;
+    let handler = actor(&with_heap(handler), "shop/handler", &Node::new());
+    let exported = &handler.component().exports()[1].contract;
+    assert_eq!(exported.to_string(), "wattle:messaging/incoming-handler@0.1.0");
+    handler.handle_message(context(), message("orders", "2")).await.unwrap();
+    let error = handler.handle_message(context(), message("orders", "1")).await.unwrap_err();
+    assert!(error.message.ends_with("it returned an error"), "{error}");
 }

@@ -5,9 +5,8 @@ use wattle_runtime::IncomingMessage;
 use super::{adapted, imports};
 use crate::common::{Node, actor, context, contract, engine};
 
-/// The handler, with the memory that adapters have.
-const HANDLER: &str =
-    concat!(include_str!("../../../src/adapters/heap.wat"), include_str!("wasmcloud.wat"), ")");
+/// The handler, with its memory.
+const HANDLER: &str = concat!(include_str!("heap.wat"), include_str!("wasmcloud.wat"), ")");
 
 #[tokio::test]
 async fn a_handler_of_wasmcloud_gets_messages_links_and_secrets() {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::future::ready;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -21,7 +21,7 @@ use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Digest};
 use wattle_contracts::message::MessageId;
 use wattle_contracts::provider::{
-    KeyValueOperation as Op, KeyValueReply, SqlError, StoredValue, ValueChange,
+    KeyValueOperation as Op, KeyValueReply, KeyValueRequest, SqlError, StoredValue, ValueChange,
 };
 use wattle_runtime::{
     Actor, ActorConfig, BindError, CallContext, Component, Destination, Engine, EngineConfig,
@@ -240,26 +240,40 @@ impl Remote for Silence {
     }
 }
 
-/// Keys and values in memory. Bucket `secret` is denied, `far` can't be reached.
+/// Keys and values in memory. Bucket `secret` is denied, `far` can't be reached, and `slow` takes a second to find nothing.
 #[derive(Default)]
 pub struct Store {
     pub values: Mutex<BTreeMap<String, Vec<u8>>>,
     pub operations: AtomicUsize,
+    /// A component that serves all buckets instead.
+    pub component: OnceLock<Arc<Actor>>,
 }
 
 impl KeyValue for Store {
     fn handle<'a>(
         &'a self,
-        _: &'a CallContext,
+        context: &'a CallContext,
         bucket: &'a str,
         operation: Op,
     ) -> BoxFuture<'a, Result<KeyValueReply, KeyValueError>> {
+        if let Some(component) = self.component.get() {
+            let request = KeyValueRequest { bucket: bucket.into(), operation };
+            return Box::pin(
+                async move { Ok(component.key_value(context.clone(), request).await?) },
+            );
+        }
         if operation == Op::Open {
             return Box::pin(ready(match bucket {
                 "secret" => Err(KeyValueError::AccessDenied),
                 "far" => Err(CallError::new(ErrorKind::Unreachable, "no way to B").into()),
                 _ => Ok(KeyValueReply::Done),
             }));
+        }
+        if bucket == "slow" {
+            return Box::pin(async {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Ok(KeyValueReply::Value(None))
+            });
         }
         self.operations.fetch_add(1, Ordering::Relaxed);
         Box::pin(ready(Ok(answer(&mut self.values.lock().unwrap(), operation))))

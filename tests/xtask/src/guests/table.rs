@@ -171,6 +171,13 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: &["wattle:messaging/incoming-handler@0.1.0", "example:clients/client@0.1.0"],
     },
     Guest {
+        file: "juggler.wasm",
+        source: Source::Rust("juggler"),
+        // The last two are the types of the cron trigger.
+        may_import: &["fermyon:spin", "spin:", "wasi:", "wasmcloud:", "metadata", "error"],
+        exports: &["handle-cron-event", "spin:redis/inbound-redis@3.0.0", "test:spin/probe"],
+    },
+    Guest {
         file: "keeper.wasm",
         source: Source::Rust("keeper"),
         may_import: &["wasi:", "wattle:secrets/store@"],
