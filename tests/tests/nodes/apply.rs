@@ -110,33 +110,42 @@ async fn apply_returns_when_the_new_version_runs_and_not_the_previous_one() {
 }
 
 #[tokio::test]
-async fn an_unlinked_import_is_refused_with_the_available_targets() {
+async fn an_unlinked_import_gets_a_warning_with_the_available_targets() {
+    let mesh = TestMesh::new().await;
+    let a = mesh.node("a").start().await;
+    for (example, from, contract, to, hint) in [
+        ("shop", "basket", "example:shop/pricing", "pricing", "@0.1.0` (offered by component"),
+        ("counter", "counter", "wasi:keyvalue", "counts", "` (offered by provider"),
+    ] {
+        let link = format!("[[link]]\nfrom = {from:?}\ncontract = {contract:?}\nto = {to:?}");
+        let unlinked = ManifestText::of_example(example).with(&link, "");
+        let applied = a.apply(&unlinked.write(&mesh, "app.toml").await).await;
+        for part in
+            [format!("`{from}` has imports without a link"), format!("{contract}{hint} `{to}`)")]
+        {
+            assert!(applied.stderr.contains(&part), "no {part} in\n{}", applied.stderr);
+        }
+        applied.ok();
+    }
+}
+
+#[tokio::test]
+async fn a_link_or_route_that_cannot_work_is_refused_with_the_available_targets() {
     let mesh = TestMesh::new().await;
     let a = mesh.node("a").start().await;
     let link = "[[link]]\nfrom = \"basket\"\ncontract = \"example:shop/pricing\"\nto = \"pricing\"";
-    let shop = ManifestText::of_example("shop").with(link, "").write(&mesh, "app.toml").await;
+    let wrong = link.replace("to = \"pricing\"", "to = \"basket\"");
+    let shop = ManifestText::of_example("shop").with(link, &wrong).write(&mesh, "app.toml").await;
     let said = a.apply(&shop).await.refused();
     for part in [
         "app.toml:5:8: ",
-        "`basket`",
+        "linked to `basket`, which does not export it",
         "`example:shop/pricing@0.1.0`",
         "component `basket` with `example:shop/basket@0.1.0`",
         "component `pricing` with `example:shop/pricing@0.1.0`",
     ] {
         assert!(said.contains(part), "no `{part}` in\n{said}");
     }
-
-    // A link to a component that does not export the contract.
-    let wrong = link.replace("to = \"pricing\"", "to = \"basket\"");
-    let shop = ManifestText::of_example("shop").with(link, &wrong).write(&mesh, "app.toml").await;
-    let said = a.apply(&shop).await.refused();
-    assert!(said.contains("linked to `basket`, which does not export it"), "{said}");
-
-    // A component without the store that it needs.
-    let link = "[[link]]\nfrom = \"counter\"\ncontract = \"wasi:keyvalue\"\nto = \"counts\"";
-    let counter = ManifestText::of_example("counter").with(link, "").write(&mesh, "app.toml").await;
-    let said = a.apply(&counter).await.refused();
-    assert!(said.contains("wasi:keyvalue/") && said.contains("provider `counts`"), "{said}");
 
     // An HTTP route to a component that can't serve HTTP.
     let route = "\n[[http]]\ncomponent = \"pricing\"\n[[link]]";

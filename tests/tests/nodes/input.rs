@@ -117,7 +117,7 @@ async fn a_huge_file_is_refused_without_reading_it() {
 }
 
 #[tokio::test]
-async fn an_import_of_wasi_that_no_node_serves_is_refused_at_apply() {
+async fn an_import_of_wasi_that_no_node_serves_gets_a_warning_and_cannot_be_linked_to_a_provider() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
     let store = "[provider.store]\ncontract = 'wasi:keyvalue'\n\
@@ -131,10 +131,14 @@ async fn an_import_of_wasi_that_no_node_serves_is_refused_at_apply() {
         let wasm = mesh.write("needy.wasm", wat::parse_str(wat).unwrap());
         mesh.publisher().sign(&wasm, &wasm).await;
         let manifest = format!("app = 'a'\n[component.needy]\nwasm = 'needy.wasm'\n{more}");
-        let error = node.apply(&mesh.write("app.toml", manifest)).await.refused();
-        assert!(error.contains(interface) && error.contains(" serve"), "{error}");
+        let applied = node.apply(&mesh.write("app.toml", manifest)).await;
+        assert!(applied.stderr.contains(interface), "{}", applied.stderr);
+        if more.is_empty() {
+            applied.ok();
+        } else {
+            assert!(applied.refused().contains("does not serve"));
+        }
     }
-    assert!(node.apps().await.apps.is_empty());
 }
 
 #[tokio::test]

@@ -196,7 +196,7 @@ impl Deployer {
             if actor.needs_release_0_3() {
                 self.check_members("this app has a component whose interfaces need").await?;
             }
-            notes.extend(unserved::warnings(&actor, &self.links_with(&app)));
+            notes.extend(unserved::warnings(&actor, &app, &self.links_with(&app)));
         }
         self.check_hubs(&app)?;
         self.check_migrations(&app, &manifest, request).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::id::ContractId;
-use wattle_contracts::record::ProviderKind;
+use wattle_contracts::record::{App, ProviderKind};
 use wattle_mesh_core::links::Links;
 use wattle_node_providers::http::http_message::OUTGOING;
 use wattle_runtime::Actor;
@@ -11,7 +11,7 @@ use wattle_runtime::Actor;
 use crate::apps::link_check;
 
 /// One warning for the component's imports that have no link, and one for those that nodes don't support.
-pub(super) fn warnings(actor: &Actor, links: &Links) -> Vec<String> {
+pub(super) fn warnings(actor: &Actor, app: &App, links: &Links) -> Vec<String> {
     let (id, unsupported) = (actor.id(), actor.unsupported_imports());
     let imports = link_check::imports(actor.component()).into_iter().map(|import| import.contract);
     let unlinked: BTreeSet<String> = imports
@@ -19,7 +19,7 @@ pub(super) fn warnings(actor: &Actor, links: &Links) -> Vec<String> {
         .filter(|contract| unsupported.iter().all(|other| other.contract != *contract))
         // Compilers of some languages let every component import it.
         .filter(|contract| contract.unversioned() != *OUTGOING)
-        .map(|contract| format!("`{}`", linked_as(&contract)))
+        .map(|contract| with_targets(&contract, app))
         .collect();
     let mut warnings = Vec::new();
     if !unlinked.is_empty() {
@@ -40,8 +40,23 @@ pub(super) fn warnings(actor: &Actor, links: &Links) -> Vec<String> {
     warnings
 }
 
-/// The interfaces of a store share one link.
-fn linked_as(import: &ContractId) -> String {
+/// The contract to link for `import`, and the components and providers of the app that offer it.
+fn with_targets(import: &ContractId, app: &App) -> String {
+    // The interfaces of a store share one link.
     let store = ProviderKind::in_whose_place(import, false);
-    store.map_or_else(|| import.to_string(), |kind| kind.contract().into())
+    let contract = store.map_or_else(|| import.to_string(), |kind| kind.contract().into());
+    let components = app
+        .components
+        .iter()
+        .filter(|(_, spec)| spec.exports.iter().any(|export| export.serves(import)));
+    let providers = app.providers.iter().filter(|(_, spec)| {
+        spec.kind.contract().parse::<ContractId>().is_ok_and(|own| own.covers(import))
+    });
+    let components = components.map(|(name, _)| format!("component `{name}`"));
+    let targets: Vec<_> =
+        components.chain(providers.map(|(name, _)| format!("provider `{name}`"))).collect();
+    if targets.is_empty() {
+        return format!("`{contract}`");
+    }
+    format!("`{contract}` (offered by {})", targets.join(" and "))
 }
