@@ -51,9 +51,8 @@ impl Actor {
         let IncomingMessage { subject, body, id, inbox, reply } = message;
         let id =
             id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
-let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
-        let message =
-            Delivery { interface, message: Message { subject, body, id }, reply_to };
+        let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
+        let message = Delivery { interface, message: Message { subject, body, id }, reply_to };
         let watch = OutageWatch::begin(&mut context);
         let handled = match inbox {
             None => {

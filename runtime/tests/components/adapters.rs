@@ -40,7 +40,13 @@ async fn call(probe: &Actor, function: &str, arguments: &str) -> String {
 
 /// A live message.
 fn message(subject: &str, body: &str) -> IncomingMessage {
-    IncomingMessage { subject: subject.into(), body: body.into(), id: None, inbox: None, reply: None }
+    IncomingMessage {
+        subject: subject.into(),
+        body: body.into(),
+        id: None,
+        inbox: None,
+        reply: None,
+    }
 }
 
 /// The imports that a component calls. Interfaces without functions only name types.
