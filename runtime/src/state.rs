@@ -16,8 +16,8 @@ use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
-use crate::host::sql::CallTransactions;
 use crate::host::sockets::InstanceSockets;
+use crate::host::sql::CallTransactions;
 use crate::host::{CommandOutput, CurrentTrace, InstanceClock};
 use crate::host_services::{CallContext, OutageWatch, ReplySlot};
 

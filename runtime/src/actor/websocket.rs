@@ -60,11 +60,11 @@ impl Actor {
             }
             WebSocketEventKind::Message(message) => {
                 let arguments = (connection, state, Message::from(message));
-                self.call_handler(context, export, arguments, "the message", None).await?;
+                self.call_handler(context, export, arguments, "the message", |_| {}).await?;
             }
             WebSocketEventKind::Close(CloseStatus { code, reason }) => {
                 let arguments = (connection, state, code, reason);
-                self.call_handler(context, export, arguments, "the close", None).await?;
+                self.call_handler(context, export, arguments, "the close", |_| {}).await?;
             }
         }
         Ok(None)

@@ -164,6 +164,38 @@ async fn imports_fail_when_they_are_called_until_they_are_linked_and_apply_warns
     .await;
 }
 
+const ECHO: &str = r#"
+uses = ["events"]
+
+[component.echo]
+wasm = "echo.wasm"
+
+[provider.events]
+contract = "wattle:messaging"
+subjects = ["echo", "silence"]
+
+[[subscribe]]
+component = "echo"
+subjects = ["echo"]
+"#;
+
+#[tokio::test]
+async fn a_request_of_wasmcloud_gets_the_reply_of_its_handler() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let folder = paths::in_repository("runtime/tests/components/adapters");
+    let text = ["heap.wat", "wasmcloud-echo.wat"]
+        .map(|part| std::fs::read_to_string(folder.join(part)).unwrap());
+    let echo = mesh.write("echo.wasm", wat::parse_str(text.concat() + ")").unwrap());
+    mesh.publisher().sign(&echo, &echo).await;
+    mesh.publisher().sign(&paths::guest("juggler"), &mesh.folder().join("juggler.wasm")).await;
+    node.apply(&mesh.write("app.toml", [UNLINKED, ECHO].concat())).await.ok();
+    let request = async |arguments| node.call("shop/juggler", "request", arguments).await.unwrap();
+    assert_eq!(request(r#""echo", "hello""#).await, r#"ok("hello")"#);
+    let said = request(r#""silence", "hello""#).await;
+    assert!(said.starts_with("err(") && said.contains("silence"), "{said}");
+}
+
 /// A WASI 0.3 component with its store on the other node, which makes external requests.
 const FORWARDER: &str = r#"
 app = "edge"

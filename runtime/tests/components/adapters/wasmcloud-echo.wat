@@ -1,0 +1,20 @@
+  ;; Follows `heap.wat`. A handler of wasmCloud that publishes the body of each message to its `reply-to`.
+  (import "wasmcloud:messaging/consumer@0.2.0" (instance $consumer
+    (type $fields (record (field "subject" string) (field "body" (list u8)) (field "reply-to" (option string))))
+    (export "broker-message" (type $message (eq $fields)))
+    (export "publish" (func (param "msg" $message) (result (result (error string)))))))
+  (alias export $consumer "broker-message" (type $message))
+  (core func $publish (canon lower (func $consumer "publish")
+    (memory (core memory $heap "memory")) (realloc (core func $heap "realloc"))))
+  (core module $code
+    (import "" "publish" (func $publish (param i32 i32 i32 i32 i32 i32 i32 i32)))
+    (func (export "handle") (param i32 i32) (param $body i32) (param $size i32)
+      (param i32) (param $reply-to i32) (param $length i32) (result i32)
+      (call $publish (local.get $reply-to) (local.get $length) (local.get $body) (local.get $size)
+        (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 16))
+      (i32.const 16)))
+  (core instance $code (instantiate $code (with "" (instance (export "publish" (func $publish))))))
+  (func $handle (param "msg" $message) (result (result (error string)))
+    (canon lift (core func $code "handle") (memory (core memory $heap "memory")) (realloc (core func $heap "realloc"))))
+  (instance $handler (export "handle-message" (func $handle)))
+  (export "wasmcloud:messaging/handler@0.2.0" (instance $handler))
