@@ -2,12 +2,11 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
-use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use ring::digest::{Context, SHA256};
-use rustix::fs::{Advice, Mode, OFlags, fadvise};
+use rustix::fs::{Mode, OFlags};
 use wattle_contracts::bundle::{CargoKind, Index, Inventory, Part, RecordBatch, Section};
 use wattle_contracts::id::Digest;
 use wattle_contracts::wire::{self, WireError};
@@ -112,9 +111,14 @@ impl Read for ReadOnce {
         let count = self.file.read(buffer)?;
         self.read += count as u64;
         if self.read - self.dropped >= DROP_BYTES {
-            // It is only advice.
-            let _ =
-                fadvise(&self.file, self.dropped, NonZeroU64::new(DROP_BYTES), Advice::DontNeed);
+            // It is only advice, and macOS has no such call.
+            #[cfg(target_os = "linux")]
+            let _ = rustix::fs::fadvise(
+                &self.file,
+                self.dropped,
+                std::num::NonZeroU64::new(DROP_BYTES),
+                rustix::fs::Advice::DontNeed,
+            );
             self.dropped += DROP_BYTES;
         }
         Ok(count)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use rustix::process::{Resource, Rlimit, nice, setrlimit};
-use wattle_node_daemon::resident_memory;
+use wattle_node_local::system::resident_memory;
 use wattle_runtime::OUT_OF_MEMORY;
 
 /// Interval between two checks of the memory usage.

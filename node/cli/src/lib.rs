@@ -215,8 +215,7 @@ pub fn main() -> ExitCode {
     // Most commands handle keys and secrets, so disable core dumps. A node does that itself, and commands that only
     // run components hold no lasting key.
     if !matches!(cli.verb, Verb::Up(_) | Verb::Inspect(_) | Verb::Sim(_) | Verb::Demo(_)) {
-        let _ =
-            rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
+        let _ = wattle_node_local::system::disable_core_dumps();
     }
     let outcome = run(cli.verb);
     Client::notices().iter().for_each(|notice| eprintln!("wattle: note: {notice}"));

@@ -161,7 +161,8 @@ impl Up {
         let mut restart_args = vec!["up".into(), flag("data", options.data.as_os_str())];
         restart_args.extend(options.dev.then(|| "--dev".into()));
         let (data, drain) = (options.data.clone(), options.drain);
-        let launcher = Launcher { data, restart_args, is_opted_out: options.no_upgrades, drain };
+        let launcher =
+            Launcher { data, restart_args, is_opted_out: !options.accepts_upgrades(), drain };
         launcher.run(Box::new(|| Self::run_here(complete)))
     }
 

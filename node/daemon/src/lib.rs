@@ -47,7 +47,6 @@ pub use apps::{Readers, ValueSources};
 pub use bundles::frame_as_json;
 pub use exporters::{OtelVariables, OtlpFlags, OtlpTarget};
 pub use gateway::{CertificateFiles, GatewayOptions};
-pub use memory::resident_memory;
 pub use snapshot::{MeshSnapshot, SurvivalError};
 pub use stores::check_folder;
 pub use telemetry::{NodeLogExport, SampledShare};

@@ -5,7 +5,6 @@
 
 mod tasks;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -393,14 +392,8 @@ impl Node {
 /// The compiler process: this executable in compile mode. Its CPU time may exceed its wall time, since it has a thread
 /// per core.
 fn compiler(time: Duration, memory: Option<u64>) -> Result<CompilerProcess> {
-    // The running executable, even if its file has been replaced.
-    let running = PathBuf::from("/proc/self/exe");
-    let program = if running.exists() {
-        running
-    } else {
-        std::env::current_exe()
-            .context("can't find this executable, which is needed to compile components")?
-    };
+    let program = wattle_node_local::system::running_program()
+        .context("can't find this executable, which is needed to compile components")?;
     let seconds = time.as_secs().saturating_mul(4).to_string();
     let args = ["compile".into(), "--seconds".into(), seconds.into(), "--memory".into()].to_vec();
     Ok(CompilerProcess { program, args, memory, time })

@@ -5,4 +5,5 @@
 pub mod data_dir;
 pub mod input;
 pub mod store_report;
+pub mod system;
 pub mod timestamp;

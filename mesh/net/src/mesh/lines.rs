@@ -62,7 +62,7 @@ impl Mesh {
 
     /// The size of the largest IP packet that is known to reach `node`, if it is connected.
     pub fn mtu(&self, node: NodeId) -> Option<u16> {
-        self.inner.peers.line(node).map(|line| line.read().mtu)
+        self.inner.peers.line(node).map(|line| line.read().mtu).filter(|mtu| *mtu > 0)
     }
 
     /// The bootstrap nodes.

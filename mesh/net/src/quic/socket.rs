@@ -4,6 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Once;
 
+#[cfg(target_os = "linux")]
 use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -38,9 +39,16 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// The MTU of the route to `remote`, in bytes.
+#[cfg(target_os = "linux")]
 pub(crate) fn route_mtu(remote: SocketAddr) -> io::Result<u32> {
     let socket = routed(remote)?;
     Ok(if remote.is_ipv6() { ipv6_mtu(&socket)? } else { ip_mtu(&socket)? })
+}
+
+/// Only Linux reports the MTU of a route.
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn route_mtu(_: SocketAddr) -> io::Result<u32> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// The address from which this machine would send to `remote`.
@@ -61,14 +69,15 @@ fn udp_socket(like: SocketAddr) -> io::Result<Socket> {
 
 /// Enlarges both buffers, and returns the size of the smaller one.
 fn enlarge(socket: &Socket) -> io::Result<usize> {
-    // The kernel caps the size at its limit, and reports twice the value that was set (socket(7)).
-    if socket.recv_buffer_size()? / 2 < WANTED_BUFFER_BYTES {
+    // Linux caps the size at its limit, and reports twice the value that was set (socket(7)).
+    let factor = if cfg!(target_os = "linux") { 2 } else { 1 };
+    if socket.recv_buffer_size()? / factor < WANTED_BUFFER_BYTES {
         socket.set_recv_buffer_size(WANTED_BUFFER_BYTES)?;
     }
-    if socket.send_buffer_size()? / 2 < WANTED_BUFFER_BYTES {
+    if socket.send_buffer_size()? / factor < WANTED_BUFFER_BYTES {
         socket.set_send_buffer_size(WANTED_BUFFER_BYTES)?;
     }
-    Ok(socket.recv_buffer_size()?.min(socket.send_buffer_size()?) / 2)
+    Ok(socket.recv_buffer_size()?.min(socket.send_buffer_size()?) / factor)
 }
 
 #[cfg(test)]

@@ -1,12 +1,14 @@
 //! A TCP socket, and what is measured of it.
 
 use std::io::{self, IoSlice};
+#[cfg(target_os = "linux")]
 use std::os::fd::AsRawFd as _;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+#[cfg(target_os = "linux")]
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -15,6 +17,7 @@ use crate::line::{Gauge, Reading};
 
 /// Unsent bytes above which the kernel accepts no more. By default it queues megabytes, and a
 /// call would wait behind them.
+#[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 16 * 1024;
 
 /// Size of the IP and TCP headers of a segment, with timestamps.
@@ -38,8 +41,10 @@ struct State {
     header_bytes: u64,
     handshake: Option<Handshake>,
     /// The part of the round trip that the kernel does not see, because it lies behind a proxy.
+    #[cfg(target_os = "linux")]
     hidden_round_trip: Duration,
     /// Payload received, as of `reading`.
+    #[cfg(target_os = "linux")]
     payload_bytes: u64,
     reading: Reading,
 }
@@ -57,6 +62,7 @@ impl Socket {
     /// Wraps a stream on which the TLS handshake is about to begin.
     pub(super) fn new(stream: TcpStream) -> io::Result<Self> {
         stream.set_nodelay(true)?;
+        #[cfg(target_os = "linux")]
         if let Err(error) = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES) {
             tracing::debug!(%error, "can't limit a socket's send queue");
         }
@@ -65,7 +71,9 @@ impl Socket {
             stream: Some(stream),
             header_bytes: if is_ipv4 { IPV4_HEADER_BYTES } else { IPV6_HEADER_BYTES },
             handshake: Some(Handshake::default()),
+            #[cfg(target_os = "linux")]
             hidden_round_trip: Duration::ZERO,
+            #[cfg(target_os = "linux")]
             payload_bytes: 0,
             reading: Reading::default(),
         })))))
@@ -115,6 +123,24 @@ impl State {
         self.stream.as_mut().map(Pin::new).ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 
+    /// Without the kernel's statistics, the round trip is that of the handshake, and the MTU is unknown.
+    #[cfg(not(target_os = "linux"))]
+    fn refresh(&mut self) {
+        if let Some(turn) = self.handshake.as_ref().and_then(|seen| seen.shortest_turn) {
+            self.reading.round_trip = turn;
+        }
+    }
+
+    /// Estimates the traffic where the kernel does not count it: one segment for each read or write.
+    fn count(&mut self, sent: usize, received: usize) {
+        if cfg!(not(target_os = "linux")) {
+            let packet = |bytes| if bytes == 0 { 0 } else { bytes as u64 + self.header_bytes };
+            self.reading.sent_bytes += packet(sent);
+            self.reading.received_bytes += packet(received);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
     fn refresh(&mut self) {
         let Some(info) = self.stream.as_ref().and_then(tcp_info) else { return };
         let first_hop = Duration::from_micros(info.tcpi_rtt.into());
@@ -139,6 +165,7 @@ impl State {
 }
 
 /// The kernel's statistics of a connection (tcp(7)). Fields that the kernel lacks are zero.
+#[cfg(target_os = "linux")]
 #[allow(unsafe_code, reason = "neither rustix nor socket2 reads TCP_INFO")]
 fn tcp_info(stream: &TcpStream) -> Option<libc::tcp_info> {
     let mut length = libc::socklen_t::try_from(size_of::<libc::tcp_info>()).ok()?;
@@ -161,6 +188,7 @@ impl AsyncRead for Socket {
     ) -> Poll<io::Result<()>> {
         let (mut state, before) = (self.0.state(), into.filled().len());
         ready!(state.stream()?.poll_read(cx, into))?;
+        state.count(0, into.filled().len() - before);
         if let Some(seen) = &mut state.handshake {
             let missing = GREETING_BYTES.saturating_sub(seen.greeting.len());
             seen.greeting.extend(into.filled().iter().skip(before).take(missing));
@@ -190,7 +218,9 @@ impl AsyncWrite for Socket {
         if let Some(seen) = &mut state.handshake {
             seen.sent_at.get_or_insert_with(Instant::now);
         }
-        state.stream()?.poll_write_vectored(cx, from)
+        let written = ready!(state.stream()?.poll_write_vectored(cx, from))?;
+        state.count(written, 0);
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -164,8 +164,7 @@ impl Watcher {
     }
 
     fn run_sync(&self, path: &Path, is_inserted: bool) -> Result<(bool, String)> {
-        // It names this program even if an upgrade has replaced its file.
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = Command::new(wattle_node_local::system::running_program()?);
         command.args(["bundle", "sync", "--data"]).arg(&self.data).arg(path);
         // Two watchers of one shared folder would otherwise answer each other forever.
         let status = self.status()?;

@@ -45,7 +45,7 @@ struct Admission {
 
 pub(super) async fn run(mut complete: Complete) -> Result<()> {
     // Keys pass through here, so disable core dumps.
-    let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
+    let _ = wattle_node_local::system::disable_core_dumps();
     // The process in the background has another working directory.
     complete.options.data = std::path::absolute(&complete.options.data)?;
     let (data, user_keys) = (complete.options.data.clone(), UserKeys::open()?);

@@ -180,7 +180,7 @@ pub(super) struct Options {
     pub(super) drain: Duration,
     /// Ignore `wattle upgrade`, and always run the installed program. For machines that a package manager updates.
     #[arg(long)]
-    pub(super) no_upgrades: bool,
+    no_upgrades: bool,
     /// Maximum total size of the durable messages that wait for subscribers, in MiB.
     #[arg(long, value_name = "MIB", default_value = "256", value_parser = size(MIB, 1..=1_048_576))]
     outbox_size: u64,
@@ -205,6 +205,11 @@ pub(super) struct Options {
 }
 
 impl Options {
+    /// Whether the node follows `wattle upgrade`, which distributes programs for Linux.
+    pub(super) fn accepts_upgrades(&self) -> bool {
+        cfg!(target_os = "linux") && !self.no_upgrades
+    }
+
     pub(super) fn otlp_flags(&self) -> OtlpFlags {
         OtlpFlags {
             target: self.otlp.clone(),
@@ -238,6 +243,7 @@ impl Options {
             );
             addresses::check_join_without_tcp(&self.join)?;
         }
+        let upgrades = self.accepts_upgrades();
         let host_directory = match self.host_directory {
             None => HostDirectory::Default,
             Some(folder) if folder.as_os_str() == "off" => HostDirectory::Off,
@@ -287,7 +293,7 @@ impl Options {
             metrics: self.metrics,
             otlp,
             drain: self.drain,
-            upgrades: !self.no_upgrades,
+            upgrades,
             audit_limit: self.audit_size,
             outbox: OutboxConfig {
                 max_bytes: self.outbox_size,

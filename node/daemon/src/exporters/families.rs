@@ -12,6 +12,7 @@ use std::time::SystemTime;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::outbox::GroupStatus;
 use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot, Traffic};
+use wattle_node_local::system::resident_memory;
 use wattle_node_storage::state::KnownDamage;
 use wattle_runtime::{LatencyHistogram, Measures};
 
@@ -19,7 +20,6 @@ use self::replicas::ReplicaSample;
 use self::sites::SiteSample;
 use crate::apps::Running;
 use crate::calls::{CallAuthorizer, Repeats};
-use crate::memory::resident_memory;
 use crate::providers::ProviderHost;
 use crate::snapshot::SnapshotSources;
 use crate::state::NodeState;

@@ -234,6 +234,7 @@ impl ChildEnd {
 }
 
 /// Makes the child of `command` get `signal` when the thread that has started it ends.
+#[cfg(target_os = "linux")]
 pub fn end_with_parent(command: &mut Command, signal: Signal) {
     let ask = move || Ok(rustix::process::set_parent_process_death_signal(Some(signal))?);
     #[expect(unsafe_code, reason = "nothing else ends it with a parent that was killed")]
@@ -242,6 +243,10 @@ pub fn end_with_parent(command: &mut Command, signal: Signal) {
         command.pre_exec(ask);
     }
 }
+
+/// Does nothing: only Linux can signal the child of a parent that was killed.
+#[cfg(not(target_os = "linux"))]
+pub fn end_with_parent(_: &mut Command, _: Signal) {}
 
 /// Tells systemd when the node at `socket` responds.
 async fn announce_ready(socket: PathBuf) {

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use futures::FutureExt as _;
 use libp2p::Multiaddr;
-use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -26,6 +25,7 @@ use wattle_mesh_net::{
     RecordStore, StoreError, WallClock,
 };
 use wattle_node_local::data_dir::{self, DataDir, DataDirLock, Release};
+use wattle_node_local::system::disable_core_dumps;
 use wattle_node_storage::audit::{self, Audit, Folder};
 use wattle_node_storage::state::RecordTable;
 
@@ -177,7 +177,7 @@ async fn serve(
     };
     let (node, records, kept) = Node::new(work.clone(), &data_dir, &key, settings, audit.clone())?;
     // Secrets are decrypted in memory, so disable core dumps and keep other processes of this user from reading it.
-    if let Err(error) = set_dumpable_behavior(DumpableBehavior::NotDumpable) {
+    if let Err(error) = disable_core_dumps() {
         tracing::warn!(%error, "a crash of this node may write its memory to a file");
     }
     let gateway = Gateway::bind(&work, options.gateway.clone()).await?;

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use wattle_node_local::system::ignores_hangup;
 
 /// The name of the signal that ends a drain early if it comes again.
 pub(super) const INTERRUPT: &str = "SIGINT";
@@ -52,12 +53,4 @@ impl StopSignals {
         let next = runtime.block_on(async { tokio::time::timeout(PICKUP_TIME, self.next()).await });
         Ok(self.was_interrupted || next.is_ok())
     }
-}
-
-/// Whether this process was started with SIGHUP ignored (proc_pid_status(5)).
-fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 == 1)
 }

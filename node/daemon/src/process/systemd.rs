@@ -1,6 +1,7 @@
 //! Notifications to systemd (sd_notify(3)).
 
 use std::ffi::OsStr;
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -29,6 +30,7 @@ fn notify(message: &str) {
 
 fn send(to: &OsStr, message: &[u8]) -> std::io::Result<()> {
     let address = match to.as_bytes() {
+        #[cfg(target_os = "linux")]
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(to)?,
     };
@@ -36,6 +38,7 @@ fn send(to: &OsStr, message: &[u8]) -> std::io::Result<()> {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

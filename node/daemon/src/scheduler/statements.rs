@@ -6,9 +6,9 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::reconciler::{LoadSnapshot, NodeHoldings};
 use wattle_mesh_core::scaling::Sample;
 use wattle_mesh_core::statement::Runs;
+use wattle_node_local::system::resident_memory;
 
 use super::{MAX_INSTANCES, Scheduler};
-use crate::memory::resident_memory;
 
 /// The size up to which a statement fits into gossip with its signature, in bytes.
 const MAX_RUNS_BYTES: usize = 17 << 10;

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use rustix::fs::fgetxattr;
 use rustix::io::Errno;
+use wattle_node_local::system::NO_ATTRIBUTE;
 use wattle_node_storage::state::{CHECKSUM_ATTRIBUTE, FileChanges, FilePiece};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -123,7 +124,7 @@ impl FileSender {
         let (length, mut value) = (file.metadata()?.len(), [0; MAX_CHECKSUMS_BYTES]);
         let mut checksums = match fgetxattr(&file, CHECKSUM_ATTRIBUTE, &mut value) {
             Ok(size) => value.get(..size).map(<[u8]>::to_vec),
-            Err(Errno::NODATA | Errno::NOTSUP) => None,
+            Err(NO_ATTRIBUTE | Errno::NOTSUP) => None,
             Err(error) => return Err(error).with_context(failed),
         };
         for offset in (0..length.max(1)).step_by(PIECE_BYTES) {

@@ -19,6 +19,7 @@ use wattle_node_api::{
     MemberStatus, MetricsReply, NodeInfo, NodesReply, RefusalInfo, TimerInfo, TimerOutcome,
     TimerRunInfo, UpdateInfo, UpdateState,
 };
+use wattle_node_local::system::resident_memory;
 use wattle_runtime::Allocator;
 
 use super::link_warnings::link_warnings;
@@ -26,7 +27,6 @@ use crate::api::caller::Caller;
 use crate::apps::{Replicas, Running, Updates, call_stats};
 use crate::artifacts::ArtifactLoader;
 use crate::exporters::{self, MetricSources};
-use crate::memory::resident_memory;
 use crate::snapshot::{MeshSnapshot, SnapshotSources};
 use crate::state::NodeState;
 use crate::timers::{LastRun, last_runs};

@@ -11,6 +11,7 @@ use std::sync::Once;
 use bytes::Bytes;
 use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 use rustix::io::Errno;
+use wattle_node_local::system::NO_ATTRIBUTE;
 use wattle_node_storage::state::CHECKSUM_ATTRIBUTE as ATTRIBUTE;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
@@ -132,7 +133,7 @@ impl Object {
                     value.get(..length).and_then(|value| value.strip_prefix(fixed.as_slice()));
                 Some(groups.ok_or_else(damaged)?.as_chunks().0.to_vec())
             }
-            Err(Errno::NODATA | Errno::NOTSUP) => None,
+            Err(NO_ATTRIBUTE | Errno::NOTSUP) => None,
             Err(error) => return Err(error.into()),
         };
         Ok(Self { file, header, size, groups, verified: None })

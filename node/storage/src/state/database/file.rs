@@ -271,9 +271,7 @@ fn open_verified(path: &Path) -> Result<redb::Database> {
 fn memory() -> u64 {
     let limit = std::fs::read_to_string("/sys/fs/cgroup/memory.max");
     let container = limit.ok().and_then(|text| text.trim().parse().ok()).unwrap_or(u64::MAX);
-    let info = rustix::system::sysinfo();
-    let machine = u64::from(info.mem_unit.max(1)).saturating_mul(info.totalram as u64);
-    machine.min(container)
+    wattle_node_local::system::total_memory().min(container)
 }
 
 /// The size of redb's page cache, in bytes: a sixteenth of the memory, within bounds. The system's own page

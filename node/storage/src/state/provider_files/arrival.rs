@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::ComponentId;
 use wattle_node_local::data_dir::{make_private_folder, open_private};
+use wattle_node_local::system::NO_ATTRIBUTE;
 
 use super::ProviderFiles;
 use crate::state::{Reserve, StoreWrite};
@@ -116,7 +117,7 @@ fn write(path: &Path, length: u64, piece: &FilePiece) -> io::Result<File> {
         None => fremovexattr(&file, CHECKSUM_ATTRIBUTE),
     };
     match set {
-        Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => Ok(file),
+        Ok(()) | Err(NO_ATTRIBUTE | Errno::NOTSUP) => Ok(file),
         Err(error) => Err(error.into()),
     }
 }
