@@ -24,7 +24,7 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
 
 fn examples() -> Vec<PathBuf> {
     let mut folders = entries(&paths::in_repository("examples"));
-    folders.retain(|folder| folder.is_dir());
+    folders.retain(|folder| folder.is_dir() && !folder.ends_with("integrations"));
     assert!(folders.len() >= 8, "{folders:?}");
     folders
 }

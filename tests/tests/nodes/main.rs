@@ -54,6 +54,7 @@ mod http_proxy;
 mod https;
 mod inference;
 mod input;
+mod integrations;
 mod key_rotation;
 mod languages;
 mod leaves;

@@ -11,6 +11,7 @@ mod docs;
 mod faults;
 mod fuzz;
 mod guests;
+mod integrations;
 #[cfg(test)]
 mod layers;
 mod models;
@@ -70,6 +71,8 @@ enum Task {
     Fuzz(fuzz::Options),
     /// Build the Debian package, the archive for any Linux, and the container image
     Package(package::Options),
+    /// Check the Helm chart, the Ansible role and the other integrations with their own tools; needs root
+    Integrations(integrations::Options),
     /// Check formatting, lints and licences
     Check,
 }
@@ -99,6 +102,7 @@ fn run(task: &Task) -> Result<()> {
         Task::Bench(options) => bench::run(options),
         Task::Fuzz(options) => fuzz::run(options),
         Task::Package(options) => package::run(options),
+        Task::Integrations(options) => integrations::run(options),
         Task::Check => check::run(),
     }
 }

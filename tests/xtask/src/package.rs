@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result};
 
 use crate::{command, paths};
 use binary::Binary;
+pub(crate) use trial::bootstrap;
 
 /// Options of `cargo xtask package`.
 #[derive(clap::Args)]
@@ -60,12 +61,30 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// that starts its own systemd, which not every machine allows.
 pub(crate) fn test(binary: &Path) -> Result<()> {
     let work = tempfile::Builder::new().prefix("package-").tempdir_in(paths::target())?;
-    let binary = Binary::read(binary, work.path())?;
-    let tree = files::lay_out(&binary, &made(&work.path().join("tree"))?)?;
-    let out = made(&work.path().join("out"))?;
-    let packer = Packer { binary, tree, out, work: work.path().into(), quick: true };
+    let packages = pack_quickly(binary, work.path())?;
+    checks::run(&packages.archive, &packages.image, work.path())
+}
+
+/// Packages that were built for a test.
+pub(crate) struct Packages {
+    /// The folder with all of them.
+    pub(crate) folder: PathBuf,
+    archive: PathBuf,
+    image: PathBuf,
+}
+
+/// Packages `binary` below `work`, with little compression.
+pub(crate) fn pack_quickly(binary: &Path, work: &Path) -> Result<Packages> {
+    let binary = Binary::read(binary, work)?;
+    let tree = files::lay_out(&binary, &made(&work.join("tree"))?)?;
+    let out = made(&work.join("out"))?;
+    let packer = Packer { binary, tree, out, work: work.into(), quick: true };
     debian::pack(&packer)?;
-    checks::run(&tarball::pack(&packer)?, &image::pack(&packer)?, work.path())
+    Ok(Packages {
+        archive: tarball::pack(&packer)?,
+        image: image::pack(&packer)?,
+        folder: packer.out,
+    })
 }
 
 /// The inputs that all package formats share.

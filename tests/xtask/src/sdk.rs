@@ -67,5 +67,6 @@ fn in_python() -> Result<()> {
     python(&["ruff", "format", "--check", "--no-cache"])?;
     python(&["ruff", "check", "--no-cache"])?;
     python(&["mypy"])?;
+    python(&["mypy", "--config-file", "../../../tests/integrations/mypy.ini"])?;
     python(&["unittest"])
 }

@@ -135,6 +135,12 @@ pub(crate) const GUESTS: &[Guest] = &[
         exports: &["wattle:timers/handler@0.1.0", "example:timers/diary@0.1.0"],
     },
     Guest {
+        file: "gauges.wasm",
+        source: Source::Rust("gauges"),
+        may_import: &["wasi:", "wattle:messaging/types@", "wattle:sql/"],
+        exports: &["wattle:messaging/incoming-handler@0.1.0"],
+    },
+    Guest {
         file: "echo.wasm",
         source: Source::Rust("echo"),
         may_import: &[],

@@ -1,7 +1,7 @@
 //! Tests the Debian package in a disposable container with systemd.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -56,7 +56,12 @@ pub(super) fn in_bare_debian(package: &Path) -> Result<()> {
     if let Some(missing) = missing() {
         bail!("the package can't be tested here: {missing}");
     }
-    let debian = paths::target().join("bare-debian");
+    run(&bootstrap("bare-debian", INIT)?, package)
+}
+
+/// Creates a minimal Debian with the packages `included` in `target/NAME`, unless it exists. Returns its path.
+pub(crate) fn bootstrap(name: &str, included: &str) -> Result<PathBuf> {
+    let debian = paths::target().join(name);
     if !debian.exists() {
         if command::ask(Command::new("debootstrap").arg("--version")).is_none() {
             packages::install(&["debootstrap"])?;
@@ -64,11 +69,11 @@ pub(super) fn in_bare_debian(package: &Path) -> Result<()> {
         let unfinished = debian.with_extension("new");
         let _ = fs::remove_dir_all(&unfinished);
         let mut debootstrap = Command::new("debootstrap");
-        debootstrap.arg("--variant=minbase").arg(format!("--include={INIT}")).arg(SUITE);
+        debootstrap.arg("--variant=minbase").arg(format!("--include={included}")).arg(SUITE);
         command::run(debootstrap.arg(&unfinished))?;
         fs::rename(&unfinished, &debian)?;
     }
-    run(&debian, package)
+    Ok(debian)
 }
 
 fn run(debian: &Path, package: &Path) -> Result<()> {
