@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 pub use add::{AddError, Added, Addition, Capability, add};
 pub use component::{NotAComponent, componentize};
 pub use error::{BuildError, ProjectError, UnknownName};
-pub use import::{Imported, import};
+pub use import::{ImportOptions, Imported, import};
 pub use language::Language;
 pub use part::{BuildLine, Built, Part};
 pub use process::stop_builds;

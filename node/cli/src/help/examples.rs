@@ -62,7 +62,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("push", &["wattle push build/web.wasm oci://ghcr.io/acme/web:1.2"]),
     ("pull", &["wattle pull oci://ghcr.io/acme/web:1.2 --out web.wasm"]),
     ("inspect", &["wattle inspect counter.wasm"]),
-    ("import", &["wattle import spin.toml > app.toml"]),
+    (
+        "import",
+        &["wattle import spin.toml > app.toml", "wattle import .wash/config.yaml > app.toml"],
+    ),
     (
         "nodes",
         &[

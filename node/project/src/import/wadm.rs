@@ -1,17 +1,21 @@
 //! The applications of wasmCloud 1 (`wadm.yaml`).
 
 mod providers;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::Value;
-use wattle_contracts::id::{ContractId, LinkName, LocalName};
-use wattle_contracts::record::{HttpRoute, LinkOptions, LinkSpec};
+use wattle_contracts::id::{LinkName, LocalName};
+use wattle_contracts::record::{ComponentSpec, LinkOptions, LinkSpec};
 
 use self::providers::ToProvider;
-use super::{Draft, ImportError, Imported, download_path, named, parsed};
+use super::draft::{image_location, named};
+use super::yaml::{Map, shaped, texts};
+use super::{Draft, ImportError, parsed};
 
 #[derive(Deserialize)]
 struct Application {
@@ -54,7 +58,7 @@ struct Properties {
 struct Config {
     name: String,
     #[serde(default)]
-    properties: BTreeMap<String, Value>,
+    properties: Map,
 }
 
 #[derive(Deserialize)]
@@ -75,6 +79,11 @@ struct WadmLink {
     target: End,
     #[serde(default)]
     source: Configured,
+    /// The older spellings of `source.config` and `target.config`.
+    #[serde(default)]
+    source_config: Vec<Config>,
+    #[serde(default)]
+    target_config: Vec<Config>,
     namespace: String,
     package: String,
     #[serde(default)]
@@ -98,6 +107,8 @@ enum End {
 #[derive(Deserialize, Default)]
 struct Configured {
     #[serde(default)]
+    secrets: Vec<Secret>,
+    #[serde(default)]
     config: Vec<Config>,
 }
 
@@ -110,88 +121,66 @@ struct Scaler {
 #[derive(Deserialize)]
 struct Spread {
     #[serde(default)]
-    requirements: BTreeMap<String, String>,
+    requirements: Map,
 }
 
-pub(super) fn import(application: Value) -> Result<Imported, ImportError> {
-    let application: Application = serde_json::from_value(application).map_err(|error| {
-        ImportError::Unreadable("this is not a wasmCloud 1 application".into(), error)
-    })?;
-    let mut draft = Draft::new(&application.metadata.name)?;
+pub(super) fn import(application: &Value, folder: &Path) -> Result<Draft, ImportError> {
+    let application: Application = shaped(application, "the wasmCloud 1 application")?;
+    let mut draft = Draft::new(&application.metadata.name, folder)?;
     let parts = application.spec.components;
-    let (components, providers): (Vec<_>, Vec<_>) =
-        parts.into_iter().partition(|part| part.kind == "component");
     let mut names = BTreeMap::new();
-    for part in &components {
-        names.insert(part.name.clone(), component(&mut draft, part)?);
+    for part in &parts {
+        if part.properties.image.is_empty() {
+            draft.notes.push(format!(
+                "`{}` has no `image`: if it belongs to another app, link it with `wattle link put`",
+                part.name
+            ));
+        } else if matches!(part.kind.as_str(), "component" | "actor") {
+            names.insert(part.name.clone(), component(&mut draft, part)?);
+        }
     }
-    let images: BTreeMap<&str, &str> =
-        providers.iter().map(|part| (&*part.name, &*part.properties.image)).collect();
-    for part in components.iter().chain(&providers) {
+    for part in &parts {
         for one in part.traits.iter().filter(|one| one.kind == "link") {
-            let link: WadmLink =
-                serde_json::from_value(one.properties.clone()).map_err(|error| {
-                    ImportError::Unreadable(
-                        format!("a link of `{}` can't be read", part.name),
-                        error,
-                    )
-                })?;
+            let link = shaped(&one.properties, format!("a link of `{}`", part.name))?;
             match names.get(&part.name) {
-                Some(from) => link_out(&mut draft, from, link, &names, &images)?,
-                None => link_in(&mut draft, &part.name, link, &names),
+                Some(from) => link_out(&mut draft, from, &link, &names, &parts)?,
+                None => link_in(&mut draft, part, &link)?,
             }
         }
     }
-    draft.note("files", "sign each component: wattle sign FILE");
-    Ok(draft.finish())
+    Ok(draft)
 }
 
 fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
-    let file = part.properties.image.strip_prefix("file://").map(Path::new);
-    let wasm = match file {
-        Some(file) => file.strip_prefix(".").unwrap_or(file).to_path_buf(),
-        None => download_path(&part.name),
-    };
-    let name = draft.component(&part.name, wasm.clone())?;
-    let about = format!("component `{name}`");
-    if file.is_none() {
-        let (wasm, image) = (wasm.display(), &part.properties.image);
-        draft.note(&about, format!("download its file to {wasm}; it is from {image}"));
+    let (image, wasm) = (&part.properties.image, image_location(&part.properties.image));
+    let name = draft.add_component(&part.name, wasm.clone())?;
+    if image.starts_with("file://") && !draft.folder.join(&wasm).exists() {
+        draft.note(&name, format!("build {} before you deploy, or set `build`", wasm.display()));
     }
-    let config = values(draft, &about, &part.properties.config);
-    for Secret { name: secret } in &part.properties.secrets {
-        let id = format!("{}/{name}", draft.manifest.app);
-        draft.note(&about, format!("`{secret}` is a secret: wattle secret put {id} {secret}"));
+    draft.component(&name)?.config = values(draft, &name, &part.properties.config).collect();
+    for secret in &part.properties.secrets {
+        draft.note_secret(&name, &secret.name);
     }
     let mut labels = BTreeSet::new();
     for one in &part.traits {
         match one.kind.as_str() {
             "link" => {}
-            "spreadscaler" => {
-                let scaler: Scaler =
-                    serde_json::from_value(one.properties.clone()).map_err(|error| {
-                        ImportError::Unreadable(
-                            format!("a spread of `{name}` can't be read"),
-                            error,
-                        )
-                    })?;
-                labels.extend(scaler.spread.into_iter().map(|spread| spread.requirements));
+            kind @ ("spreadscaler" | "daemonscaler") => {
+                let scaler: Option<Scaler> =
+                    shaped(&one.properties, format!("a spread of `{name}`"))?;
+                let spreads = scaler.into_iter().flat_map(|scaler| scaler.spread);
+                labels.extend(spreads.map(|spread| texts(draft, &name, &spread.requirements)));
+                if kind == "daemonscaler" {
+                    draft.component(&name)?.replicas = ComponentSpec::ALL_REPLICAS;
+                }
             }
-            kind => draft.note(
-                &about,
-                format!("`{kind}` is left out: use `replicas` to set the number of nodes"),
-            ),
-        }
-    }
-    if let Some(component) = draft.manifest.components.get_mut(&name) {
-        component.config = config;
-        if labels.len() == 1 {
-            component.on = labels.pop_first().unwrap_or_default().into();
+            kind => draft.note(&name, format!("its trait `{kind}` is left out")),
         }
     }
     if labels.len() > 1 {
-        draft
-            .note(&about, "its spread is left out: `on` takes one set of labels for all its nodes");
+        draft.note(&name, "its spread is left out: set `on`, `spread` and `replicas`");
+    } else if let Some(labels) = labels.pop_first() {
+        draft.component(&name)?.on = labels.into();
     }
     Ok(name)
 }
@@ -200,83 +189,109 @@ fn component(draft: &mut Draft, part: &Part) -> Result<LocalName, ImportError> {
 fn link_out(
     draft: &mut Draft,
     from: &LocalName,
-    link: WadmLink,
+    link: &WadmLink,
     components: &BTreeMap<String, LocalName>,
-    images: &BTreeMap<&str, &str>,
+    parts: &[Part],
 ) -> Result<(), ImportError> {
-    let about = format!("component `{from}`");
-    let (target, config) = match link.target {
-        End::Name(name) => (name, Vec::new()),
-        End::Configured { name, with } => (name, with.config),
+    let (target, with) = match &link.target {
+        End::Name(name) => (name, &Configured::default()),
+        End::Configured { name, with } => (name, with),
     };
     let contract = format!("{}:{}", link.namespace, link.package);
-    let name = link.name.map(|name| named::<LinkName>(&name, "a link", &mut draft.notes));
+    let name = link.name.as_ref().map(|name| named::<LinkName>(name, "a link", &mut draft.notes));
     let name = name.transpose()?.unwrap_or_default();
-    if let Some(to) = components.get(&target) {
-        let (from, contract): (_, ContractId) = (from.clone(), parsed(&contract)?);
-        let is_known = |other: &LinkSpec| {
-            (&other.from, &other.contract, &other.name) == (&from, &contract, &name)
-        };
-        if !draft.manifest.links.iter().any(is_known) {
-            let (to, options) = (to.clone(), LinkOptions::default());
-            draft.manifest.links.push(LinkSpec { from, contract, name, to, options });
-        }
+    if let Some(to) = components.get(target).cloned() {
+        let (from, contract) = (from.clone(), parsed(&contract)?);
+        draft.add_link(LinkSpec { from, contract, name, to, options: LinkOptions::default() });
         return Ok(());
     }
-    let settings = values(draft, &about, &config);
-    let image = images.get(target.as_str()).copied().unwrap_or_default();
-    let target = named(&target, "a provider", &mut draft.notes)?;
+    let provider = parts.iter().find(|part| part.name == *target).map(|part| &part.properties);
+    for Secret { name } in provider.iter().flat_map(|one| &one.secrets).chain(&with.secrets) {
+        draft.note(from, format!("the secret `{name}` of its link to `{target}` is left out"));
+    }
+    let defaults = provider.iter().flat_map(|one| &one.config);
+    let settings = settings(draft, from, defaults.chain(&link.target_config).chain(&with.config));
+    let image = provider.map_or("", |one| &one.image);
+    let target = named(target, "a provider", &mut draft.notes)?;
     providers::link(draft, ToProvider { from, name, target, image, contract, settings })
 }
 
 /// Converts a link from a provider to a component.
-fn link_in(
+fn link_in(draft: &mut Draft, provider: &Part, link: &WadmLink) -> Result<(), ImportError> {
+    let (End::Name(target) | End::Configured { name: target, .. }) = &link.target;
+    let Ok(component) = &draft.name_of(target) else {
+        draft.notes.push(format!("the link from `{}` to `{target}` is left out", provider.name));
+        return Ok(());
+    };
+    let configs = [&provider.properties.config, &link.source_config, &link.source.config];
+    let settings = settings(draft, component, configs.into_iter().flatten());
+    let setting = |key: &str| settings.get(key).map(String::as_str);
+    match format!("{}:{}", link.namespace, link.package).as_str() {
+        "wasmcloud:messaging" => subscribe(draft, component, setting("subscriptions"))?,
+        "wasi:http" => {
+            let address =
+                setting("address").or(setting("default_address")).unwrap_or("0.0.0.0:8000");
+            draft.note(
+                component,
+                format!("to serve HTTP, start a node with: wattle up --http {address}"),
+            );
+            draft.route(component, setting("host"), setting("path").unwrap_or("/"));
+            let known = ["address", "default_address", "routing_mode", "host", "path"];
+            draft.note_keys(format!("the route of `{component}`"), &settings, &known);
+        }
+        contract => {
+            let (provider, interfaces) = (&provider.name, link.interfaces.join(", "));
+            draft.note(component, format!("the link from `{provider}` for `{contract}` ({interfaces}) is left out: Wattle has \
+                     no equivalent"));
+        }
+    }
+    Ok(())
+}
+
+/// Subscribes a component to the subjects in wasmCloud's setting `subscriptions`.
+pub(super) fn subscribe(
     draft: &mut Draft,
-    provider: &str,
-    link: WadmLink,
-    components: &BTreeMap<String, LocalName>,
-) {
-    let (End::Name(target) | End::Configured { name: target, .. }) = link.target;
-    let Some(component) = components.get(&target).cloned() else { return };
-    let about = format!("component `{component}`");
-    let contract = format!("{}:{}", link.namespace, link.package);
-    if contract == "wasmcloud:messaging" {
-        let settings = values(draft, &about, &link.source.config);
-        return providers::subscribe(draft, component, &settings);
+    component: &LocalName,
+    subscriptions: Option<&str>,
+) -> Result<(), ImportError> {
+    let all = subscriptions.unwrap_or_default().trim();
+    if all.is_empty() {
+        draft.note(component, "list the subjects of its messages in [[subscribe]]");
     }
-    if contract != "wasi:http" {
-        let interfaces = link.interfaces.join(", ");
-        let what =
-            format!("the link from `{provider}` for `{contract}` ({interfaces}) is left out");
-        draft.note(about, format!("{what}: Wattle has no equivalent"));
-        return;
+    for one in all.split(',').filter(|one| !one.trim().is_empty()) {
+        let (subject, group) = one.split_once('|').unwrap_or((one, ""));
+        if !group.is_empty() {
+            draft.note(component, format!("it has a group of its own instead of `{group}`"));
+        }
+        draft.subscribe(component, subject.trim())?;
     }
-    let settings = values(draft, &about, &link.source.config);
-    let address = settings.get("address").map_or("0.0.0.0:8080", String::as_str);
-    draft.note(&about, format!("to serve HTTP, start a node with: wattle up --http {address}"));
-    let (host, path) = (settings.get("host").cloned(), settings.get("path").cloned());
-    draft.manifest.http.push(HttpRoute {
-        host,
-        path: path.unwrap_or_else(|| "/".into()),
-        component,
-        on: Default::default(),
-        is_pattern: false,
-    });
+    Ok(())
 }
 
-/// Merges the values of some configurations, with a note for each one that wasmCloud stores elsewhere.
-fn values(draft: &mut Draft, about: &str, configs: &[Config]) -> BTreeMap<String, String> {
-    for Config { name, .. } in configs.iter().filter(|config| config.properties.is_empty()) {
-        draft.note(
-            about,
-            format!("the values of `{name}` are not in this file: write them into the manifest"),
-        );
-    }
-    let values = configs.iter().flat_map(|config| &config.properties);
-    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    values.map(|(name, value)| (name.clone(), text(value))).collect()
+/// The merged settings of a provider, which ignores the letter case of their keys.
+fn settings<'a>(
+    draft: &mut Draft,
+    about: &LocalName,
+    configs: impl IntoIterator<Item = &'a Config>,
+) -> BTreeMap<String, String> {
+    values(draft, about, configs).map(|(key, value)| (key.to_lowercase(), value)).collect()
 }
 
-#[cfg(test)]
-#[path = "wadm/tests.rs"]
-mod tests;
+/// The values of some configurations in order, with a note for each one that wasmCloud stores elsewhere.
+fn values<'a>(
+    draft: &mut Draft,
+    about: &LocalName,
+    configs: impl IntoIterator<Item = &'a Config>,
+) -> impl Iterator<Item = (String, String)> {
+    configs.into_iter().flat_map(move |Config { name, properties }| {
+        if properties.is_empty() {
+            draft.note(
+                about,
+                format!(
+                    "the values of `{name}` are not in this file: write them into the manifest"
+                ),
+            );
+        }
+        texts(draft, about, properties)
+    })
+}

@@ -1,4 +1,4 @@
-use crate::import;
+use crate::import::testing::{AppFolder, refusal};
 
 #[test]
 fn an_application_becomes_a_manifest_and_unsupported_parts_are_reported() {
@@ -119,7 +119,7 @@ spec:
             interfaces: [handler]
             source: { config: [{ name: orders, properties: { subscriptions: "orders.>, stock|books" } }] }
 "#;
-    let imported = import("wadm.yaml", text.as_bytes()).unwrap_or_else(|error| panic!("{error}"));
+    let imported = AppFolder::new().import("wadm.yaml", text);
     let expected = r#"app = "shop"
 
 [component.counter]
@@ -128,7 +128,8 @@ on = { "zone" = "east" }
 config = { "greeting" = "hello", "retries" = "3" }
 
 [component.pricing]
-wasm = "pricing.wasm"
+wasm = "oci://ghcr.io/example/pricing:0.1.0"
+replicas = "all"
 
 [provider.internet]
 contract = "wasi:http/outgoing-handler"
@@ -137,7 +138,7 @@ hosts = ["*"]
 [provider.kvredis]
 contract = "wasi:keyvalue"
 backend = "redis"
-settings = { "url" = "redis://cache.example:6379" }
+settings = { "prefix" = "", "url" = "redis://cache.example:6379" }
 
 [provider.memory]
 contract = "wasi:keyvalue"
@@ -190,34 +191,28 @@ path = "/"
 [[subscribe]]
 component = "counter"
 subjects = ["orders.>", "stock"]
-group = "counter"
+group = "counter-shop"
 "#;
     assert_eq!(imported.manifest.to_string(), expected);
-    for note in [
+    imported.assert_notes(&[
         "wattle secret put shop/counter token",
-        "pricing.wasm; it is from ghcr.io/example/pricing:0.1.0",
-        "`daemonscaler` is left out",
+        "build build/counter.wasm",
         "it may send requests to any host",
-        "it may publish to any subject",
+        "on any subject",
         "`memory-config` are not in this file",
-        "it uses an empty store in the mesh",
+        "new store in the mesh",
         "wattle secret put shop/sqldb-postgres password",
         "wattle up --http 0.0.0.0:8000",
-        "wattle sign FILE",
-    ] {
-        assert!(
-            imported.notes.iter().any(|one| one.contains(note)),
-            "{note}: {:#?}",
-            imported.notes
-        );
-    }
-    assert_eq!(imported.notes.len(), 10, "{:#?}", imported.notes);
+        "receives `orders.>`",
+        "receives `stock`",
+        "instead of `books`",
+    ]);
 }
 
 #[test]
 fn a_file_that_is_not_an_application_is_refused() {
-    let error = |text: &str| import("wadm.yaml", text.as_bytes()).unwrap_err().to_string();
-    assert!(error("kind: Deployment\nspec: {}\n").contains("not a wasmCloud 1 application"));
+    let error = |text: &str| refusal("wadm.yaml", text);
+    assert!(error("kind: Deployment\nspec: {}\n").contains("expected a wasmCloud 1"));
     assert!(error("kind: [\n").starts_with("wadm.yaml:"));
 }
 
@@ -244,8 +239,30 @@ spec:
     - { name: blobs, type: capability, properties: { image: "registry.example/blobstore-fs:1" } }
     - { name: cache, type: capability, properties: { image: "registry.example/keyvalue-redis:1" } }
 "#;
-    let manifest = crate::import("wadm.yaml", text.as_bytes()).unwrap().manifest.to_string();
+    let manifest = AppFolder::new().import("wadm.yaml", text).manifest.to_string();
     for part in ["contract = \"wasi:blobstore\"\nto = \"blobs\"", "redis://127.0.0.1:6380"] {
         assert!(manifest.contains(part), "{manifest}");
     }
+}
+
+#[test]
+fn each_link_keeps_its_own_redis_server() {
+    let component = |name: &str, link: &str| {
+        format!(
+            "    - {{ name: {name}, type: component, properties: {{ image: a.example/a }}, traits: [{{ type: link, \
+             properties: {{ namespace: wasi, package: keyvalue, {link} }} }}] }}\n"
+        )
+    };
+    let text = [
+        "kind: Application\nmetadata: { name: shop }\nspec:\n  components:\n",
+        &component("a", "target: { name: kv, config: [{ name: a, properties: { URL: one } }] }"),
+        &component("b", "target: kv, target_config: [{ name: b, properties: { url: two } }]"),
+        &component("c", "target: kv"),
+        "    - { name: kv, type: capability, properties: { image: keyvalue-redis, config: [{ name: c, \
+         properties: { url: two } }] } }",
+    ];
+    let imported = AppFolder::new().import("wadm.yaml", &text.concat());
+    assert_eq!(imported.links(), ["a>kv", "b>kv-2", "c>kv-2"]);
+    imported.assert_has(&["'redis://one' }\n\n[provider.kv-2]", "'redis://two'"]);
+    imported.assert_notes(&[]);
 }
