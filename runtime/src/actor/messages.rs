@@ -22,7 +22,7 @@ static HANDLER: LazyLock<Option<ContractId>> =
 /// `types.message-id`.
 #[derive(ComponentType, Lower)]
 #[component(record)]
-struct MessageId {
+pub(super) struct MessageId {
     publisher: String,
     sequence: u64,
 }
