@@ -67,6 +67,7 @@ fn in_python() -> Result<()> {
     python(&["ruff", "format", "--check", "--no-cache"])?;
     python(&["ruff", "check", "--no-cache"])?;
     python(&["mypy"])?;
+    python(&["mypy", "../../../tests/tests/nodes/grpc/peer.py"])?;
     python(&["mypy", "--config-file", "../../../tests/integrations/mypy.ini"])?;
     python(&["unittest"])
 }
