@@ -88,7 +88,7 @@ fn find(
         };
         match order.zip(own.or(only).or(databases.get(DEFAULT))) {
             Some((order, database)) => {
-                drop(found.insert((order, path.clone(), (*database).to_owned())))
+                found.insert((order, path.clone(), (*database).to_owned()));
             }
             None => {
                 let file = shown(draft, path);
