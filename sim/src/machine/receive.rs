@@ -153,7 +153,7 @@ impl Machine {
             Ok(inbox) => inbox,
             Err(error) => return self.handled_with(id, Err(error), cx),
         };
-        let message = Message { subject, body, id: Some(stamp.id), inbox };
+        let message = Message { subject, body, id: Some(stamp.id), inbox, reply: None };
         if !self.begin_handling(id, &component, message, cx) {
             cx.wake(cx.now.plus(self.behaviour_of(&component).takes), Wake::Handle(id));
         }

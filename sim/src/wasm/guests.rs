@@ -257,7 +257,10 @@ fn call(actor: Arc<Actor>, component: &Component, job: &Job<'_>) -> Result<CallF
             Box::pin(async move { actor.call(context, &contract, &function, &bytes).await })
         }
         Input::Message(message) => Box::pin(async move {
-            actor.handle_message(context, Message::clone(&message)).await.map(|()| Vec::new())
+            let (subject, body) = (message.subject.clone(), message.body.clone());
+            let (id, inbox) = (message.id, message.inbox.clone());
+            let message = Message { subject, body, id, inbox, reply: None };
+            actor.handle_message(context, message).await.map(|()| Vec::new())
         }),
         Input::Timer(firing) => Box::pin(async move {
             actor.handle_timer(context, TimerFiring::clone(&firing)).await.map(|()| Vec::new())
