@@ -1,5 +1,4 @@
-;; Exposes wasmCloud's query interface unchanged to its caller.
-(component
+  ;; Follows `heap.wat`. Exposes wasmCloud's query interface unchanged to its caller.
   (import "wasmcloud:postgres/types@0.1.1-draft" (instance $types
     (type $pg-float (tuple u64 s16 s8))
     (type $pg-point (tuple $pg-float $pg-float))
@@ -96,6 +95,28 @@
     (export "query" (func (param "query" string) (param "params" (list $v))
       (result (result (list $r) (error $e)))))
     (export "query-batch" (func (param "query" string) (result (result (error $e)))))))
+  (core func $query (canon lower (func $query "query")
+    (memory (core memory $heap "memory")) (realloc (core func $heap "realloc"))))
+  (core func $batch (canon lower (func $query "query-batch")
+    (memory (core memory $heap "memory")) (realloc (core func $heap "realloc"))))
+  (core module $code
+    (import "" "query" (func $query (param i32 i32 i32 i32 i32)))
+    (import "" "batch" (func $batch (param i32 i32 i32)))
+    (func (export "query") (param i32 i32 i32 i32) (result i32)
+      (call $query (local.get 0) (local.get 1) (local.get 2) (local.get 3) (i32.const 16))
+      (i32.const 16))
+    (func (export "batch") (param i32 i32) (result i32)
+      (call $batch (local.get 0) (local.get 1) (i32.const 16))
+      (i32.const 16)))
+  (core instance $functions (instantiate $code
+    (with "" (instance (export "query" (func $query)) (export "batch" (func $batch))))))
+  (func $own-query (param "query" string) (param "params" (list $pg-value))
+    (result (result (list $result-row) (error $query-error)))
+    (canon lift (core func $functions "query")
+      (memory (core memory $heap "memory")) (realloc (core func $heap "realloc"))))
+  (func $own-batch (param "query" string) (result (result (error $query-error)))
+    (canon lift (core func $functions "batch")
+      (memory (core memory $heap "memory")) (realloc (core func $heap "realloc"))))
   ;; An interface must export names for the types that it uses.
   (instance $same
     (export "lexeme-weight" (type $lexeme-weight))
@@ -113,6 +134,6 @@
     (export "result-row-entry" (type $result-row-entry))
     (export "result-row" (type $result-row))
     (export "query-error" (type $query-error))
-    (export "query" (func $query "query"))
-    (export "query-batch" (func $query "query-batch")))
-  (export "test:postgres/query" (instance $same)))
+    (export "query" (func $own-query))
+    (export "query-batch" (func $own-batch)))
+  (export "test:postgres/query" (instance $same))

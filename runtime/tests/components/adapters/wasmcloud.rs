@@ -54,8 +54,7 @@ async fn a_handler_of_wasmcloud_gets_messages_links_and_secrets() {
 
 #[tokio::test]
 async fn queries_of_wasmcloud_have_the_types_of_their_columns() {
-    let (engine, node) = (engine(), Node::new());
-    let loaded = adapted(&engine, &wat::parse_str(include_str!("postgres.wat")).unwrap());
+    let (loaded, node) = (super::with_heap(include_str!("postgres.wat")), Node::new());
     assert_eq!(imports(&loaded), ["wattle:sql/database@0.1.0"]);
     let database = actor(&loaded, "shop/database", &node);
     let contract = contract("test:postgres/query");
@@ -107,9 +106,9 @@ async fn queries_of_wasmcloud_have_the_types_of_their_columns() {
     for (text, expected) in [
         ("CREATE TABLE a (b text); -- done;", None),
         ("", None),
-        ("a; 'b;' /* ; /* ; */ */ refused; c", Some(" 'b;' /* ; /* ; */ */ refused")),
+        ("a; 'b;' /* ; /* ; */ */ refused; c", Some("'b;' /* ; /* ; */ */ refused")),
         ("a;$b$;$ ;$b$ refused; c", Some("$b$;$ ;$b$ refused")),
-        ("a; -- ';\nrefused -- b;", Some(" -- ';\nrefused -- b;")),
+        ("a; -- ';\nrefused -- b;", Some("refused")),
     ] {
         let found = ask("query-batch", format!("{text:?}")).await;
         // An apostrophe is written with a backslash.
