@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use futures::{SinkExt as _, StreamExt as _};
+use tokio::net::TcpStream;
 use tokio::process::Command;
 use wattle_tests::http::get;
 use wattle_tests::requirement::opted_in;
@@ -55,6 +57,14 @@ async fn the_rust_sdk_works_on_a_node() {
     let mesh = TestMesh::new().await;
     let node = passes_the_checks(&mesh, &paths::guest("sdk_checks")).await;
     assert_eq!(get(node.http().await, "localhost", "/echo/%ff").await.status, 400);
+    let stream = TcpStream::connect(node.http().await).await.unwrap();
+    let (mut socket, _) =
+        tokio_tungstenite::client_async("ws://localhost/room", stream).await.unwrap();
+    socket.send("hello".into()).await.unwrap();
+    for expected in ["welcome", "hello"] {
+        let message = wait::within(expected, wait::PATIENCE, socket.next()).await;
+        assert_eq!(message.unwrap().unwrap().to_text().unwrap(), expected);
+    }
 }
 
 #[tokio::test]
