@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use wattle_contracts::redact::redact;
-use wattle_node_daemon::resident_memory;
 use wattle_node_local::input::variable;
+use wattle_node_local::system::resident_memory;
 
 use super::error::RegistryError;
 use crate::units::{SECONDS, duration};
