@@ -114,7 +114,7 @@ async fn create_table(node: &TestNode) {
 }
 
 async fn declare(mesh: &TestMesh, node: &TestNode, provider: &str) {
-    let text = ManifestText::new(&format!("{MANIFEST}{provider}\n")).on("component.books", "a");
+    let text = ManifestText::new(format!("{MANIFEST}{provider}\n")).on("component.books", "a");
     node.run(&text.write(mesh, "shop.toml").await, "shop/books", node).await;
 }
 
