@@ -24,6 +24,9 @@ const MAX_GROUPS: usize = 64;
 /// Maximum size of the queued messages of one app, in bytes. A broadcast counts once.
 const MAX_APP_QUEUE_BYTES: usize = 64 << 20;
 
+/// Maximum size of the large messages that one app is receiving, in bytes.
+const MAX_APP_READ_BYTES: usize = 64 << 20;
+
 /// Maximum number of concurrent calls for the connections of one app. Further events wait, so that thousands of clients
 /// don't fill the call streams that all apps share.
 const MAX_APP_CALLS: usize = 256;
@@ -38,6 +41,8 @@ pub(crate) struct AppConnections {
     queued_bytes: Arc<AtomicUsize>,
     /// Permits for calls of the app's handlers.
     pub(crate) calls: Semaphore,
+    /// Permits for the bytes of large incoming messages.
+    pub(crate) read_budget: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -128,7 +133,13 @@ impl WebSocketRegistry {
 impl AppConnections {
     fn new() -> Arc<Self> {
         let calls = Semaphore::new(MAX_APP_CALLS);
-        Arc::new(Self { tables: Mutex::default(), queued_bytes: Arc::default(), calls })
+        let read_budget = Arc::new(Semaphore::new(MAX_APP_READ_BYTES));
+        Arc::new(Self {
+            tables: Mutex::default(),
+            queued_bytes: Arc::default(),
+            calls,
+            read_budget,
+        })
     }
 
     /// Returns the number of connections that the command was applied to.

@@ -1,6 +1,7 @@
 //! WebSockets at the gateway: admits a connection, lets its component decide, and starts its session.
 
 mod handshake;
+mod read_budget;
 mod session;
 mod transport;
 

@@ -18,6 +18,7 @@ pub(crate) enum CloseCause {
     TooLarge,
     SlowReader,
     Flood,
+    ReadBudgetExceeded,
     HandlerFailed,
     HandlerUnavailable,
 }
@@ -41,6 +42,7 @@ impl CloseCause {
                 return CloseStatus { code: 1009, reason };
             }
             Self::HandlerFailed => (1011, "the component failed; see the app's log"),
+            Self::ReadBudgetExceeded => (1013, "the app is receiving too many large messages"),
             Self::HandlerUnavailable => (1013, "the component is unavailable; try again later"),
         };
         CloseStatus { code, reason: reason.into() }
@@ -55,6 +57,7 @@ impl CloseCause {
                 | Self::TooLarge
                 | Self::SlowReader
                 | Self::Flood
+                | Self::ReadBudgetExceeded
         )
     }
 }

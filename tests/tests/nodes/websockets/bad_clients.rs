@@ -73,6 +73,35 @@ async fn a_bad_client_is_told_why_it_is_closed_and_others_are_served() {
 }
 
 #[tokio::test]
+async fn unfinished_messages_use_up_only_the_budget_of_their_app() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").http().start().await;
+    apply(&mesh, &node, "one", "").await;
+    apply(&mesh, &node, "two", "").await;
+    let (gateway, large) = (node.http().await, vec![1_u8; MAX_MESSAGE_BYTES]);
+    // A finished message no longer counts.
+    let mut idle = Client::open(&node, "one/").await;
+    idle.send(large.clone()).await;
+    assert_eq!(idle.next().await.len(), large.len());
+    let mut stalled = Vec::new();
+    for _ in 0..256 {
+        let mut client =
+            Client::over(TcpStream::connect(gateway).await.unwrap(), "ws://one/").await;
+        // An empty message, whose echo shows that the header of the largest one was read with it.
+        let frames = b"\x82\x80\0\0\0\0\x82\xff\0\0\0\0\0\x04\0\0\0\0\0\0";
+        client.stream.get_mut().write_all(frames).await.unwrap();
+        assert!(client.next().await.is_binary());
+        stalled.push(client);
+    }
+    assert_eq!(idle.ask("sleep 0").await, "ok");
+    idle.send(large.clone()).await;
+    assert_eq!(idle.closed().await, "1013 the app is receiving too many large messages");
+    let mut neighbour = Client::open(&node, "two/").await;
+    neighbour.send(large.clone()).await;
+    assert_eq!(neighbour.next().await.len(), large.len());
+}
+
+#[tokio::test]
 async fn an_idle_client_stays_connected_only_while_it_responds_to_pings() {
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").http().args(["--http-idle", "15"]).start().await;

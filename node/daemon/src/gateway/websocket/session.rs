@@ -12,6 +12,7 @@ use wattle_contracts::websocket::{WebSocketEvent, WebSocketEventKind};
 use wattle_runtime::CallContext;
 
 use super::WebSocketServer;
+use super::read_budget::MeteredSocket;
 use super::transport::ClientTransport;
 use crate::gateway::clients::Client;
 use crate::websockets::{CloseCause, Registration};
@@ -44,7 +45,8 @@ impl Session {
             queue.abort(CloseCause::Lost);
             return Box::pin(self.report_close(&CloseCause::Lost)).await;
         };
-        let mut transport = ClientTransport::new(stream, queue, self.server.idle).await;
+        let socket = MeteredSocket::new(stream, Arc::clone(&self.registration.app.read_budget));
+        let mut transport = ClientTransport::new(socket, queue, self.server.idle).await;
         let cause = loop {
             let call = match transport.receive().await {
                 Ok(message) => Box::pin(self.deliver(WebSocketEventKind::Message(message))),

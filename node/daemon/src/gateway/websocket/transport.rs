@@ -6,8 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, SinkExt as _, StreamExt as _};
-use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
 use tokio::io::{self, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::{coop, yield_now};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
@@ -17,6 +15,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error, Message};
 use wattle_contracts::websocket::{CloseStatus, MAX_MESSAGE_BYTES, WebSocketMessage};
 
+use super::read_budget::MeteredSocket;
 use crate::websockets::{CloseCause, SendQueue};
 
 /// Initial size of the read buffer, and the size up to which small frames are written together, in bytes.
@@ -42,7 +41,7 @@ const MAX_DISCARDED_BYTES: u64 = 16 << 20;
 
 /// The connection to one client.
 pub(super) struct ClientTransport<'q> {
-    stream: WebSocketStream<TokioIo<Upgraded>>,
+    stream: WebSocketStream<MeteredSocket>,
     queue: &'q SendQueue,
     pings: Interval,
     is_ping_due: bool,
@@ -53,16 +52,14 @@ pub(super) struct ClientTransport<'q> {
 }
 
 impl<'q> ClientTransport<'q> {
-    pub(super) async fn new(stream: Upgraded, queue: &'q SendQueue, idle: Duration) -> Self {
+    pub(super) async fn new(socket: MeteredSocket, queue: &'q SendQueue, idle: Duration) -> Self {
         let config = WebSocketConfig::default()
             .read_buffer_size(BUFFER_BYTES)
             .write_buffer_size(BUFFER_BYTES)
             .max_write_buffer_size(MAX_WRITE_BUFFER_BYTES)
             .max_frame_size(Some(MAX_MESSAGE_BYTES))
             .max_message_size(Some(MAX_MESSAGE_BYTES));
-        let stream =
-            WebSocketStream::from_raw_socket(TokioIo::new(stream), Role::Server, Some(config))
-                .await;
+        let stream = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config)).await;
         let period = (idle / PINGS_PER_TIMEOUT).max(MIN_PING_INTERVAL);
         let mut pings = interval_at(Instant::now() + period, period);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -127,7 +124,7 @@ impl<'q> ClientTransport<'q> {
             }
         }
         // Closing a socket with unread data resets it, and the client might lose the close frame.
-        let mut socket = self.stream.into_inner();
+        let mut socket = self.stream.into_inner().into_inner();
         socket.shutdown().await?;
         io::copy(&mut socket.take(MAX_DISCARDED_BYTES), &mut io::sink()).await?;
         Ok(())
@@ -156,9 +153,26 @@ impl<'q> ClientTransport<'q> {
             }
             Poll::Pending => {
                 self.burst = None;
+                self.release_buffers(cx);
                 return Poll::Pending;
             }
         }))
+    }
+
+    /// Replaces a stream whose buffers have grown, if they are empty. All complete frames must have been read from it.
+    fn release_buffers(&mut self, cx: &mut Context<'_>) {
+        if !self.stream.get_ref().can_release()
+            || !matches!(self.stream.poll_flush_unpin(cx), Poll::Ready(Ok(())))
+        {
+            return;
+        }
+        let (config, socket) = (*self.stream.get_config(), self.stream.get_mut().detach());
+        // Without a handshake, it is ready at once.
+        let fresh = WebSocketStream::from_raw_socket(socket, Role::Server, Some(config));
+        if let Some(fresh) = fresh.now_or_never() {
+            self.stream = fresh;
+        }
+        cx.waker().wake_by_ref();
     }
 
     /// Writes as much as the socket accepts, and has the task woken when there is more to do.
@@ -185,6 +199,9 @@ impl<'q> ClientTransport<'q> {
 fn cause_of(error: &Error) -> CloseCause {
     match error {
         Error::Capacity(_) => CloseCause::TooLarge,
+        Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => {
+            CloseCause::ReadBudgetExceeded
+        }
         Error::Utf8(_) => CloseCause::InvalidText,
         Error::WriteBufferFull(_) => CloseCause::SlowReader,
         Error::Protocol(ProtocolError::ResetWithoutClosingHandshake) => CloseCause::Lost,
