@@ -67,7 +67,9 @@ impl TestProject {
     pub fn dev(&self) -> Dev {
         // Redirect its standard output to standard error.
         let mut command = Command::new("sh");
-        command.args(["-c", "exec \"$0\" dev >&2"]).arg(paths::wattle());
+        command.args(["-c", "exec \"$0\" dev --http \"$1\" >&2"]).arg(paths::wattle());
+        // Parallel tests would race for the default port.
+        command.arg(crate::ports::tcp().to_string());
         command.current_dir(self.folder()).env("TMPDIR", self.temporary());
         command.env_remove("WATTLE_LOG").env_remove("WATTLE_DATA");
         // The tests' build settings must not affect a user's project.

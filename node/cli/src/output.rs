@@ -24,7 +24,8 @@ pub(super) fn start_log(verb: &Verb) {
         Verb::Up(up) if up.is_node() => {
             "info,libp2p_mdns=error,chitchat=warn,quinn=warn,quinn_udp=error,libp2p_swarm=warn,async_nats=off,lapin=off"
         }
-        _ => "error",
+        // A command reports an invalid certificate itself.
+        _ => "error,rustls_platform_verifier=off",
     };
     let filter = wattle_node_local::input::variable("WATTLE_LOG")
         .and_then(|filter| EnvFilter::try_new(filter.to_str()?).ok())

@@ -19,7 +19,8 @@ pub(super) enum RegistryError {
     #[error("the server sent nothing for {} s; try again later", IDLE_TIMEOUT.as_secs())]
     Idle,
     #[error(
-        "the server's certificate is not trusted ({0}); name the file of a private CA in ${CA_VARIABLE}"
+        "the server's certificate is not trusted ({0}); it must be valid for this host and issued by a \
+         separate CA, whose file you can name in ${CA_VARIABLE}"
     )]
     Certificate(String),
     #[error(
