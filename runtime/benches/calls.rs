@@ -125,21 +125,6 @@ fn adapters(criterion: &mut Criterion) {
             });
         }
     }
-    if cfg!(feature = "wasi-0-3") {
-        let bytes = guest_bytes("juggler");
-        let needed = Adapter::needed_by(&bytes, &[]);
-        let loaded =
-            wattle_runtime::Component::load_adapted(&engine, &Digest::of(&bytes), &bytes, &needed);
-        let (juggler, contract) =
-            (actor(&loaded.unwrap(), "bench/juggler", &node), contract("test:spin/probe"));
-        node.store.values.lock().unwrap().insert("key".into(), vec![7; 100]);
-        let arguments = [Val::String("key".into()), Val::U32(100)];
-        group.bench_function("spin-async/100", |bencher| {
-            bencher.to_async(&runtime).iter(async || {
-                juggler.call_values(context(), &contract, "read-often", &arguments).await.unwrap()
-            });
-        });
-    }
     group.finish();
 }
 

@@ -14,6 +14,10 @@ const APP: &str = r#"app = "bench"
 [component.probe]
 wasm = "adapted.wasm"
 
+[component.juggler]
+wasm = "juggler.wasm"
+uses = ["store"]
+
 [provider.store]
 contract = "wasi:keyvalue"
 
@@ -48,7 +52,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     eprintln!("adapters");
     let site = Site::new()?;
     let node = site.start("a", false).await?;
-    site.apply(&node, APP, &["adapted"])?;
+    site.apply(&node, APP, &["adapted", "juggler"])?;
     node.call_when_ready("bench/probe", "draft-store", "\"default\"").await?;
     // A call into a component is limited to 10,000 outgoing calls.
     let (rounds, times) = options.pick((40, 9_900), (3, 500));
@@ -60,7 +64,24 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         Target::MoreAtMost(1.0),
         "",
     ));
+    let adapted = async || read_async(&node, times).await;
+    let direct = async || read(&node, false, times).await.map(Some);
+    report.compare(compared(
+        "value read through the async adapter for Spin (without an adapter, in WASI 0.2)",
+        &in_turns(rounds, adapted, direct).await?,
+        Target::MoreAtMost(1.0),
+        "",
+    ));
     Ok(())
+}
+
+/// Reads the same value through `spin:key-value@3.0.0`.
+async fn read_async(node: &Node, times: u32) -> Result<Timed> {
+    let begun = Instant::now();
+    let said = node.call("bench/juggler", "read-often", &format!("\"{KEY}\", {times}")).await?;
+    let all = begun.elapsed();
+    ensure!(said == times.to_string(), "`read-often` gave back {said}");
+    Ok(Timed::together(times, all))
 }
 
 /// Reads a value `times` times in one call.

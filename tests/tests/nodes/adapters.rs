@@ -143,7 +143,7 @@ async fn imports_fail_when_they_are_called_until_they_are_linked_and_apply_warns
     for part in
         ["without a link", "`wasi:keyvalue`", "`spin:mysql/mysql@3.0.0` (use `spin:postgres`"]
     {
-        assert!(applied.stderr.contains(part), "{part}: {}", applied.stderr);
+        assert!(applied.stdout.contains(part), "{part}: {}", applied.stdout);
     }
     applied.ok();
     let call =
@@ -155,7 +155,7 @@ async fn imports_fail_when_they_are_called_until_they_are_linked_and_apply_warns
 
     let linked = ManifestText::new(UNLINKED).and(LINKS);
     let applied = node.apply(&linked.write(&mesh, "app.toml").await).await;
-    assert!(!applied.stderr.contains("`wasi:keyvalue`"), "{}", applied.stderr);
+    assert!(!applied.stdout.contains("`wasi:keyvalue`"), "{}", applied.stdout);
     applied.ok();
     eventually("both triggers have run", PATIENCE, async || {
         let said = call("store", r#""redis""#).await;

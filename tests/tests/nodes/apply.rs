@@ -123,7 +123,7 @@ async fn an_unlinked_import_gets_a_warning_with_the_available_targets() {
         for part in
             [format!("`{from}` has imports without a link"), format!("{contract}{hint} `{to}`)")]
         {
-            assert!(applied.stderr.contains(&part), "no {part} in\n{}", applied.stderr);
+            assert!(applied.stdout.contains(&part), "no {part} in\n{}", applied.stdout);
         }
         applied.ok();
     }

@@ -132,12 +132,12 @@ async fn an_import_of_wasi_that_no_node_serves_gets_a_warning_and_cannot_be_link
         mesh.publisher().sign(&wasm, &wasm).await;
         let manifest = format!("app = 'a'\n[component.needy]\nwasm = 'needy.wasm'\n{more}");
         let applied = node.apply(&mesh.write("app.toml", manifest)).await;
-        assert!(applied.stderr.contains(interface), "{}", applied.stderr);
-        if more.is_empty() {
-            applied.ok();
+        let (said, part) = if more.is_empty() {
+            (applied.ok(), "without a link")
         } else {
-            assert!(applied.refused().contains("does not serve"));
-        }
+            (applied.refused(), "does not serve")
+        };
+        assert!(said.contains(interface) && said.contains(part), "{said}");
     }
 }
 
