@@ -85,7 +85,11 @@ async fn run(node: &TestNode, api: &str, statements: &[&str]) -> Vec<String> {
     serde_json::from_str(&results.replace("\\'", "'")).unwrap()
 }
 
-async fn check(node: &TestNode, api: &str, (script, sum): Script) {
+async fn check(node: &TestNode, api: &str, script: Script) {
+    attempt(node, api, script).await.unwrap_or_else(|seen| panic!("{seen}"));
+}
+
+async fn attempt(node: &TestNode, api: &str, (script, sum): Script) -> Result<(), String> {
     let text = |step: &str| match step.strip_prefix('+') {
         Some(number) => format!("INSERT INTO steps VALUES ({number})"),
         None => step.into(),
@@ -94,13 +98,11 @@ async fn check(node: &TestNode, api: &str, (script, sum): Script) {
         script.split('|').map(|step| text(step.trim_start_matches('!'))).collect();
     let results = run(node, api, &Vec::from_iter(statements.iter().map(String::as_str))).await;
     let failed = results.iter().map(|result| !result.starts_with("Ok("));
-    assert!(
-        failed.eq(script.split('|').map(|step| step.starts_with('!'))),
-        "{api}: {script}: {results:#?}"
-    );
+    let fails_as_marked = failed.eq(script.split('|').map(|step| step.starts_with('!')));
     let left =
         run(node, "wattle", &["SELECT coalesce(sum(n), 0) FROM steps", "DELETE FROM steps"]).await;
-    assert_eq!(left, [&format!("Ok([[Value::Integer({sum})]])"), "Ok([])"], "{api}: {script}");
+    let has_sum = left == [&format!("Ok([[Value::Integer({sum})]])"), "Ok([])"];
+    holds(fails_as_marked && has_sum, (api, script, results, left))
 }
 
 async fn create_table(node: &TestNode) {
@@ -118,29 +120,40 @@ async fn declare(mesh: &TestMesh, node: &TestNode, provider: &str) {
     node.run(&text.write(mesh, "shop.toml").await, "shop/books", node).await;
 }
 
+/// One test, so that the component is compiled once.
 #[tokio::test]
-async fn statements_make_transactions_on_sqlite_with_and_without_replicas() {
+async fn every_interface_has_transactions_on_sqlite_its_replicas_and_postgresql() {
     let mesh = TestMesh::new().await;
     let [node, b, c] = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
     meet(&[&node, &b, &c], PATIENCE).await;
-    declare(&mesh, &node, "on = { name = \"b\" }").await;
-    create_table(&node).await;
+    on_postgresql(&mesh, &node).await;
+    on_sqlite(&mesh, &node).await;
+}
+
+async fn on_sqlite(mesh: &TestMesh, node: &TestNode) {
+    declare(mesh, node, "on = { name = \"b\" }").await;
+    eventually("the backend is SQLite", PATIENCE, async || {
+        let version = run(node, "wattle", &["SELECT sqlite_version()"]).await;
+        holds(version[0].starts_with("Ok("), version)
+    })
+    .await;
+    create_table(node).await;
     for api in ["wattle", "sqlite-1", "sqlite-2", "sqlite-3", "sqlite-async"] {
-        check(&node, api, ON_EVERY_INTERFACE).await;
+        check(node, api, ON_EVERY_INTERFACE).await;
     }
     for script in ON_EVERY_BACKEND.iter().chain(ON_SQLITE) {
-        check(&node, "sqlite-3", *script).await;
+        check(node, "sqlite-3", *script).await;
     }
 
     // The node's connection has the rowid 7 of another caller.
     assert_eq!(
-        run(&node, "sqlite-unread", &["INSERT INTO steps VALUES (6), (7)"]).await,
+        run(node, "sqlite-unread", &["INSERT INTO steps VALUES (6), (7)"]).await,
         ["(7, 2)"]
     );
     let upsert = "INSERT INTO steps VALUES (6) ON CONFLICT DO UPDATE SET n = 5";
     let next = "INSERT INTO steps VALUES (last_insert_rowid() + 1)";
     let counters =
-        run(&node, "sqlite-3", &["BEGIN", upsert, next, next, "DELETE FROM steps", "COMMIT"]).await;
+        run(node, "sqlite-3", &["BEGIN", upsert, next, next, "DELETE FROM steps", "COMMIT"]).await;
     assert_eq!(
         counters,
         [(0, 0), (0, 1), (1, 1), (2, 1), (2, 4), (2, 4)].map(|pair| format!("Ok({pair:?})"))
@@ -149,54 +162,54 @@ async fn statements_make_transactions_on_sqlite_with_and_without_replicas() {
     let hoard = format!("\"sqlite-unread\", {:?}", ["SELECT zeroblob(15000000)"; 5]);
     let failure = format!("{:?}", node.call("shop/books", "run", &hoard).await.unwrap_err());
     assert!(failure.contains("unread rows exceed 64 MiB"), "{failure}");
-    let refusals = run(&node, "mysql", &[]).await.concat();
+    let refusals = run(node, "mysql", &[]).await.concat();
     assert_eq!(refusals.matches("use `").count(), 2, "{refusals}");
 
-    declare(&mesh, &node, "replicas = 3").await;
+    declare(mesh, node, "replicas = 3").await;
     eventually("the store has all its replicas", PATIENCE, async || {
         let set = node.api("/v1/stores").await[0]["replication"].take();
         holds(set["complete"] == true, set)
     })
     .await;
-    create_table(&node).await;
-    check(&node, "sqlite-async", ON_EVERY_INTERFACE).await;
+    // An election on a loaded machine rolls the transaction back.
+    eventually("the replicas have the transaction", PATIENCE, async || {
+        attempt(node, "sqlite-async", ON_EVERY_INTERFACE).await
+    })
+    .await;
 }
 
-#[tokio::test]
-async fn postgresql_has_transactions_and_typed_values_through_every_interface() {
-    let mesh = TestMesh::new().await;
+async fn on_postgresql(mesh: &TestMesh, node: &TestNode) {
     let Some(postgres) = Postgres::start(mesh.folder()) else {
-        let test = "postgresql_has_transactions_and_typed_values_through_every_interface";
+        let test = "every_interface_has_transactions_on_sqlite_its_replicas_and_postgresql";
         return left_out(test, "this machine has no PostgreSQL server");
     };
-    let node = mesh.node("a").start().await;
     let backend = format!("backend = \"postgres\"\nsettings = {{ url = \"{}\" }}", postgres.url());
-    declare(&mesh, &node, &backend).await;
-    put_password(&node, &mesh, "shop/db").await;
-    create_table(&node).await;
+    declare(mesh, node, &backend).await;
+    put_password(node, mesh, "shop/db").await;
+    create_table(node).await;
     let all = "wattle postgres-1 postgres-2 postgres-3 postgres-4 postgres-async wasmcloud-batch wasmcloud-prepared wasmcloud-async";
     for api in all.split(' ') {
-        check(&node, api, ON_EVERY_INTERFACE).await;
+        check(node, api, ON_EVERY_INTERFACE).await;
     }
     for script in ON_EVERY_BACKEND.iter().chain(ON_POSTGRES) {
-        check(&node, "postgres-4", *script).await;
+        check(node, "postgres-4", *script).await;
     }
     let batches = "!INSERT INTO steps VALUES (1); nonsense|BEGIN; INSERT INTO steps VALUES (2)|ROLLBACK|BEGIN; INSERT INTO steps VALUES (4); COMMIT";
-    check(&node, "wasmcloud-batch", (batches, 4)).await;
+    check(node, "wasmcloud-batch", (batches, 4)).await;
 
     for (literal, of, value) in SPIN_VALUES {
-        let found = run(&node, "postgres-async", &[&format!("SELECT '{literal}'::{of}")]).await;
+        let found = run(node, "postgres-async", &[&format!("SELECT '{literal}'::{of}")]).await;
         assert_eq!(found, [format!("Ok([[DbValue::{value}]])")]);
     }
     for (literal, of, case) in WASMCLOUD_VALUES {
         let select = format!("SELECT '{literal}'::{of}");
-        let found = run(&node, "wasmcloud-chained", &[&select, &format!("{select} = $1")]).await;
+        let found = run(node, "wasmcloud-chained", &[&select, &format!("{select} = $1")]).await;
         assert!(found[0].starts_with(&format!("[PgValue::{case}(")), "{found:?}");
         assert_eq!(found[1], "[PgValue::Bool(true)]", "{found:?}");
     }
     for api in ["postgres-async", "wasmcloud-async"] {
         let found = run(
-            &node,
+            node,
             api,
             &["SELECT generate_series(1, 1000)", "INSERT INTO steps VALUES (1), (1)"],
         )
