@@ -83,6 +83,6 @@ async fn requests_take_the_most_specific_route_and_reach_only_linked_components(
         answer.text
     );
     // The internal names mean nothing to a gateway.
-    let answer = get(gateway, "hidden.spin.internal", "/any").await;
+    let answer = get(gateway, "hidden.spin.internal", "/any/path").await;
     assert_eq!(answer.text, "ErrorCode::HttpRequestDenied");
 }
