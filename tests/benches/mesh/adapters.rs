@@ -44,9 +44,9 @@ contract = "wattle:messaging"
 to = "messages"
 "#;
 
-/// The key under which `draft-store` leaves a two-digit number.
+/// The key under which `draft-store` leaves the text `retried`.
 const KEY: &str = "n";
-const VALUE_BYTES: u32 = 2;
+const VALUE_BYTES: u32 = 7;
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     eprintln!("adapters");
