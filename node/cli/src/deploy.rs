@@ -21,7 +21,7 @@ pub(super) use self::plan::{CODE, ChangeKind, Plan, manifest_of};
 pub(super) use self::urls::Url;
 use super::apply::{Declare, SignedApp, State, command_line, refused_migrations};
 use super::output::{print, print_json};
-use super::{NodeArgs, build, versions};
+use super::{NodeArgs, build, sign, versions};
 use crate::user_keys::UserKeys;
 
 /// Build and sign a project's app, show the changes, and deploy it.
@@ -146,13 +146,18 @@ pub(super) fn deploy_command(node: &NodeArgs, folder: &Path, key: Option<&Path>)
     command_line(node, &args)
 }
 
-/// Signs a component, unless it is built elsewhere and already signed.
+/// Signs a component, unless it is built elsewhere and already signed. A module for WASI preview 1 is converted first.
 pub(super) fn signed(is_built_here: bool, file: Vec<u8>, key: &SigningKey) -> Result<Vec<u8>> {
-    if is_built_here || artifact::signers(&file)?.is_empty() {
-        Ok(artifact::sign(&file, key)?)
+    if is_built_here || is_unsigned(&file)? {
+        Ok(artifact::sign(&sign::component_of(&file)?, key)?)
     } else {
         Ok(file)
     }
+}
+
+/// Whether a component or a module has no signature.
+pub(super) fn is_unsigned(file: &[u8]) -> Result<bool> {
+    Ok(artifact::signers(&sign::component_of(file)?)?.is_empty())
 }
 
 /// Fails unless the mesh trusts this key as a publisher.

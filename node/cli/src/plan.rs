@@ -12,7 +12,6 @@ use std::process::ExitCode;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::artifact;
 use wattle_contracts::id::{AppName, LocalName};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
@@ -207,7 +206,7 @@ impl PlanVerb {
     fn read(&self, path: &Path, as_deploy: bool) -> Result<(SignedApp, bool)> {
         let has_signed = Cell::new(false);
         let app = SignedApp::read(path, |is_built_here, file| {
-            if (is_built_here && as_deploy) || artifact::signers(&file)?.is_empty() {
+            if (is_built_here && as_deploy) || deploy::is_unsigned(&file)? {
                 has_signed.set(true);
                 return deploy::signed(true, file, &self.signing_key()?);
             }

@@ -101,7 +101,7 @@ fn as_component(file: Vec<u8>) -> Result<Vec<u8>> {
 }
 
 /// Converts a module for WASI preview 1 into a component.
-fn component_of(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
+pub(super) fn component_of(bytes: &[u8]) -> Result<Cow<'_, [u8]>> {
     if bytes.starts_with(b"\0asm") {
         Ok(componentize(bytes, None)?)
     } else {

@@ -160,7 +160,10 @@ fn of_toml(at: Text<'_>, folder: &Path, options: &ImportOptions) -> Result<Draft
 
 fn of_yaml(at: Text<'_>, folder: &Path, options: &ImportOptions) -> Result<Draft, ManifestError> {
     let documents = yaml::documents(at)?;
-    let is_application = |one: &&Value| one.get("kind").is_some_and(|kind| kind == "Application");
+    let is_application = |one: &&Value| {
+        one.pointer("/spec/components").is_some()
+            && one.get("kind").is_none_or(|kind| kind != "Workload")
+    };
     let applications: Vec<&Value> = documents.iter().filter(is_application).collect();
     let draft = match (applications.as_slice(), documents.as_slice()) {
         _ if *options != ImportOptions::default() => Err(ImportError::NotSpin),

@@ -36,7 +36,7 @@ async fn update(node: &TestNode) -> Value {
 }
 
 /// Runs a command in the mesh's folder, as the mesh's publisher.
-async fn as_publisher(mesh: &TestMesh, node: &TestNode, args: &[&str]) -> Answer {
+pub(crate) async fn as_publisher(mesh: &TestMesh, node: &TestNode, args: &[&str]) -> Answer {
     let mut command = node.command(args);
     command.args(["--key", "publisher.key"]).current_dir(mesh.folder());
     command::run(command).await

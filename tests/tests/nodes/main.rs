@@ -52,6 +52,7 @@ mod history;
 mod http_clients;
 mod http_proxy;
 mod https;
+mod import;
 mod inference;
 mod input;
 mod integrations;

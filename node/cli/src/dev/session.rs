@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use futures::StreamExt as _;
 use http::Method;
-use wattle_contracts::artifact;
 use wattle_contracts::id::{AppName, ComponentId, Digest, LocalName};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
@@ -119,7 +118,8 @@ impl Session {
         let begun = Instant::now();
         // Downloads may take long, and Ctrl-C must work meanwhile.
         let (path, key) = (project.manifest.clone(), self.key.clone());
-        let read = move || SignedApp::read(&path, |_, file| Ok(artifact::sign(&file, &key)?));
+        let read =
+            move || SignedApp::read(&path, |_, file| crate::deploy::signed(true, file, &key));
         let app = build::on_thread(read).await??;
         let elsewhere = app.manifest().components.values().filter(|one| one.source.is_none());
         let files = app
