@@ -126,8 +126,19 @@ async fn every_interface_has_transactions_on_sqlite_its_replicas_and_postgresql(
     let mesh = TestMesh::new().await;
     let [node, b, c] = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
     meet(&[&node, &b, &c], PATIENCE).await;
-    on_postgresql(&mesh, &node).await;
+    let postgres = Postgres::start(mesh.folder());
+    match &postgres {
+        Some(postgres) => on_postgresql(&mesh, &node, postgres).await,
+        None => left_out(
+            "every_interface_has_transactions_on_sqlite_its_replicas_and_postgresql",
+            "this machine has no PostgreSQL server",
+        ),
+    }
     on_sqlite(&mesh, &node).await;
+    if postgres.is_some() {
+        node.verb(["secret", "rm", "shop/db", "password"]).await.ok();
+    }
+    on_replicas(&mesh, &node).await;
 }
 
 async fn on_sqlite(mesh: &TestMesh, node: &TestNode) {
@@ -164,7 +175,9 @@ async fn on_sqlite(mesh: &TestMesh, node: &TestNode) {
     assert!(failure.contains("unread rows exceed 64 MiB"), "{failure}");
     let refusals = run(node, "mysql", &[]).await.concat();
     assert_eq!(refusals.matches("use `").count(), 2, "{refusals}");
+}
 
+async fn on_replicas(mesh: &TestMesh, node: &TestNode) {
     declare(mesh, node, "replicas = 3").await;
     eventually("the store has all its replicas", PATIENCE, async || {
         let set = node.api("/v1/stores").await[0]["replication"].take();
@@ -178,11 +191,7 @@ async fn on_sqlite(mesh: &TestMesh, node: &TestNode) {
     .await;
 }
 
-async fn on_postgresql(mesh: &TestMesh, node: &TestNode) {
-    let Some(postgres) = Postgres::start(mesh.folder()) else {
-        let test = "every_interface_has_transactions_on_sqlite_its_replicas_and_postgresql";
-        return left_out(test, "this machine has no PostgreSQL server");
-    };
+async fn on_postgresql(mesh: &TestMesh, node: &TestNode, postgres: &Postgres) {
     let backend = format!("backend = \"postgres\"\nsettings = {{ url = \"{}\" }}", postgres.url());
     declare(mesh, node, &backend).await;
     put_password(node, mesh, "shop/db").await;
