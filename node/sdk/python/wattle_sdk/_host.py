@@ -85,7 +85,9 @@ def export(interface: str, capability: str, handler: Callable[[Any], None], lift
             except Exception as error:
                 for frame, line in traceback.walk_tb(error.__traceback__):
                     print(f"{frame.f_code.co_filename}:{line} in {frame.f_code.co_name}", file=sys.stderr)
-                raise _Err(f"{type(error).__name__}: {error}") from None
+                reason = f"{type(error).__name__}: {error}"
+                print(reason, file=sys.stderr)
+                raise _Err(reason) from None
             finally:
                 sys.stdout.flush()
 
