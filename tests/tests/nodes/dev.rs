@@ -184,7 +184,11 @@ async fn a_panic_in_a_cargo_workspace_is_logged_with_its_own_frames() {
     let data = said.split_once("WATTLE_DATA=").unwrap().1.lines().next().unwrap();
     project.write("common/src/lib.rs", format!("\n{common}"));
     dev.says("shop is new").await;
-    command::wattle(["run", "--data", data, "shop/tool"]).await;
+    let run = async |data: &str| {
+        let answer = command::wattle(["run", "--data", data, "shop/tool"]).await;
+        assert!(answer.stderr.contains("index out of bounds"), "{answer:?}");
+    };
+    run(data).await;
     dev.says(frames).await;
 
     // A mesh's node compiles in another process.
@@ -194,7 +198,7 @@ async fn a_panic_in_a_cargo_workspace_is_logged_with_its_own_frames() {
     let node = mesh.node("a").start().await;
     mesh.publisher().sign(&built, &built).await;
     node.apply(&project.folder().join("app.toml")).await.ok();
-    node.verb(["run", "shop/tool"]).await;
+    run(node.data().to_str().unwrap()).await;
     eventually("the frames are logged", PATIENCE, async || {
         let logged = node.verb(["logs", "shop"]).await.ok();
         holds(logged.contains(frames), logged)
