@@ -21,6 +21,16 @@ pub enum ProjectError {
         /// The folder in which the search started.
         start: PathBuf,
     },
+    /// A file other than the project's manifest was named.
+    #[error(
+        "{} is a file: expected a project's folder, or its {MANIFEST}. To declare another manifest: \
+         wattle apply FILE",
+        .path.display()
+    )]
+    NotAFolder {
+        /// The file.
+        path: PathBuf,
+    },
     /// The manifest is invalid.
     #[error(transparent)]
     Manifest(#[from] ManifestError),

@@ -53,6 +53,9 @@ impl Project {
             move |why| ProjectError::Unreadable { path, why }
         };
         let start = start.canonicalize().map_err(unreadable(start))?;
+        if !start.is_dir() && !start.ends_with(MANIFEST) {
+            return Err(ProjectError::NotAFolder { path: start });
+        }
         let manifest = start
             .ancestors()
             .map(|folder| folder.join(MANIFEST))

@@ -149,6 +149,15 @@ async fn a_handlers_error_is_logged_as_it_was_returned() {
 }
 
 #[tokio::test]
+async fn another_manifest_is_not_taken_for_the_one_beside_it() {
+    let project = TestProject::new("first");
+    project.write("staging.toml", "");
+    let other = project.folder().join("staging.toml");
+    let error = command::wattle([OsStr::new("build"), other.as_os_str()]).await.refused();
+    assert!(error.contains("staging.toml is a file"), "{error}");
+}
+
+#[tokio::test]
 async fn new_accepts_an_empty_repository() {
     let folder = tempfile::tempdir().unwrap();
     let project = folder.path().join("hello");
