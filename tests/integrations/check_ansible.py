@@ -58,7 +58,9 @@ def boot(lab: Lab, name: str, number: int) -> str:
         mount -t cgroup2 wattle {control}
         mkdir {group}
     """)
-    lab.callback(lab.ask, f"find {group} -depth -type d -exec rmdir {{}} +")
+    # On a machine with version 1 of control groups, systemd-nspawn creates the second folder.
+    for path in [group, f"/sys/fs/cgroup/systemd/{lab.folder.name}-{name}"]:
+        lab.callback(lab.ask, f"[ ! -d {path} ] || find {path} -depth -type d -exec rmdir {{}} +")
     lab.start(
         name,
         f"sh -ec 'echo $$ >{group}/cgroup.procs; SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 exec systemd-nspawn --register=no"

@@ -1,4 +1,4 @@
-//! Calls that differ between operating systems. Those for macOS are compiled, but untested.
+//! Calls that differ between operating systems. Those for macOS are untested.
 
 #[cfg(target_os = "linux")]
 mod linux;
