@@ -170,9 +170,6 @@ async fn on_sqlite(mesh: &TestMesh, node: &TestNode) {
         [(0, 0), (0, 1), (1, 1), (2, 1), (2, 4), (2, 4)].map(|pair| format!("Ok({pair:?})"))
     );
 
-    let hoard = format!("\"sqlite-unread\", {:?}", ["SELECT zeroblob(15000000)"; 5]);
-    let failure = format!("{:?}", node.call("shop/books", "run", &hoard).await.unwrap_err());
-    assert!(failure.contains("unread rows exceed 64 MiB"), "{failure}");
     let refusals = run(node, "mysql", &[]).await.concat();
     assert_eq!(refusals.matches("use `").count(), 2, "{refusals}");
 }
@@ -205,6 +202,11 @@ async fn on_postgresql(mesh: &TestMesh, node: &TestNode, postgres: &Postgres) {
     }
     let batches = "!INSERT INTO steps VALUES (1); nonsense|BEGIN; INSERT INTO steps VALUES (2)|ROLLBACK|BEGIN; INSERT INTO steps VALUES (4); COMMIT";
     check(node, "wasmcloud-batch", (batches, 4)).await;
+
+    // On this backend, the rows don't cross the mesh, which is slow in a debug build.
+    let hoard = format!("\"sqlite-unread\", {:?}", ["SELECT repeat(repeat('x', 1000), 14000)"; 5]);
+    let failure = format!("{:?}", node.call("shop/books", "run", &hoard).await.unwrap_err());
+    assert!(failure.contains("unread rows exceed 64 MiB"), "{failure}");
 
     for (literal, of, value) in SPIN_VALUES {
         let found = run(node, "postgres-async", &[&format!("SELECT '{literal}'::{of}")]).await;
