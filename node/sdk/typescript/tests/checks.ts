@@ -83,6 +83,7 @@ export const checks = {
     container.put("empty", "");
     equal(new TextDecoder().decode(blobs.open("photos").get("large")) === large, true);
     equal([container.get("empty")?.length, container.names()], [0, ["empty", "large"]]);
+    equal(container.get("empty") instanceof Uint8Array, true);
     container.delete("large");
     equal(container.get("large"), undefined);
   },

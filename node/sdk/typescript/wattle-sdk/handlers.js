@@ -1,6 +1,6 @@
 // Turns functions into the exports that handle messages and timers. After an exception, the node retries the call.
 
-import { toBytes, toText } from "./internal.js";
+import { adopt, toBytes, toText } from "./internal.js";
 
 /** @typedef {{ publisher: string, sequence: bigint }} MessageId */
 /** @typedef {{ timer: string, planned: Date, attempt: number }} Firing */
@@ -33,7 +33,7 @@ export class Message {
  * @returns {{ handle(message: { subject: string, body: Uint8Array, id?: MessageId }): Promise<void> }}
  */
 export function onMessage(handler) {
-  return { handle: ({ subject, body, id }) => run(() => handler(new Message(subject, body, id))) };
+  return { handle: ({ subject, body, id }) => run(() => handler(new Message(subject, adopt(body), id))) };
 }
 
 /**

@@ -1,4 +1,4 @@
-// Conversions to and from the generated bindings.
+// Conversions to and from the generated bindings. They run in another realm, so `instanceof` fails on their values.
 
 import { WattleError } from "./error.js";
 
@@ -11,10 +11,19 @@ import { WattleError } from "./error.js";
  */
 export function call(work) {
   try {
-    return work();
+    return adopt(work());
   } catch (error) {
-    throw error instanceof Object && "payload" in error ? convert(/** @type {Payload} */ (error.payload)) : error;
+    throw typeof error === "object" && error && "payload" in error ? convert(/** @type {Payload} */ (error.payload)) : error;
   }
+}
+
+/**
+ * Copies bytes from the bindings into this realm, and leaves other values as they are.
+ * @template T
+ * @param {T} value
+ */
+export function adopt(value) {
+  return ArrayBuffer.isView(value) ? /** @type {T} */ (new Uint8Array(/** @type {T & Uint8Array} */ (value))) : value;
 }
 
 /**

@@ -1,7 +1,7 @@
 // SQL values and typed rows.
 
 import { WattleError } from "./error.js";
-import { narrow } from "./internal.js";
+import { adopt, narrow } from "./internal.js";
 
 /** @typedef {{ string: string, number: number, bigint: bigint, boolean: boolean, bytes: Uint8Array }} Types */
 /** @typedef {Types[keyof Types] | null} Value */
@@ -45,7 +45,7 @@ export function decodeRow(columns, row, shape) {
       throw new WattleError("invalid", `expected one column "${column}" among (${columns.join(", ")}): name it with AS`);
     }
     const { tag, val = null } = row[index];
-    const value = convert(typeof val === "bigint" ? narrow(val) : val, shape?.[column]);
+    const value = convert(typeof val === "bigint" ? narrow(val) : adopt(val), shape?.[column]);
     if (value === undefined) throw new WattleError("invalid", `the ${tag} in column "${column}" is not a ${shape?.[column]}`);
     return [column, value];
   });

@@ -2,7 +2,7 @@
 
 import * as host from "#host/sql";
 import { WattleError } from "./error.js";
-import { call, dispose } from "./internal.js";
+import { call } from "./internal.js";
 import { decodeRow, lower } from "./rows.js";
 
 /** @import { Row, Shape, Value } from "./rows.js" */
@@ -82,7 +82,11 @@ export class Database extends Executor {
       return value;
     };
     const rollBack = (/** @type {unknown} */ error) => {
-      dispose(transaction);
+      try {
+        host.Transaction.rollBack(transaction);
+      } catch {
+        // It ends without a commit anyway, and the first error is the cause.
+      }
       throw error;
     };
     let result;

@@ -51,7 +51,7 @@ class Session {
   }
 
   /** Rolls back, if this is the open transaction. */
-  [Symbol.dispose]() {
+  abort() {
     if (openTransactions.get(this.database) !== this) return;
     openTransactions.delete(this.database);
     state.uncommitted = undefined;
@@ -70,7 +70,7 @@ class Session {
     try {
       return work();
     } catch (error) {
-      this[Symbol.dispose]();
+      this.abort();
       // sql.js reports no error codes.
       const message = error instanceof Error ? error.message : String(error);
       if (message.includes("constraint failed")) throw failure("constraint", message);
@@ -96,6 +96,10 @@ export class Connection extends Session {
 }
 
 export class Transaction extends Session {
+  static rollBack(/** @type {Transaction} */ transaction) {
+    transaction.abort();
+  }
+
   static commit(/** @type {Transaction} */ transaction) {
     transaction.script("COMMIT");
     openTransactions.delete(transaction.database);

@@ -10,6 +10,12 @@ export type Payload = string | {
  */
 export declare function call<T>(work: () => T): T;
 /**
+ * Copies bytes from the bindings into this realm, and leaves other values as they are.
+ * @template T
+ * @param {T} value
+ */
+export declare function adopt<T>(value: T): T;
+/**
  * Frees a handle without waiting for the garbage collector.
  * @param {unknown} resource
  */

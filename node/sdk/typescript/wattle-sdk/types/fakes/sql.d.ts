@@ -59,13 +59,14 @@ declare class Session {
     /** Runs any number of statements without parameters. */
     script(/** @type {string} */ statements: string): void;
     /** Rolls back, if this is the open transaction. */
-    [Symbol.dispose](): void;
+    abort(): void;
 }
 export declare class Connection extends Session {
     static open(/** @type {string} */ name: string): Connection;
     begin(): Transaction;
 }
 export declare class Transaction extends Session {
+    static rollBack(/** @type {Transaction} */ transaction: Transaction): void;
     static commit(/** @type {Transaction} */ transaction: Transaction): void;
 }
 export {};
