@@ -15,7 +15,9 @@ const NPM: Tool = Tool { name: "npm", install: "sudo apt install npm" };
 const OLDEST: u32 = 20;
 
 /// The configuration of jco's bundler. It treats every WIT interface as external, not only `wasi:` ones.
-const BUNDLER: &str = r"export default { external: /^(?!node:)[\w-]+:[\w-]+\// };";
+/// With its default target, it warns about each `bigint` literal.
+const BUNDLER: &str =
+    r"export default { external: /^(?!node:)[\w-]+:[\w-]+\//, transform: { target: 'esnext' } };";
 
 pub(super) fn javascript(
     part: &Part,
