@@ -357,7 +357,8 @@ impl Timers {
 
     /// The next time at which [`Timers::handle_timeout`] has work, unless an input arrives first.
     pub fn next_deadline(&self) -> Time {
-        self.wakes
+        // Drivers skip `advance` while there are no timers, so it would never replace an old deadline.
+        if self.is_empty() { Time::NEVER } else { self.wakes }
     }
 
     /// Requests a write of this node's runs of an app's timers.

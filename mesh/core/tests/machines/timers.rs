@@ -398,3 +398,13 @@ fn a_clock_that_is_set_back_does_not_repeat_past_runs() {
     let walls = [DAY, noon(100), noon(1), 2 * DAY, noon(3)];
     assert_eq!(walls.map(runs_at), [Some(1), Some(100), None, Some(2), Some(3)]);
 }
+
+#[test]
+fn no_deadline_remains_after_the_last_timer_is_removed() {
+    let mut world = World::new(1, 0);
+    world.run(EVERY / 2);
+    let timers = world.machines[0].timers.as_mut().unwrap();
+    assert_ne!(timers.next_deadline(), Time::NEVER);
+    timers.handle_apps([], &mut Vec::new());
+    assert_eq!(timers.next_deadline(), Time::NEVER);
+}
