@@ -24,17 +24,7 @@ pub(crate) fn run() -> Result<()> {
         "-D",
         "warnings",
     ]))?;
-    rust::install_target()?;
-    for folder in &guests {
-        command::run(rust::cargo(folder).args([
-            "clippy",
-            "--release",
-            "--workspace",
-            "--",
-            "-D",
-            "warnings",
-        ]))?;
-    }
+    lint_guests()?;
     match deny::program() {
         Ok(program) => deny::run(program, &["all"]),
         Err(error) => {
@@ -79,4 +69,13 @@ mod tests {
         }
         assert!(count > 20, "the table has {count} rows");
     }
+}
+
+/// Lints the test guests and the examples.
+pub(crate) fn lint_guests() -> Result<()> {
+    rust::install_target()?;
+    let lint = ["clippy", "--release", "--workspace", "--keep-going", "--", "-Dwarnings"];
+    rust::workspaces()?.iter().try_for_each(|folder| {
+        command::run(command::at_low_priority(&rust::cargo(folder)).args(lint))
+    })
 }

@@ -100,7 +100,9 @@ struct Profile {
 /// Runs `cargo build` with these arguments, and returns the test programs that it built.
 pub(crate) fn build(mut cargo: Command, what: &[&str]) -> Result<Vec<Program>> {
     // `target/cargo-timings` records the compile time of each crate.
-    cargo.args(["build", "--timings", "--message-format=json-render-diagnostics"]).args(what);
+    cargo
+        .args(["build", "--timings", "--keep-going", "--message-format=json-render-diagnostics"])
+        .args(what);
     let printed = command::read(&mut cargo)?;
     let messages = printed.lines().filter_map(|line| serde_json::from_str::<Message>(line).ok());
     Ok(messages.filter_map(program).collect())

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::programs::{Outcome, Program};
-use crate::{command, deny, guests, package, page_scripts, paths, programs, setup, skipped};
+use crate::{check, command, deny, guests, package, page_scripts, paths, programs, setup, skipped};
 
 /// The packages of a full run. Every `cargo` of the run gets the same: with the features of fewer, it would
 /// compile half of the dependencies and the node again.
@@ -103,6 +103,7 @@ fn compute(started: &[Program], waiting: mpsc::Sender<Vec<Program>>) -> Vec<Outc
         outcomes.push(Outcome::of("packaging", || package::test(&binary())));
         outcomes.push(Outcome::of("the SDKs", crate::sdk::run));
         outcomes.push(Outcome::of("examples in the documentation", doc_tests));
+        outcomes.push(Outcome::of("linting the guests", check::lint_guests));
         outcomes.push(Outcome::of("cargo deny", dependencies));
         outcomes.extend(joined(tests));
     });
