@@ -42,7 +42,8 @@ export const checks = {
     equal(kv.open().get("cart"), ["tea"]);
     const bucket = kv.open<number>();
     fails("other", () => bucket.increment("cart"));
-    equal(bucket.increment("count", -2), -2);
+    fails("other", () => bucket.increment("cart", -1));
+    equal([bucket.increment("count", -3), bucket.increment("count")], [-3, -2]);
     bucket.update("count", (count = 0) => {
       if (count === -2) bucket.set("count", 10);
       return count * 2;

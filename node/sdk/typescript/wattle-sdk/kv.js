@@ -88,6 +88,14 @@ export class Bucket {
    * @param {string} key
    */
   increment(key, delta = 1) {
+    // componentize-js traps on a negative 64-bit argument, so a decrement is a compare-and-swap.
+    if (BigInt(delta) < 0n) {
+      const subtract = (/** @type {unknown} */ count = 0) => {
+        if (Number.isSafeInteger(count) && Number.isSafeInteger(Number(count) + delta)) return Number(count) + delta;
+        throw new WattleError("other", `"${key}" is not an integer, or the sum is too large for a number`);
+      };
+      return Number(this.update(key, (count) => /** @type {T} */ (subtract(count))));
+    }
     const sum = narrow(call(() => host.increment(this.#bucket, key, BigInt(delta))));
     if (typeof sum === "number") return sum;
     throw new WattleError("invalid", `"${key}" is now ${sum}, which a number can't hold: read it with getBytes`);
