@@ -99,12 +99,18 @@ async fn a_store_moves_under_steady_writes_and_a_killed_node_loses_none() {
     let again = manifest().write(&mesh, "again.toml").await;
     late.verb(["apply", "--wait", "0", again.to_str().unwrap()]).await.ok();
     assert_eq!(late.apps().await.provider(STORE).unwrap().home.as_ref(), Some(target));
-    eventually("the declaration has reached the gate", PATIENCE, async || {
-        let apps = gate.apps().await;
-        holds(apps.provider(STORE).is_some(), apps)
-    })
-    .await;
+    let all_know = async |is_declared: bool| {
+        for node in [&gate, &old, &new, &late] {
+            eventually("the change has reached the node", PATIENCE, async || {
+                let apps = node.apps().await;
+                holds(apps.provider(STORE).is_some() == is_declared, apps)
+            })
+            .await;
+        }
+    };
+    all_know(true).await;
     gate.verb(["rm", "counter"]).await.ok();
+    all_know(false).await;
     let refused = gate.verb(["store", "rm", STORE]).await.refused();
     assert!(refused.contains("--yes"), "{refused}");
     gate.verb(["store", "rm", STORE, "--yes"]).await.ok();
