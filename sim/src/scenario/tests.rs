@@ -7,7 +7,7 @@ const GOOD: &str = "name = \"x\"\nrun = \"10min\"\n[[nodes]]\ngroup = \"store\"\
     labels = { site = \"store\" }\n[[nodes]]\ngroup = \"dc\"\n[[app]]\nmanifest = \"shop.toml\"\n";
 
 fn read(text: &str) -> Result<Scenario, ScenarioError> {
-    scenario("s.toml", text, &|name| match name {
+    Scenario::parse("s.toml", text, &|name| match name {
         "shop.toml" => Ok((name.into(), APP.into())),
         _ => Err(format!("can't read {name}: not found")),
     })
@@ -33,7 +33,7 @@ fn a_node_value_comes_from_the_scenario_or_defaults_to_its_name() {
         host = { from_node = \"db-host\" }\nport = { from_node = \"db-port\" }\n";
     let read = |values: &str| {
         let text = format!("{GOOD}values = {{ {values} }}\n");
-        scenario("s.toml", &text, &|name| Ok((name.into(), app.into())))
+        Scenario::parse("s.toml", &text, &|name| Ok((name.into(), app.into())))
     };
     let rehearsed = read("db-host = \"localhost\"").unwrap();
     let config = &rehearsed.apps[0].app.components[&"web".parse().unwrap()].config;
@@ -132,7 +132,7 @@ fn a_courier_needs_two_cells_and_time_for_its_trips() {
 #[test]
 fn a_mistake_in_a_manifest_is_reported_against_the_manifest() {
     let bad = |_: &str| Ok(("apps/shop.toml".into(), "app = \"Shop!\"\n".into()));
-    let error = scenario("s.toml", GOOD, &bad).unwrap_err();
+    let error = Scenario::parse("s.toml", GOOD, &bad).unwrap_err();
     assert!(error.to_string().starts_with("apps/shop.toml:1:7:"), "{error}");
 }
 
@@ -166,7 +166,7 @@ fn every_key_that_version_0_1_had_is_read() {
     let manifest = include_str!("../../../tests/released/manifest.toml");
     let read = |name: &str| Ok((name.to_owned(), manifest.to_owned()));
     let text = include_str!("../../../tests/released/scenario.toml");
-    let scenario = scenario("scenario.toml", text, &read).unwrap();
+    let scenario = Scenario::parse("scenario.toml", text, &read).unwrap();
     assert_eq!((scenario.nodes.len(), scenario.load.len(), scenario.faults.len()), (6, 6, 9));
     assert_eq!((scenario.expect.records, scenario.expect.off.len()), (10_000, 1));
 }
