@@ -34,6 +34,15 @@ pub(crate) fn run() -> Result<()> {
     }
 }
 
+/// Lints the test guests and the examples.
+pub(crate) fn lint_guests() -> Result<()> {
+    rust::install_target()?;
+    let lint = ["clippy", "--release", "--workspace", "--keep-going", "--", "-Dwarnings"];
+    rust::workspaces()?.iter().try_for_each(|folder| {
+        command::run(command::at_low_priority(&rust::cargo(folder)).args(lint))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs;
@@ -69,13 +78,4 @@ mod tests {
         }
         assert!(count > 20, "the table has {count} rows");
     }
-}
-
-/// Lints the test guests and the examples.
-pub(crate) fn lint_guests() -> Result<()> {
-    rust::install_target()?;
-    let lint = ["clippy", "--release", "--workspace", "--keep-going", "--", "-Dwarnings"];
-    rust::workspaces()?.iter().try_for_each(|folder| {
-        command::run(command::at_low_priority(&rust::cargo(folder)).args(lint))
-    })
 }
