@@ -58,7 +58,8 @@ impl<'a> PathPattern<'a> {
         path: &'p str,
         mut parameter: impl FnMut(&'a str, &'p str),
     ) -> Option<&'p str> {
-        let mut rest = path;
+        // Only a malformed pattern has text before its first slash.
+        let mut rest = path.strip_prefix(self.fixed.split('/').next()?)?;
         for wanted in self.segments() {
             let below = rest.strip_prefix('/')?;
             let (found, after) = below.split_at_checked(below.find('/').unwrap_or(below.len()))?;
@@ -111,7 +112,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_prefix_matches_whole_segments_literally(prefix in "/[a:/.]{0,3}", path in "/[a:/.]{0,5}") {
+        fn a_prefix_matches_whole_segments_literally(prefix in "/?[a:/.]{0,3}", path in "/?[a:/.]{0,5}") {
             let rest = path.strip_prefix(prefix.trim_end_matches('/'));
             let expected = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
             prop_assert_eq!(PathPattern::prefix(&prefix).matches(&path), expected);
