@@ -102,7 +102,6 @@ pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
         .max_wasm_stack(WASM_STACK_BYTES)
         .async_stack_size(CALL_STACK_BYTES);
     // Features that no toolchain for WASI 0.3 emits.
-    #[cfg(feature = "wasi-0-3")]
     common
         .wasm_component_model_more_async_builtins(false)
         .wasm_component_model_async_stackful(false)
