@@ -120,6 +120,7 @@ impl Actor {
         P: HandlerInput,
     {
         let _in_flight = self.shared.enter()?;
+        let trace = context.trace;
         let mut seat = self.instances.seat(&self.shared, context)?;
         prepare(seat.store.data_mut());
         let deadline = seat.store.data().deadline();
@@ -136,9 +137,7 @@ impl Actor {
         let answer = outcome.map_err(|error| if not_begun { error } else { begun(error) })?;
         answer.map_err(|why| {
             let message = format!("{} did not handle {what}: {why}", self.id());
-            let error = CallError::new(ErrorKind::Trapped, message);
-            self.shared.calls.failed(&error);
-            error
+            self.shared.failed(trace, &export.name, CallError::new(ErrorKind::Trapped, message))
         })
     }
 }

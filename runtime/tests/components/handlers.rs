@@ -62,6 +62,7 @@ async fn a_timer_gets_the_success_or_the_cause_of_failure_of_its_component() {
     let error = timed.handle_timer(context(), firing(1)).await.unwrap_err();
     assert_eq!(error.kind, ErrorKind::Trapped, "{error}");
     assert!(error.message.contains("did not handle the timer"), "{error}");
+    assert_eq!(node.logged().pop().unwrap().2, error.message);
     timed.handle_timer(context(), firing(2)).await.unwrap();
     let step = actor(&component(&engine, &wat::step(NEXT, NEXT, 1)), "t/step", &node);
     let error = step.handle_timer(context(), firing(1)).await.unwrap_err();
