@@ -54,6 +54,8 @@ async fn requests_take_the_most_specific_route_and_reach_only_linked_components(
     let manifest = ManifestText::new(SITE).write(&mesh, "site.toml").await;
     let refusal = far.apply(&manifest).await.refused();
     assert!(refusal.contains("turned off with --no-wasi-0-3"), "{refusal}");
+    let plan = near.verb(["plan", manifest.to_str().unwrap()]).await.stdout;
+    assert!(plan.contains("+ route /users/:id (pattern)"), "{plan}");
     near.apply(&manifest).await.ok();
     let gateway = near.http().await;
     for path in ["/", "/users/7", "/users/7/", "/admin/x"] {

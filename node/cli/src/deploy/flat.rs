@@ -51,8 +51,9 @@ pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Di
     for route in list(&mut table, "http") {
         let mut settings = settings(route);
         let mut named = |name: &str| settings.remove(name).map(unquoted).unwrap_or_default();
-        let (host, path) = (named("host"), named("path"));
-        add(&mut parts, format!("route {host}{path}"), settings);
+        let (host, path, pattern) = (named("host"), named("path"), named("pattern"));
+        let paths = if pattern.is_empty() { path } else { format!("{pattern} (pattern)") };
+        add(&mut parts, format!("route {host}{paths}"), settings);
     }
     for subscription in list(&mut table, "subscribe") {
         let mut settings = settings(subscription);
