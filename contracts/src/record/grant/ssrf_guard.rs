@@ -52,7 +52,12 @@ fn check_hosts(
     if hosts.iter().any(sends) {
         return Ok(());
     }
-    let own = if is_own { ", and `*` does not include the node's own machine" } else { "" };
+    let has_wildcard = hosts.iter().any(|pattern| pattern.starts_with('*'));
+    let own = if is_own && has_wildcard {
+        ", and `*` does not include the node's own machine"
+    } else {
+        ""
+    };
     let host = socket::shown(&host.chars().take(80).collect::<String>(), port);
     let what = format!("the provider's `hosts` do not allow `{host}`{own}");
     Err(Denial::new(Rule::Host, what))
@@ -137,6 +142,7 @@ mod tests {
             assert_eq!(served(host, host), Ok(()));
         }
         assert_eq!(served("*", "a.example"), Ok(()));
+        assert!(!served("localhost:81", "localhost").unwrap_err().what.contains('*'));
         let denial = served("b.example", "a.example").unwrap_err();
         assert!(denial.what.contains("`a.example`") && !denial.what.contains("own machine"));
     }
