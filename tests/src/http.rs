@@ -86,7 +86,12 @@ impl HttpConnection {
     ) -> Response<Incoming> {
         let request = Request::builder().method(method).uri(path).header(HOST, host).body(body);
         let request = request.expect("a test writes good requests");
-        within("the answer's head", PATIENCE, self.sender.send_request(request))
+        let exchange = async {
+            // hyper cancels a request that comes before the connection's task has finished with the previous one.
+            self.sender.ready().await?;
+            self.sender.send_request(request).await
+        };
+        within("the answer's head", PATIENCE, exchange)
             .await
             .unwrap_or_else(|error| panic!("{method} {host}{path}: {error}"))
     }
