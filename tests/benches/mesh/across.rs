@@ -280,11 +280,15 @@ impl Sides {
         let their_rate = median(&nats).max(median(&thin_nats));
         for (what, our_rate, least) in [
             (
-                "two nodes, 100 bytes, 64 in flight, calls per second (NATS at its best)",
+                "two nodes, 100 bytes, 64 in flight, `reuse = 1000`, calls per second (NATS at its best)",
                 median(&ours),
-                2.0,
+                3.0,
             ),
-            ("the same, an instance for each call (NATS at its best)", median(&fresh), 1.3),
+            (
+                "the same by default, an instance for each call (NATS at its best)",
+                median(&fresh),
+                1.3,
+            ),
         ] {
             report.compare(Comparison {
                 what,

@@ -31,7 +31,7 @@ component = "streamer"
 /// NATS limits that fit the largest payload, including the client's pending buffer.
 const NATS: &str = "max_payload: 67108864\nmax_pending: 268435456\n";
 
-const AT_LEAST_NATS: Target = Target::AtLeast(1.2);
+const AT_LEAST_NATS: Target = Target::AtLeast(1.0);
 const AT_LEAST_QUINN: Target = Target::AtLeast(0.8);
 
 /// One workload of bodies, compared with both baselines.

@@ -2,21 +2,26 @@
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::lines;
 use crate::threads::Threads;
+use crate::{lines, replicas};
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask bench -- -- [--quick] [ROW]...
 
-Measures all rows, or the named ones: across same-node http websockets durable blobs bodies stores sql
-replicas merge idle-stores new-replica bundles messages adapters declared telemetry update page
-first-call first-steps idle tcp quiet quiet-30 thin satellite. `lines` names the last five.
+Measures all rows, or the named ones:
+  results    sale across same-node http websockets durable blobs bodies stores sql messages adapters
+             declared telemetry update page first-call javascript first-steps idle-apps idle
+  lines      tcp quiet quiet-30 thin satellite
+             replicas merge idle-stores new-replica bundles
+`results` and `lines` name their groups. `soak` takes an hour, and runs only if it is named.
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they are the system's.
 WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with the benchmark.
 A run without --quick writes each section of docs/performance.md of which it has measured all rows.";
 
-const ROWS: [&str; 23] = [
+/// The rows of the section "Results".
+const RESULTS: [&str; 21] = [
+    "sale",
     "across",
     "same-node",
     "http",
@@ -26,11 +31,6 @@ const ROWS: [&str; 23] = [
     "bodies",
     "stores",
     "sql",
-    "replicas",
-    "merge",
-    "idle-stores",
-    "new-replica",
-    "bundles",
     "messages",
     "adapters",
     "declared",
@@ -38,9 +38,13 @@ const ROWS: [&str; 23] = [
     "update",
     "page",
     "first-call",
+    "javascript",
     "first-steps",
+    "idle-apps",
     "idle",
 ];
+
+const OTHER_ROWS: [&str; 2] = ["bundles", "soak"];
 
 /// The mode of this process.
 pub(crate) enum Command {
@@ -77,7 +81,13 @@ impl Command {
                     return Ok(Self::Helper { role, threads, argument: words.next() });
                 }
                 "lines" => options.rows.extend(lines::ROWS.map(String::from)),
-                row if ROWS.contains(&row) || lines::ROWS.contains(&row) => options.rows.push(word),
+                "results" => options.rows.extend(RESULTS.map(String::from)),
+                row if [&RESULTS[..], &replicas::ROWS, &lines::ROWS, &OTHER_ROWS]
+                    .concat()
+                    .contains(&row) =>
+                {
+                    options.rows.push(word)
+                }
                 _ => bail!("`{word}` is neither a row nor an option\n{HELP}"),
             }
         }
@@ -87,12 +97,16 @@ impl Command {
 
 impl Options {
     pub(crate) fn wants(&self, row: &str) -> bool {
-        self.rows.is_empty() || self.rows.iter().any(|wanted| wanted == row)
+        self.rows.is_empty() || self.names(row)
     }
 
-    /// Whether the run produces all results of the performance page.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.rows.is_empty() && !self.quick
+    pub(crate) fn names(&self, row: &str) -> bool {
+        self.rows.iter().any(|wanted| wanted == row)
+    }
+
+    /// Whether the run produces the whole section "Results".
+    pub(crate) fn measures_results(&self) -> bool {
+        self.measures_all(&RESULTS)
     }
 
     /// Whether the run produces the results of all these `rows`.

@@ -37,8 +37,8 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     let [mut ours, mut theirs] = [const { Vec::new() }; 2];
     let [mut our_times, mut their_times] = [(); 2].map(|()| Latencies::default());
     for round in 0..=rounds {
-        let our_load = load::put(server, CONNECTIONS, time).await?;
-        let their_load = load::put(other, CONNECTIONS, time).await?;
+        let our_load = load::put(server, load::HELLO, CONNECTIONS, time).await?;
+        let their_load = load::put(other, load::HELLO, CONNECTIONS, time).await?;
         if round > 0 {
             ours.push(our_load.rate);
             theirs.push(their_load.rate);
@@ -52,7 +52,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         ours: grouped(ours),
         theirs: grouped(theirs),
         found: Some(ours / theirs),
-        target: Target::AtLeast(1.1),
+        target: Target::AtLeast(1.15),
     });
     report.print("HTTP hello, Wattle", our_times.text());
     report.print("HTTP hello, wasmtime's handler", their_times.text());
@@ -63,7 +63,9 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 pub(crate) async fn served(site: &Site, node: &Node) -> Result<SocketAddr> {
     site.apply(node, APP, &["hello"])?;
     let server = node.http().await?;
-    wait("the app", async || load::put(server, 1, Duration::from_millis(1)).await.map(drop))
-        .await?;
+    wait("the app", async || {
+        load::put(server, load::HELLO, 1, Duration::from_millis(1)).await.map(drop)
+    })
+    .await?;
     Ok(server)
 }

@@ -7,7 +7,8 @@ use anyhow::{Context as _, Result, bail};
 
 use crate::threads::Threads;
 use crate::{
-    framed, jetstream_rally, nats, plain_http, postgres_client, redis_client, streams, websockets,
+    framed, jetstream_rally, native_till, nats, plain_http, postgres_client, redis_client, streams,
+    websockets,
 };
 
 /// A process that plays a role until this is dropped.
@@ -54,6 +55,7 @@ pub(crate) async fn play(role: &str, argument: Option<&str>) -> Result<()> {
         (jetstream_rally::RESPONDER, Some(address)) => jetstream_rally::respond(address).await,
         (redis_client::CLIENT, Some(job)) => redis_client::work(job).await,
         (postgres_client::CLIENT, Some(job)) => postgres_client::work(job).await,
+        (native_till::SERVER, Some(folder)) => native_till::serve(folder.as_ref()).await,
         (framed::SERVER, None) => framed::serve().await,
         (streams::SERVER, None) => streams::serve().await,
         (plain_http::SERVER, None) => plain_http::serve().await,

@@ -27,7 +27,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     for ((what, node), before) in nodes.into_iter().zip(before) {
         let used = node.cpu()?.saturating_sub(before?);
         let share = 100.0 * used.as_secs_f64() / time.as_secs_f64();
-        let resident = status(node, "VmRSS")? as f64 / f64::from(1 << 10);
+        let resident = resident_mib(node)?;
         let threads = status(node, "Threads")?;
         let seconds = time.as_secs();
         let used = used.as_millis();
@@ -49,6 +49,10 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     let size = fs::metadata(stripped.path())?.len() as f64 / f64::from(1 << 20);
     report.print("stripped binary", format!("{size:.1} MiB"));
     Ok(())
+}
+
+pub(crate) fn resident_mib(node: &Node) -> Result<f64> {
+    Ok(status(node, "VmRSS")? as f64 / f64::from(1 << 10))
 }
 
 /// A number in the node's `/proc/PID/status`.

@@ -12,8 +12,15 @@ use tokio::net::TcpStream;
 
 use crate::statistics::{nanos_since, rate};
 
-/// The expected body of every response.
-const EXPECTED: &[u8] = b"hello\n";
+/// A request without a body, and the end of the response that it must get.
+#[derive(Clone, Copy)]
+pub(crate) struct Exchange {
+    pub(crate) method: &'static str,
+    pub(crate) path: &'static str,
+    pub(crate) response_end: &'static str,
+}
+
+pub(crate) const HELLO: Exchange = Exchange { method: "GET", path: "/", response_end: "hello\n" };
 
 /// Requests per second, and the nanoseconds of each.
 pub(crate) struct Load {
@@ -21,11 +28,17 @@ pub(crate) struct Load {
     pub(crate) times: Vec<u64>,
 }
 
-/// Sends requests for `time` over `connections` keep-alive connections, one request at a time on each.
-pub(crate) async fn put(server: SocketAddr, connections: usize, time: Duration) -> Result<Load> {
+/// Repeats `exchange` for `time` over `connections` keep-alive connections, at least once and one at a time on each.
+pub(crate) async fn put(
+    server: SocketAddr,
+    exchange: Exchange,
+    connections: usize,
+    time: Duration,
+) -> Result<Load> {
     let begun = Instant::now();
     let end = begun + time;
-    let clients: Vec<_> = (0..connections).map(|_| tokio::spawn(client(server, end))).collect();
+    let clients: Vec<_> =
+        (0..connections).map(|_| tokio::spawn(client(server, exchange, end))).collect();
     let mut times = Vec::new();
     for client in clients {
         times.append(&mut client.await??);
@@ -33,21 +46,23 @@ pub(crate) async fn put(server: SocketAddr, connections: usize, time: Duration) 
     Ok(Load { rate: rate(times.len() as u64, begun.elapsed()), times })
 }
 
-async fn client(server: SocketAddr, end: Instant) -> Result<Vec<u64>> {
+async fn client(server: SocketAddr, exchange: Exchange, end: Instant) -> Result<Vec<u64>> {
     let stream = TcpStream::connect(server).await?;
     stream.set_nodelay(true)?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let connection = tokio::spawn(connection);
     let mut times = Vec::new();
-    while Instant::now() < end {
+    while times.is_empty() || Instant::now() < end {
         let begun = Instant::now();
-        let request = Request::get("/").header("host", "bench").body(Empty::<Bytes>::new())?;
+        let request = Request::builder().method(exchange.method).uri(exchange.path);
+        let request = request.header("host", "bench").body(Empty::<Bytes>::new())?;
+        sender.ready().await?;
         let response = sender.send_request(request).await?;
         let status = response.status();
         let body = response.into_body().collect().await?.to_bytes();
         ensure!(
-            status == StatusCode::OK && body == EXPECTED,
+            status == StatusCode::OK && body.ends_with(exchange.response_end.as_bytes()),
             "it answered {status}: {}",
             String::from_utf8_lossy(&body)
         );

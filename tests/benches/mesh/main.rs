@@ -20,6 +20,8 @@ mod guest_client;
 mod hello;
 mod helper;
 mod idle;
+mod idle_apps;
+mod javascript;
 mod jetstream;
 mod jetstream_rally;
 mod job;
@@ -27,6 +29,7 @@ mod lines;
 mod load;
 mod machine;
 mod messages;
+mod native_till;
 mod nats;
 mod node;
 mod outside;
@@ -40,7 +43,9 @@ mod redb_client;
 mod redis_client;
 mod replicas;
 mod report;
+mod sale;
 mod same_node;
+mod soak;
 mod sql;
 mod statistics;
 mod stores;
@@ -84,6 +89,12 @@ async fn measure(options: &Options) -> Result<()> {
     let machine = Machine::look();
     eprintln!("{machine}\n");
     let mut report = Report::default();
+    if options.names("soak") {
+        soak::measure(options, &mut report).await?;
+    }
+    if options.wants("sale") {
+        sale::measure(options, &mut report).await?;
+    }
     if options.wants("across") {
         across::measure(options, &mut report).await?;
     }
@@ -138,8 +149,14 @@ async fn measure(options: &Options) -> Result<()> {
     if options.wants("first-call") {
         first_call::measure(options, &mut report).await?;
     }
+    if options.wants("javascript") {
+        javascript::measure(options, &mut report).await?;
+    }
     if options.wants("first-steps") {
         first_steps::measure(options, &mut report).await?;
+    }
+    if options.wants("idle-apps") {
+        idle_apps::measure(options, &mut report).await?;
     }
     if options.wants("idle") {
         idle::measure(options, &mut report).await?;
@@ -148,7 +165,7 @@ async fn measure(options: &Options) -> Result<()> {
     let lines = lines::measure(options, &mut over_lines);
     let path = places::root().join("docs/performance.md");
     for (section, report, is_complete) in [
-        ("Results", report, options.is_complete()),
+        ("Results", report, options.measures_results()),
         ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
         ("Bundles", carried, options.measures_all(&["bundles"])),
         ("Lines", over_lines, lines.is_ok() && options.measures_all(&lines::ROWS)),

@@ -122,6 +122,22 @@ impl Site {
         run(sign.arg("--key").arg(self.folder.path().join("publisher.key"))).map(drop)
     }
 
+    /// Copies a folder of migrations to `name`, and signs it.
+    pub(crate) fn sign_folder(&self, folder: &Path, name: &str) -> Result<()> {
+        let copy = self.folder.path().join(name);
+        run(Command::new("cp").arg("-R").arg(folder).arg(&copy))?;
+        let mut sign = Command::new(&self.wattle);
+        sign.arg("sign").arg(copy).arg("--key").arg(self.folder.path().join("publisher.key"));
+        run(&mut sign).map(drop)
+    }
+
+    /// Signs [another version](places::guest_version) of a guest under its name.
+    pub(crate) fn sign_version(&self, guest: &str, version: u32) -> Result<()> {
+        let built = self.folder.path().join("version.built");
+        fs::write(&built, places::guest_version(guest, version)?)?;
+        self.sign(&built, guest)
+    }
+
     /// A `wattle` command for `node`.
     pub(crate) fn command(&self, node: &Node, args: &[&str]) -> Command {
         let mut command = Command::new(&self.wattle);

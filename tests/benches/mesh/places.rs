@@ -36,11 +36,23 @@ pub(crate) fn wattle() -> Result<PathBuf> {
     }
 }
 
+/// The cargo profile of the node's binary, which is the name of its folder.
+pub(crate) fn profile() -> Result<String> {
+    let program = wattle()?;
+    let folder = program.parent().and_then(Path::file_name).unwrap_or_default();
+    Ok(format!("`{}`", folder.display()))
+}
+
 /// A component that `cargo xtask guests` builds.
 pub(crate) fn guest(name: &str) -> Result<Vec<u8>> {
     let path = guest_path(name);
     fs::read(&path)
         .with_context(|| format!("can't read {}: run `cargo xtask guests`", path.display()))
+}
+
+/// A guest with a custom section that makes it another file, which nodes fetch and compile.
+pub(crate) fn guest_version(name: &str, version: u32) -> Result<Vec<u8>> {
+    Ok([&guest(name)?[..], &[0, 6, 1, b'v'], &version.to_le_bytes()].concat())
 }
 
 pub(crate) fn guest_path(name: &str) -> PathBuf {

@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 
 use crate::machine::{self, Machine};
+use crate::places;
 
 /// All results of one run.
 #[derive(Default)]
@@ -152,9 +153,10 @@ impl Report {
             .with_context(|| format!("{} has no section \"{section}\"", path.display()))?;
         let ended = machine::load_average().unwrap_or_else(|| "unknown".into());
         let text = format!(
-            "{before}\n## {section}\n\nWattle {}, {}. {machine}, when it ended: {ended}.\n\n\
+            "{before}\n## {section}\n\nWattle {}, {} build, {}. {machine}, when it ended: {ended}.\n\n\
              {}\n## {after}",
             env!("CARGO_PKG_VERSION"),
+            places::profile()?,
             machine.date,
             self.tables(false)
         );

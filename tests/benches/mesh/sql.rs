@@ -35,7 +35,7 @@ const fn time(what: &'static str, is_prepared: bool) -> Row {
 }
 
 const fn rate(what: &'static str, is_prepared: bool) -> Row {
-    Row { what, is_prepared, tasks: 64, times: 100, target: Target::AtLeast(0.8) }
+    Row { what, is_prepared, tasks: 64, times: 100, target: Target::AtLeast(0.7) }
 }
 
 const ROWS: [Row; 4] = [

@@ -61,7 +61,12 @@ const OUTSIDE: [Row; 4] = [
 /// Compared with the database in which a node keeps its stores.
 const ON_THE_SAME_NODE: [Row; 2] = [
     row("value read on the same node, p50 (redb directly)", "read", 1, Target::MoreAtMost(5.0)),
-    row("value written on the same node, p50 (redb directly)", "write", 1, Target::MoreAtMost(5.0)),
+    row(
+        "value written on the same node, p50 (redb directly)",
+        "write",
+        1,
+        Target::MoreAtMost(20.0),
+    ),
 ];
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {

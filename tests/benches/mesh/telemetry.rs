@@ -70,7 +70,7 @@ async fn rates(flags: [&[&str]; 2], turns: u32) -> Result<[f64; 2]> {
     let mut rates = [Vec::new(), Vec::new()];
     for _ in 0..turns {
         for ((server, ..), rates) in sides.iter().zip(&mut rates) {
-            rates.push(load::put(*server, CONNECTIONS, TURN).await?.rate);
+            rates.push(load::put(*server, load::HELLO, CONNECTIONS, TURN).await?.rate);
         }
     }
     Ok(rates.map(|rates| median(&rates)))

@@ -37,9 +37,8 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     let (mut during, mut at_rest) = (Latencies::default(), Latencies::default());
     let (mut seconds, mut requests) = (Vec::new(), 0);
     for version in 0..=options.pick(10, 1) {
-        // A custom section makes it another file, which nodes fetch and compile.
         let built = mesh.folder().join("hello.built");
-        fs::write(&built, [places::guest("hello")?, vec![0, 3, 1, b'v', version]].concat())?;
+        fs::write(&built, places::guest_version("hello", version)?)?;
         mesh.publisher().sign(&built, &mesh.folder().join("hello.wasm")).await;
         if version == 0 {
             a.apply(&manifest).await.ok();
@@ -77,7 +76,7 @@ async fn times_while(gateway: SocketAddr, work: impl Future<Output = ()>) -> Res
     let clients = async {
         let mut times = Vec::new();
         while !is_done.get() {
-            times.append(&mut load::put(gateway, CONNECTIONS, SLICE).await?.times);
+            times.append(&mut load::put(gateway, load::HELLO, CONNECTIONS, SLICE).await?.times);
         }
         Ok(times)
     };

@@ -65,7 +65,7 @@ enum Task {
     Stores(simulations::Options),
     /// Simulate 10,000 seeded schedules of faults for the bundles of an offline site
     Bundles(simulations::Options),
-    /// Run the benchmarks, with the release profile
+    /// Run the benchmarks
     Bench(bench::Options),
     /// Fuzz the parsers of untrusted input
     Fuzz(fuzz::Options),
