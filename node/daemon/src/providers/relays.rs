@@ -29,6 +29,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after the last commit, which may have outlasted its caller, at which the rows are read once more, also the skipped ones.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Minimum interval between two steps of a relay. Under load, the commits of that time share one read and one sync.
+const MIN_STEP_INTERVAL: Duration = Duration::from_millis(10);
+
 /// The running relays, by their SQL provider.
 #[derive(Default)]
 pub(super) struct Relays(Mutex<BTreeMap<ComponentId, RelayTask>>);
@@ -164,6 +167,7 @@ impl StoreRelay {
                 continue;
             }
             problem = None;
+            sleep_until(now + MIN_STEP_INTERVAL).await;
             let has_skipped = relays.values().any(|one| one.skipped.is_some());
             if has_skipped {
                 poll_at.get_or_insert(now + POLL_INTERVAL);

@@ -2,14 +2,15 @@
 
 mod check;
 mod checksums;
+mod compiled;
 mod connection;
 mod copy;
 mod foreign_keys;
+mod handoff;
 mod log;
 mod math;
 mod memory;
 mod pool;
-mod queue;
 mod quota;
 mod read_only;
 mod reclaim;
@@ -32,6 +33,7 @@ use wattle_contracts::record::Backend;
 use wattle_node_storage::state::StoreGate;
 
 pub(super) use self::check::{check, count_rows, is_database, repair};
+use self::connection::Guarded;
 pub(super) use self::copy::{SqlSnapshot, check_sql_copy, checkpoint};
 pub use self::memory::{MemoryDatabases, SqlEnvironment};
 use self::pool::{InUse, Pool};
@@ -106,9 +108,23 @@ impl Databases for SqliteDatabases {
         statement: SqlStatement,
     ) -> BoxFuture<'a, Result<SqlReply, SqlError>> {
         Box::pin(async move {
-            let connection = self.pool(database)?.take().await?;
+            let access = self.pool(database)?.enter()?;
+            let writers = access.writers();
+            // Only a compiled statement shows whether it writes.
+            let attempt = move |connection: &Guarded| {
+                let prepared = statement::prepare(connection, &statement)?;
+                if !prepared.readonly() {
+                    let Ok(turn) = writers.try_acquire_owned() else { return Ok(Err(statement)) };
+                    connection.hold_turn(turn);
+                }
+                statement::run_prepared_alone(connection, prepared, &statement).map(Ok)
+            };
+            let statement = match access.reader().await?.finish(attempt).await? {
+                Ok(reply) => return Ok(reply),
+                Err(statement) => statement,
+            };
             let run = move |connection: &_| statement::run_alone(connection, &statement);
-            connection.work(run).await.map(|(reply, _)| reply)
+            access.writer().await?.finish(run).await
         })
     }
 
@@ -117,7 +133,7 @@ impl Databases for SqliteDatabases {
         database: &'a str,
     ) -> BoxFuture<'a, Result<Box<dyn Transaction>, SqlError>> {
         Box::pin(async move {
-            let connection = self.pool(database)?.take().await?;
+            let connection = self.pool(database)?.enter()?.writer().await?;
             let ((), connection) = connection.work(statement::begin).await?;
             Ok(Box::new(SqliteTransaction(Some(connection))) as Box<dyn Transaction>)
         })
@@ -125,16 +141,14 @@ impl Databases for SqliteDatabases {
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(async move {
-            let open =
-                async { self.pool(SqlRequest::DEFAULT)?.take().await?.work(|_| Ok(())).await };
-            open.await.map(drop).map_err(BackendError::from)
+            Ok(self.pool(SqlRequest::DEFAULT)?.take().await?.finish(|_| Ok(())).await?)
         })
     }
 
     fn export<'a>(&'a self, database: &'a str, to: PathBuf) -> BoxFuture<'a, Result<(), SqlError>> {
         Box::pin(async move {
             let connection = self.pool(database)?.take().await?;
-            connection.work(move |connection| transfer::export(connection, &to)).await.map(drop)
+            connection.finish(move |connection| transfer::export(connection, &to)).await
         })
     }
 
@@ -147,9 +161,8 @@ impl Databases for SqliteDatabases {
         Box::pin(async move {
             let (connection, provider) = (self.pool(database)?.take().await?, provider.to_string());
             connection
-                .work_mut(move |connection| transfer::import(connection, &from, &provider))
+                .finish_mut(move |connection| transfer::import(connection, &from, &provider))
                 .await
-                .map(drop)
         })
     }
 
@@ -176,7 +189,7 @@ impl SqliteTransaction {
 
     async fn work(
         &mut self,
-        run: impl FnOnce(&connection::Guarded) -> Result<SqlReply, SqlError> + Send + 'static,
+        run: impl FnOnce(&Guarded) -> Result<SqlReply, SqlError> + Send + 'static,
     ) -> Result<SqlReply, SqlError> {
         let (reply, connection) = self.take()?.work(run).await?;
         self.0 = Some(connection);
@@ -196,7 +209,7 @@ impl Transaction for SqliteTransaction {
     fn end(mut self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
         Box::pin(async move {
             let end = move |connection: &_| statement::end(connection, commit);
-            self.take()?.work(end).await.map(drop)
+            self.take()?.finish(end).await
         })
     }
 }

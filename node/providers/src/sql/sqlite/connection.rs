@@ -12,12 +12,12 @@ use rusqlite::config::DbConfig;
 use rusqlite::hooks::{AuthAction, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, InterruptHandle, OpenFlags};
+use tokio::sync::OwnedSemaphorePermit;
 use wattle_contracts::provider::{SqlRows, SqlStatement};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
 use wattle_node_storage::state::Reserve;
 
 use super::foreign_keys::ForeignKeys;
-use super::queue::{Turn, WriteQueue};
 use super::quota::heap;
 use super::replica::View;
 
@@ -35,6 +35,9 @@ const CHECKPOINT_PAGES: RangeInclusive<u64> = 32..=1000;
 
 /// Maximum size of a row, in bytes: the largest parameters, and room for its other columns.
 const MAX_ROW: i32 = (SqlRows::MAX_BYTES + (1 << 20)) as i32;
+
+/// Number of compiled statements that a connection keeps.
+const CACHED_STATEMENTS: usize = 32;
 
 /// The pragmas of each connection. A write is durable when its statement completes.
 const SETTINGS: &str =
@@ -68,8 +71,8 @@ pub(super) struct Guarded {
     connection: Connection,
     state: Arc<AuthorizerState>,
     reserve: Reserve,
-    queue: Arc<WriteQueue>,
-    turn: Cell<Option<Turn>>,
+    /// The turn to write, if a single statement has taken it on the blocking thread.
+    turn: Cell<Option<OwnedSemaphorePermit>>,
 }
 
 /// The state that the authorizer shares with the node.
@@ -126,28 +129,22 @@ impl Guarded {
         connection.set_limit(Limit::SQLITE_LIMIT_LENGTH, MAX_ROW)?;
         connection.set_limit(Limit::SQLITE_LIMIT_SQL_LENGTH, SqlStatement::MAX_TEXT as i32)?;
         connection.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+        connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
         let state = Arc::<AuthorizerState>::default();
         let authorizer = Arc::clone(&state);
         connection.authorizer(Some(move |asked: rusqlite::hooks::AuthContext<'_>| {
             authorizer.authorize(&asked.action)
         }))?;
-        Ok(Self { connection, state, reserve, queue: Arc::default(), turn: Cell::default() })
+        Ok(Self { connection, state, reserve, turn: Cell::default() })
     }
 
-    /// Makes it take turns with the other connections that have `queue`.
-    pub(super) fn sharing(self, queue: Arc<WriteQueue>) -> Self {
-        Self { queue, ..self }
+    /// Keeps the turn to write until the connection is returned.
+    pub(super) fn hold_turn(&self, turn: OwnedSemaphorePermit) {
+        self.turn.set(Some(turn));
     }
 
-    /// Waits for its turn to write. Returns false after a timeout or an interrupt.
-    pub(super) fn take_turn(&self) -> bool {
-        self.end_turn();
-        let turn = self.queue.wait(|| self.connection.is_interrupted());
-        turn.map(|turn| self.turn.set(Some(turn))).is_some()
-    }
-
-    pub(super) fn end_turn(&self) {
-        self.turn.set(None);
+    pub(super) fn take_turn(&self) -> Option<OwnedSemaphorePermit> {
+        self.turn.take()
     }
 
     /// The connection, for statements of a component.
@@ -219,7 +216,6 @@ impl Guarded {
     /// Rolls back an open transaction. Returns whether the connection can be reused.
     pub(super) fn settle(&self) -> bool {
         let is_settled = self.connection.is_autocommit() || self.run("ROLLBACK").is_ok();
-        self.end_turn();
         is_settled
             && !self.state.has_temporary_objects.load(Ordering::Relaxed)
             && self.foreign_keys().is_enforced()

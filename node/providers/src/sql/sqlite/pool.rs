@@ -7,15 +7,15 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rusqlite::InterruptHandle;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_node_storage::state::{GatePass, StoreGate};
 
 use super::check::{damaged, is_damage};
-use super::connection::Guarded;
-use super::queue::WriteQueue;
+use super::connection::{BUSY_TIMEOUT, Guarded};
+use super::handoff::{Handoff, poll_until};
 use super::quota::{MAX_HEAP, Quota};
 use super::reclaim;
 use super::replica::View;
@@ -34,7 +34,9 @@ pub(super) struct Pool {
     gate: Arc<StoreGate>,
     idle: Mutex<Vec<Guarded>>,
     permits: Arc<Semaphore>,
-    queue: Arc<WriteQueue>,
+    /// The one turn to write. SQLite's own waiters sleep and retry, so under load newcomers would take its lock first.
+    writers: Arc<Semaphore>,
+    handoff: Arc<Handoff>,
     quota: Arc<Quota>,
     /// Wakes the task that returns free space.
     written: Arc<Notify>,
@@ -43,13 +45,21 @@ pub(super) struct Pool {
     is_read_only: bool,
 }
 
+/// The use of a database by one request. A move of the store waits for it.
+#[derive(Clone)]
+pub(super) struct Access {
+    pool: Arc<Pool>,
+    _pass: Arc<GatePass>,
+}
+
 /// A connection for one statement or transaction. Dropping it rolls back, which may take a moment.
 pub(super) struct InUse {
     /// `None` until it is needed.
     connection: Option<Guarded>,
-    pool: Arc<Pool>,
     _permit: OwnedSemaphorePermit,
-    _pass: GatePass,
+    /// Released after the connection, so that the next writer gets that one and its cache.
+    turn: Option<OwnedSemaphorePermit>,
+    access: Access,
 }
 
 impl Pool {
@@ -83,7 +93,8 @@ impl Pool {
             gate,
             idle: Mutex::default(),
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-            queue: Arc::default(),
+            writers: Arc::new(Semaphore::new(1)),
+            handoff: Arc::default(),
             written: Arc::default(),
             opening: Mutex::default(),
             is_read_only,
@@ -100,19 +111,15 @@ impl Pool {
         self.view.as_ref().is_some_and(|view| view.is_closed())
     }
 
+    pub(super) fn enter(self: Arc<Self>) -> Result<Access, SqlError> {
+        let pass = self.gate.pass();
+        let pass = pass.map_err(|why| SqlError::new(SqlErrorKind::Unavailable, why.to_string()))?;
+        Ok(Access { pool: self, _pass: Arc::new(pass) })
+    }
+
+    /// A connection without the turn to write.
     pub(super) async fn take(self: Arc<Self>) -> Result<InUse, SqlError> {
-        let pass = self
-            .gate
-            .pass()
-            .map_err(|why| SqlError::new(SqlErrorKind::Unavailable, why.to_string()))?;
-        let permit = timeout(WAIT_TIMEOUT, Arc::clone(&self.permits).acquire_owned()).await;
-        let Ok(Ok(permit)) = permit else {
-            let why =
-                format!("all {MAX_CONNECTIONS} connections to the database are in use: try again");
-            return Err(SqlError::new(SqlErrorKind::Busy, why));
-        };
-        let connection = self.idle().pop();
-        Ok(InUse { connection, pool: self, _permit: permit, _pass: pass })
+        self.enter()?.reader().await
     }
 
     fn open(&self) -> anyhow::Result<Guarded> {
@@ -120,12 +127,13 @@ impl Pool {
             return Guarded::open_read_only(&self.path);
         }
         let _opening = self.opening.lock();
-        Ok(Guarded::open(&self.path)?.sharing(Arc::clone(&self.queue)))
+        Guarded::open(&self.path)
     }
 
     /// Whether a connection may stay open. Idle ones must not use up the heap of an app that has many databases.
     fn may_keep(&self, connection: &Guarded) -> bool {
         if self.quota.app.heap() > MAX_HEAP / 4 {
+            connection.of_component().flush_prepared_statement_cache();
             _ = connection.of_component().release_memory();
         }
         self.quota.app.heap() <= MAX_HEAP / 2
@@ -136,64 +144,128 @@ impl Pool {
     }
 }
 
+impl Access {
+    /// A connection without the turn to write.
+    pub(super) async fn reader(&self) -> Result<InUse, SqlError> {
+        let permit = timeout(WAIT_TIMEOUT, Arc::clone(&self.pool.permits).acquire_owned()).await;
+        let Ok(Ok(permit)) = permit else {
+            let why =
+                format!("all {MAX_CONNECTIONS} connections to the database are in use: try again");
+            return Err(SqlError::new(SqlErrorKind::Busy, why));
+        };
+        let connection = self.pool.idle().pop();
+        Ok(InUse { connection, _permit: permit, turn: None, access: self.clone() })
+    }
+
+    /// A connection with the turn to write. Writers get it in the order of their arrival, and hold no connection until then.
+    pub(super) async fn writer(&self) -> Result<InUse, SqlError> {
+        let Ok(Ok(turn)) = timeout(BUSY_TIMEOUT, self.writers().acquire_owned()).await else {
+            return Err(SqlError::new(SqlErrorKind::Busy, "database is locked"));
+        };
+        let mut connection = self.reader().await?;
+        connection.turn = Some(turn);
+        Ok(connection)
+    }
+
+    /// The queue for the turn to write.
+    pub(super) fn writers(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.pool.writers)
+    }
+}
+
 impl InUse {
-    /// Runs `work` on a blocking thread. Dropping the future interrupts it. After an error, the connection returns to
-    /// the pool.
+    /// Runs one step of a transaction on a blocking thread. Dropping the future interrupts it. After an error, the
+    /// connection returns to the pool.
     pub(super) async fn work<T, F>(self, work: F) -> Result<(T, Self), SqlError>
     where
         T: Send + 'static,
         F: FnOnce(&Guarded) -> Result<T, SqlError> + Send + 'static,
     {
-        self.work_mut(|connection| work(connection)).await
+        let (result, _waiting) = self
+            .start(|mut own, running| Ok((own.run(running, |connection| work(connection))?, own)));
+        poll_until(|| !result.is_empty());
+        result.await.unwrap_or_else(|_| Err(aborted()))
     }
 
-    /// Like [`Self::work`], with a mutable connection.
-    pub(super) async fn work_mut<T, F>(mut self, work: F) -> Result<(T, Self), SqlError>
+    /// Like [`Self::work`], for the last step: the blocking thread returns the connection.
+    pub(super) async fn finish<T, F>(self, work: F) -> Result<T, SqlError>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Guarded) -> Result<T, SqlError> + Send + 'static,
+    {
+        self.finish_mut(|connection| work(connection)).await
+    }
+
+    /// Like [`Self::finish`], with a mutable connection.
+    pub(super) async fn finish_mut<T, F>(self, work: F) -> Result<T, SqlError>
     where
         T: Send + 'static,
         F: FnOnce(&mut Guarded) -> Result<T, SqlError> + Send + 'static,
     {
-        let running = Arc::new(Running::default());
-        let _waiting = Waiting(Arc::clone(&running));
-        let done = spawn_blocking(move || {
-            let _charged = self.pool.quota.enter();
-            let connection = match self.connection.take() {
-                Some(connection) => connection,
-                None => self.pool.open().map_err(|error| {
-                    if error.downcast_ref().is_some_and(is_damage) {
-                        return damaged();
-                    }
-                    let why = format!("the database can't be opened: {error:#}");
-                    SqlError::new(SqlErrorKind::Unavailable, why)
-                })?,
-            };
-            let connection = self.connection.insert(connection);
-            running.begin(connection.interrupt_handle())?;
-            let outcome = work(connection);
-            running.end();
-            // On this thread, so that it happens even if the caller has given up.
-            if let Some(Err(error)) = self.pool.view.as_ref().map(|view| view.record()) {
-                let why = format!("{error}: a write may have been executed");
-                return Err(SqlError::new(SqlErrorKind::Unavailable, why));
-            }
-            Ok::<_, SqlError>((outcome?, self))
-        });
-        let broke_off = |error: JoinError| {
-            let why = format!("the database operation was aborted: {error}");
-            Err(SqlError::new(SqlErrorKind::Other, why))
-        };
-        done.await.unwrap_or_else(broke_off)
+        let (result, _waiting) = self.start(|mut own, running| own.run(running, work));
+        result.await.unwrap_or_else(|_| Err(aborted()))
     }
+
+    fn start<T: Send + 'static>(
+        self,
+        job: impl FnOnce(Self, &Running) -> T + Send + 'static,
+    ) -> (oneshot::Receiver<T>, Waiting) {
+        let running = Arc::new(Running::default());
+        let waiting = Waiting(Arc::clone(&running));
+        let handoff = self.turn.is_some().then(|| Arc::clone(&self.access.pool.handoff));
+        let job = move || job(self, &running);
+        if let Some(handoff) = handoff {
+            return (handoff.start(job), waiting);
+        }
+        let (done, result) = oneshot::channel();
+        spawn_blocking(move || drop(done.send(job())));
+        (result, waiting)
+    }
+
+    /// Blocks.
+    fn run<T>(
+        &mut self,
+        running: &Running,
+        work: impl FnOnce(&mut Guarded) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let pool = &self.access.pool;
+        let _charged = pool.quota.enter();
+        let connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => pool.open().map_err(|error| {
+                if error.downcast_ref().is_some_and(is_damage) {
+                    return damaged();
+                }
+                let why = format!("the database can't be opened: {error:#}");
+                SqlError::new(SqlErrorKind::Unavailable, why)
+            })?,
+        };
+        let connection = self.connection.insert(connection);
+        running.begin(connection.interrupt_handle())?;
+        let outcome = work(connection);
+        running.end();
+        // On this thread, so that it happens even if the caller has given up.
+        if let Some(Err(error)) = pool.view.as_ref().map(|view| view.record()) {
+            let why = format!("{error}: a write may have been executed");
+            return Err(SqlError::new(SqlErrorKind::Unavailable, why));
+        }
+        outcome
+    }
+}
+
+fn aborted() -> SqlError {
+    SqlError::new(SqlErrorKind::Other, "the database operation was aborted")
 }
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        let Some(connection) = self.connection.take() else { return };
+        let (Some(connection), pool) = (self.connection.take(), &self.access.pool) else { return };
+        let _turn = connection.take_turn();
         if connection.take_written() {
-            self.pool.written.notify_one();
+            pool.written.notify_one();
         }
-        if connection.settle() && self.pool.may_keep(&connection) {
-            self.pool.idle().push(connection);
+        if connection.settle() && pool.may_keep(&connection) {
+            pool.idle().push(connection);
         } else if let Ok(runtime) = Handle::try_current() {
             // Closing the last connection makes a checkpoint.
             runtime.spawn_blocking(move || drop(connection));

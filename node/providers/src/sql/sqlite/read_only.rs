@@ -27,12 +27,13 @@ impl ReadOnlyFile {
         let Self { pool, refusal } = self.clone();
         Box::pin(async move {
             let run = move |connection: &_| {
-                if !statement::prepare(connection, &request)?.readonly() {
+                let prepared = statement::prepare(connection, &request)?;
+                if !prepared.readonly() {
                     return Err(SqlError::new(SqlErrorKind::Refused, refusal));
                 }
-                statement::run_alone(connection, &request)
+                statement::run_prepared_alone(connection, prepared, &request)
             };
-            pool.take().await?.work(run).await.map(|(reply, _)| reply)
+            pool.take().await?.finish(run).await
         })
     }
 }
@@ -51,9 +52,7 @@ impl Databases for ReadOnlyFile {
     }
 
     fn check(&self) -> BoxFuture<'_, Result<(), BackendError>> {
-        Box::pin(async move {
-            Ok(Arc::clone(&self.pool).take().await?.work(|_| Ok(())).await.map(drop)?)
-        })
+        Box::pin(async move { Ok(Arc::clone(&self.pool).take().await?.finish(|_| Ok(())).await?) })
     }
 }
 

@@ -79,8 +79,7 @@ pub(super) async fn run(pool: Weak<Pool>, written: Arc<Notify>, app: Arc<AppUsag
                 break;
             }
             let step = move |connection: &Guarded| step(connection, has_begun).map_err(explain);
-            let progress =
-                async { pool.take().await?.work(step).await.map(|(progress, _)| progress) };
+            let progress = async { pool.take().await?.finish(step).await };
             match progress.await {
                 Ok(Progress::Done) => break,
                 Ok(Progress::More) => (pause, has_begun) = (STEP_TIME, true),

@@ -1,12 +1,12 @@
 //! Executes statements on one connection, and converts their errors for the component.
 
-use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::types::{Null, ValueRef};
-use rusqlite::{Batch, Connection, Error, ErrorCode, Statement};
+use rusqlite::{Error, ErrorCode, Statement};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 use wattle_node_storage::state::StoreWrite;
 
 use super::check::{damaged, is_damage};
+use super::compiled::{Compiled, compile};
 use super::connection::Guarded;
 use super::quota::MAX_HEAP;
 use super::replica::MAX_TRANSACTION_BYTES;
@@ -22,7 +22,15 @@ pub(super) fn run_alone(
     connection: &Guarded,
     statement: &SqlStatement,
 ) -> Result<SqlReply, SqlError> {
-    let prepared = prepare(connection, statement)?;
+    run_prepared_alone(connection, prepare(connection, statement)?, statement)
+}
+
+/// [`run_alone`] after [`prepare`].
+pub(super) fn run_prepared_alone(
+    connection: &Guarded,
+    prepared: Compiled<'_>,
+    statement: &SqlStatement,
+) -> Result<SqlReply, SqlError> {
     if is_vacuum(&statement.text) {
         reclaim::vacuum(connection).map_err(explain)?;
         return Ok(if statement.returns_rows {
@@ -79,9 +87,6 @@ pub(super) fn try_run(
 pub(super) fn begin(connection: &Guarded) -> Result<(), SqlError> {
     reclaim::make_room(connection).map_err(explain)?;
     connection.leave_room().map_err(explain)?;
-    if !connection.take_turn() {
-        return Err(SqlError::new(SqlErrorKind::Busy, "database is locked"));
-    }
     connection.run("BEGIN IMMEDIATE").map_err(explain)
 }
 
@@ -90,16 +95,14 @@ pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
         connection.foreign_keys().check(connection.of_component())?;
     }
     let _write = commit.then(StoreWrite::begin);
-    connection.run(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)?;
-    connection.end_turn();
-    Ok(())
+    connection.run(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)
 }
 
 /// Compiles a statement and binds its parameters.
 pub(super) fn prepare<'c>(
     connection: &'c Guarded,
     statement: &SqlStatement,
-) -> Result<Statement<'c>, SqlError> {
+) -> Result<Compiled<'c>, SqlError> {
     connection.foreign_keys().start_statement();
     let mut prepared = compile(connection.of_component(), &statement.text)?;
     let wrong = |why: String| SqlError::new(SqlErrorKind::Syntax, why);
@@ -133,22 +136,6 @@ pub(super) fn prepare<'c>(
     }
 }
 
-/// Compiles a text that must be exactly one statement.
-fn compile<'c>(connection: &'c Connection, text: &str) -> Result<Statement<'c>, SqlError> {
-    let wrong = |why| SqlError::new(SqlErrorKind::Syntax, why);
-    // SQLite would ignore the rest, which may be a `WHERE` clause.
-    if text.contains('\0') {
-        return Err(wrong("the statement has a null character: pass values as parameters"));
-    }
-    // `Connection::prepare` recurses once for each further statement, so a long script would overflow the stack.
-    let mut batch = Batch::new(connection, text);
-    let first = batch.next().map_err(explain)?.ok_or_else(|| wrong("the statement is empty"))?;
-    match batch.next() {
-        Ok(None) => Ok(first),
-        Ok(Some(_)) | Err(_) => Err(wrong("there is more than one statement: run them one by one")),
-    }
-}
-
 fn bind(prepared: &mut Statement<'_>, index: usize, value: &SqlValue) -> rusqlite::Result<()> {
     match value {
         SqlValue::Null => prepared.raw_bind_parameter(index, Null),
@@ -162,24 +149,18 @@ fn bind(prepared: &mut Statement<'_>, index: usize, value: &SqlValue) -> rusqlit
 
 fn run_prepared(
     connection: &Guarded,
-    mut prepared: Statement<'_>,
+    mut prepared: Compiled<'_>,
     statement: &SqlStatement,
 ) -> Result<SqlReply, SqlError> {
     let before = connection.of_component().total_changes();
-    let columns = prepared.columns();
-    let columns: Vec<(String, bool)> =
-        columns.map(|column| (column.name().to_owned(), is_boolean(column.decl_type()))).collect();
-    let mut answer = RowCollector::default();
-    if statement.returns_rows {
-        answer.describe(prepared.columns().map(|column| {
-            (column.name().to_owned(), column.decl_type().unwrap_or_default().to_owned())
-        }));
-    }
+    let (mut answer, mut columns) = (RowCollector::default(), None);
     let mut rows = prepared.raw_query();
     while let Some(row) = rows.next().map_err(explain)? {
         if !statement.returns_rows {
             continue;
         }
+        // The first step compiles the statement again if the schema has changed, which may change its columns.
+        let columns = columns.get_or_insert_with(|| describe(row.as_ref(), &mut answer));
         let value = |(place, (name, is_boolean)): (usize, &(String, bool))| {
             found(row.get_ref(place).map_err(explain)?, name, *is_boolean)
         };
@@ -187,6 +168,9 @@ fn run_prepared(
         answer.push(values)?;
     }
     drop(rows);
+    if statement.returns_rows && columns.is_none() {
+        describe(&prepared, &mut answer);
+    }
     drop(prepared);
     let (foreign_keys, connection) = (connection.foreign_keys(), connection.of_component());
     let total_changes = connection.total_changes() - before;
@@ -199,6 +183,15 @@ fn run_prepared(
     } else {
         Ok(SqlReply::Changed(connection.changes()))
     }
+}
+
+/// Adds the statement's columns to `answer`, and returns the name of each and whether it is boolean.
+fn describe(prepared: &Statement<'_>, answer: &mut RowCollector) -> Vec<(String, bool)> {
+    answer.describe(prepared.columns().map(|column| {
+        (column.name().to_owned(), column.decl_type().unwrap_or_default().to_owned())
+    }));
+    let columns = prepared.columns();
+    columns.map(|column| (column.name().to_owned(), is_boolean(column.decl_type()))).collect()
 }
 
 /// Whether a column is declared as boolean. SQLite stores its values as 0 and 1.

@@ -248,3 +248,44 @@ async fn a_schema_with_math_functions_and_an_rtree_is_used_and_backed_up() {
     snapshot.copy_to(&copy, &mut || Ok(())).unwrap();
     check_sql_copy(&copy).unwrap();
 }
+
+#[tokio::test]
+async fn a_repeated_query_follows_changes_of_the_schema() {
+    let folder = tempfile::tempdir().unwrap();
+    let (databases, other) = (open(folder.path()), open(folder.path()));
+    let all = async || match databases.run(DEFAULT, query("SELECT * FROM t", &[])).await {
+        Ok(SqlReply::Rows(found)) => Ok((found.columns.join(" "), found.rows)),
+        other => Err(other.unwrap_err().kind),
+    };
+    let change = async |text| other.run(DEFAULT, execute(text, &[])).await.unwrap();
+    change("CREATE TABLE t (a)").await;
+    assert_eq!(all().await, Ok(("a".into(), vec![])));
+    change("ALTER TABLE t ADD b").await;
+    assert_eq!(all().await, Ok(("a b".into(), vec![])));
+    change("INSERT INTO t VALUES ('x', 'y')").await;
+    change("ALTER TABLE t ADD c boolean DEFAULT 1").await;
+    let row = vec![text("x"), text("y"), SqlValue::Boolean(true)];
+    assert_eq!(all().await, Ok(("a b c".into(), vec![row])));
+    change("DROP TABLE t").await;
+    assert_eq!(all().await, Err(SqlErrorKind::NoSuchTable));
+}
+
+#[tokio::test]
+async fn waiting_writers_block_no_reader_and_get_their_turns_in_order() {
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(folder.path());
+    databases.run(DEFAULT, execute("CREATE TABLE t (writer)", &[])).await.unwrap();
+    let first = databases.begin(DEFAULT).await.unwrap();
+    let writers = join_all((1..=20).map(async |writer| {
+        let mut transaction = databases.begin(DEFAULT).await?;
+        transaction.run(execute("INSERT INTO t VALUES ($1)", &[SqlValue::Integer(writer)])).await?;
+        transaction.end(true).await
+    }));
+    let reader = async {
+        assert_eq!(number(&*databases, "SELECT count(*) FROM t").await, 0);
+        first.end(true).await.unwrap();
+    };
+    let (written, ()) = futures::join!(writers, reader);
+    assert!(written.iter().all(Result::is_ok), "{written:?}");
+    assert_eq!(number(&*databases, "SELECT count(*) FROM t WHERE writer = rowid").await, 20);
+}
