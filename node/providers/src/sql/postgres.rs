@@ -6,6 +6,7 @@
 
 mod catalog;
 mod parameters;
+mod pipeline;
 mod plain_query;
 mod statement;
 mod value;
@@ -26,6 +27,7 @@ use wattle_contracts::provider::{
 };
 
 use self::catalog::Catalog;
+use self::pipeline::Pipeline;
 use self::plain_query::is_plain_query;
 use self::statement::{Scope, explain, run};
 use crate::backends::postgres::MAX_REPEATS;
@@ -91,6 +93,7 @@ struct PostgresDatabases {
 struct Database {
     connections: Connections,
     catalog: Catalog,
+    pipeline: Pipeline,
 }
 
 impl PostgresDatabases {
@@ -115,7 +118,8 @@ impl PostgresDatabases {
             return Err(SqlError::new(SqlErrorKind::Busy, why));
         }
         let connections = self.endpoint.connect((name != SqlRequest::DEFAULT).then_some(name));
-        let database = Arc::new(Database { connections, catalog: Catalog::default() });
+        let (catalog, pipeline) = (Catalog::default(), Pipeline::default());
+        let database = Arc::new(Database { connections, catalog, pipeline });
         open.insert(name.to_owned(), Arc::clone(&database));
         Ok(database)
     }
@@ -278,6 +282,9 @@ impl Databases for PostgresDatabases {
         Box::pin(async move {
             let database = self.database(database)?;
             if is_plain_query(&statement.text) {
+                if let Some(outcome) = database.query_in_pipeline(&statement, self.prepared).await {
+                    return outcome.map_err(|failure| explain(&self.servers, failure));
+                }
                 self.repeat(|| database.query(&statement, self.prepared)).await
             } else {
                 self.repeat(|| database.run_in_own_transaction(&statement)).await

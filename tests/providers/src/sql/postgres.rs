@@ -31,6 +31,13 @@ async fn postgresql_passes_the_conformance_suite() {
     values(&*databases).await;
     prepared_queries(&*server.databases(&[("connections", "1"), ("prepared_statements", "3")]))
         .await;
+    for prepared in ["0", "2"] {
+        pipelined_queries(
+            &server,
+            &*server.databases(&[("connections", "2"), ("prepared_statements", prepared)]),
+        )
+        .await;
+    }
     connections(&*databases).await;
     schemas(&*databases).await;
     parameters(&*databases).await;
@@ -81,6 +88,38 @@ async fn values(databases: &dyn Databases) {
         panic!("a query has rows")
     };
     assert_eq!(found.types, ["int2", "int4", "int8", "text"]);
+}
+
+/// Queries that share a connection get their own results and errors, and a blocked one holds up no other.
+async fn pipelined_queries(server: &TestServer, databases: &dyn Databases) {
+    let client = server.client().await;
+    let tables = "DROP TABLE IF EXISTS guarded; CREATE TABLE guarded AS SELECT 1 AS id";
+    client.batch_execute(tables).await.unwrap();
+    let value = async |text: &str, number| match databases
+        .run(DEFAULT, query(text, &[Integer(number)]))
+        .await
+    {
+        Ok(SqlReply::Rows(mut found)) => Ok(found.rows.remove(0).remove(0)),
+        other => Err(other.unwrap_err().kind),
+    };
+    let divide = async |number: i64| {
+        let (divisor, text) = (number % 7, format!("SELECT {} + 420 / $1", number % 3));
+        let expected = 420_i64.checked_div(divisor).map(|quotient| Integer(number % 3 + quotient));
+        assert_eq!(value(&text, divisor).await, expected.ok_or(SqlErrorKind::Syntax), "{number}");
+    };
+    let guarded = async || value("SELECT id FROM guarded WHERE id = $1", 1).await;
+    for _ in 0..3 {
+        join_all((0..200).map(divide)).await;
+        assert_eq!(guarded().await, Ok(Integer(1)));
+    }
+
+    client.batch_execute("BEGIN; LOCK guarded").await.unwrap();
+    let behind = async {
+        join_all((0..200).map(divide)).await;
+        client.batch_execute("COMMIT").await.unwrap();
+    };
+    let (_, blocked, ()) = futures::join!(join_all((1..5).map(divide)), guarded(), behind);
+    assert_eq!(blocked, Ok(Integer(1)));
 }
 
 /// Prepared queries are kept up to the limit, and give the same results as others, also after their table has changed.

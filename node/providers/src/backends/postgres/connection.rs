@@ -33,6 +33,8 @@ pub(crate) struct Connection {
     pub(crate) has_unusual_output: bool,
     /// Whether statements may have left state behind, which rules out reuse.
     pub(crate) needs_reset: bool,
+    /// Whether more responses are due than the next one.
+    pub(crate) is_pipelining: bool,
     /// Whether a component may have run `PREPARE` on it since the last reset.
     pub(crate) may_have_prepared: bool,
     /// The statements that were prepared on it, and whether each is still valid.
@@ -88,6 +90,7 @@ impl Connection {
             wire,
             has_unusual_output: holds(2)?,
             needs_reset: false,
+            is_pipelining: false,
             may_have_prepared: false,
             prepared: HashMap::new(),
             route,
@@ -99,7 +102,15 @@ impl Connection {
     }
 
     pub(crate) fn state(&self) -> SessionState {
-        self.state
+        match self.state {
+            SessionState::Idle if self.is_pipelining => SessionState::Busy,
+            state => state,
+        }
+    }
+
+    /// Whether the session has a process of its own on the server, as it has without a pooler.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.server_start.is_some()
     }
 
     /// Whether the last exchange has taken long enough for the connection to be under suspicion.
@@ -107,7 +118,7 @@ impl Connection {
         self.used_at.elapsed() >= SILENCE
     }
 
-    /// Sends the queued messages, which end in one `Sync` or `Query`, and passes the responses to `handle`.
+    /// Sends the queued messages, and passes the responses up to the next `Sync` or `Query` to `handle`.
     pub(crate) async fn exchange(
         &mut self,
         mut handle: impl FnMut(Message) -> Result<(), Failure>,

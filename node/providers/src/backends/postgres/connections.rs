@@ -29,7 +29,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection that has been idle for longer is not reused: a firewall may have dropped it.
 const MAX_IDLE: Duration = Duration::from_secs(60);
 
-/// The connections of one provider on this node to one database. Each serves one statement or transaction at a time.
+/// The connections of one provider on this node to one database. Each has one user at a time.
 pub(crate) struct Connections {
     address: Arc<Address>,
     tls: Arc<Tls>,
@@ -83,6 +83,11 @@ impl Connections {
         if self.address.expects_writes() {
             self.note_write();
         }
+    }
+
+    /// Whether [`Self::take`] would have to wait.
+    pub(crate) fn are_all_in_use(&self) -> bool {
+        self.permits.available_permits() == 0
     }
 
     pub(crate) async fn take(&self) -> Result<InUse, Failure> {

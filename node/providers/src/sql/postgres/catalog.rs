@@ -27,14 +27,19 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
+    /// The name of a type, if that needs no query.
+    pub(super) fn known_type_name(&self, oid: Oid) -> Option<String> {
+        let built_in = Type::from_oid(oid).map(|built_in| built_in.name().to_owned());
+        built_in.or_else(|| self.names.get(&oid))
+    }
+
     /// The name of a type. The connection must be ready for a query.
     pub(super) async fn type_name(
         &self,
         connection: &mut InUse,
         oid: Oid,
     ) -> Result<String, Failure> {
-        let built_in = Type::from_oid(oid).map(|built_in| built_in.name().to_owned());
-        if let Some(name) = built_in.or_else(|| self.names.get(&oid)) {
+        if let Some(name) = self.known_type_name(oid) {
             return Ok(name);
         }
         let query = format!("SELECT typname FROM pg_catalog.pg_type WHERE oid = '{oid}'");

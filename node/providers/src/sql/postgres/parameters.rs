@@ -4,6 +4,8 @@
 //! `float8` would miss the index of a `numeric` column, but it turns 8.0 into an integer in `cents / $1`. So the server first
 //! describes a statement, and only the numbers whose kind it would change are declared.
 
+use std::sync::atomic::AtomicBool;
+
 use postgres_protocol::Oid;
 use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
@@ -86,6 +88,8 @@ pub(super) struct ParameterTypes {
     pub(super) declared: Vec<Oid>,
     /// The types that the server reported with those declarations.
     resolved: Vec<Oid>,
+    /// Whether the statement's last execution was quick enough for a pipeline.
+    pub(super) is_quick: AtomicBool,
 }
 
 impl ParameterTypes {
@@ -237,5 +241,5 @@ async fn describe(
         frontend::query(undo, &mut connection.wire.output)?;
         connection.exchange(|_| Ok(())).await?;
     }
-    outcome.map(|()| ParameterTypes { declared, resolved })
+    outcome.map(|()| ParameterTypes { declared, resolved, ..ParameterTypes::default() })
 }

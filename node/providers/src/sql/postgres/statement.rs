@@ -1,6 +1,8 @@
 //! The execution of one statement on one connection, and its error for a component.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use postgres_protocol::Oid;
 use postgres_protocol::message::backend::Message;
@@ -21,6 +23,9 @@ use crate::sql::RowCollector;
 /// Selects ISO dates and exact floats until the next `Sync`, also behind a pooler.
 const USUAL_OUTPUT: &str = "SELECT pg_catalog.set_config('DateStyle', 'ISO', true), \
                             pg_catalog.set_config('extra_float_digits', '3', true)";
+
+/// A query that last took less than this may share a connection with others.
+const QUICK: Duration = Duration::from_millis(10);
 
 /// The context of a statement.
 #[derive(Clone, Copy)]
@@ -56,73 +61,102 @@ pub(super) async fn run(
         }
     };
 
-    let preamble = match scope {
-        Scope::Plain { .. } if connection.has_unusual_output => {
-            queue_command(&mut connection.wire, USUAL_OUTPUT)?;
-            1
-        }
-        Scope::Begin => queue_begin(connection)?,
-        Scope::Plain { .. } | Scope::Transaction => 0,
-    };
-    let (prepared, was_prepared) = match scope {
-        Scope::Plain { prepared: limit @ 1.. } => {
-            let prepared = types.prepared_key(text);
-            (Some(prepared), reserve(connection, prepared, limit)?)
-        }
-        _ => (None, false),
-    };
-    let name = prepared.map(prepared_name).unwrap_or_default();
-    let wire = &mut connection.wire;
-    if was_prepared {
-        wire.bind(&name, parameters, Format::Text)?;
-        frontend::describe(b'P', "", &mut wire.output)?;
-    } else {
-        frontend::parse(&name, text, types.declared.iter().copied(), &mut wire.output)?;
-        frontend::describe(b'S', &name, &mut wire.output)?;
-        wire.bind(&name, parameters, Format::Text)?;
+    let begun = Instant::now();
+    let query = Queued::new(connection, statement, Arc::clone(&types), were_types_cached, scope)?;
+    let mut response = query.receive(connection, catalog, statement).await?;
+    types.is_quick.store(begun.elapsed() < QUICK, Ordering::Relaxed);
+    let mut described = Vec::with_capacity(response.columns.len());
+    for (name, oid) in response.take_columns() {
+        described.push((name, catalog.type_name(connection, oid).await?));
     }
-    frontend::execute("", 0, &mut wire.output)?;
-    frontend::sync(&mut wire.output);
+    Ok(response.reply(statement, described))
+}
 
-    let mut response = Response { preamble, ..Response::default() };
-    let mut outcome = connection.exchange(|message| response.handle(message, statement)).await;
-    let is_outdated = match &outcome {
-        Ok(()) => types.are_outdated_by(&response.parameter_types, parameters),
-        // The schema may have changed, or a pooler has switched to a connection without the prepared statement.
-        Err(Failure::Server(error)) => {
-            (were_types_cached || was_prepared)
-                && !response.is_bound
-                && matches!(error.class(), "0A" | "22" | "26" | "42")
-        }
-        Err(_) => false,
-    };
-    if is_outdated {
-        catalog.parameters.remove(&key);
-        let why = "the types of the statement's parameters have changed with the schema: try again";
-        let failure =
-            outcome.err().unwrap_or_else(|| SqlError::new(SqlErrorKind::Busy, why).into());
-        outcome = Err(Failure::Outdated(Box::new(failure)));
-    }
-    if let Some(prepared) = prepared
-        && (is_outdated || !was_prepared)
-    {
-        connection.prepared.insert(prepared, response.is_bound && !is_outdated);
-    }
-    connection.may_have_prepared |= response.may_have_prepared;
-    outcome?;
+/// A statement that is in a connection's output.
+pub(super) struct Queued {
+    types: Arc<ParameterTypes>,
+    were_types_cached: bool,
+    preamble: usize,
+    /// Its key among the connection's prepared statements.
+    prepared: Option<u128>,
+    was_prepared: bool,
+}
 
-    if !statement.returns_rows {
-        return Ok(SqlReply::Changed(response.changed));
-    }
-    let Response { mut answer, columns, .. } = response;
-    if answer.has_rows() {
-        let mut described = Vec::with_capacity(columns.len());
-        for (name, oid) in columns {
-            described.push((name, catalog.type_name(connection, oid).await?));
+impl Queued {
+    pub(super) fn new(
+        connection: &mut InUse,
+        statement: &SqlStatement,
+        types: Arc<ParameterTypes>,
+        were_types_cached: bool,
+        scope: Scope,
+    ) -> Result<Self, Failure> {
+        let SqlStatement { text, parameters, .. } = statement;
+        let preamble = match scope {
+            Scope::Plain { .. } if connection.has_unusual_output => {
+                queue_command(&mut connection.wire, USUAL_OUTPUT)?;
+                1
+            }
+            Scope::Begin => queue_begin(connection)?,
+            Scope::Plain { .. } | Scope::Transaction => 0,
+        };
+        let (prepared, was_prepared) = match scope {
+            Scope::Plain { prepared: limit @ 1.. } => {
+                let prepared = types.prepared_key(text);
+                (Some(prepared), reserve(connection, prepared, limit)?)
+            }
+            _ => (None, false),
+        };
+        let name = prepared.map(prepared_name).unwrap_or_default();
+        let wire = &mut connection.wire;
+        if was_prepared {
+            wire.bind(&name, parameters, Format::Text)?;
+            frontend::describe(b'P', "", &mut wire.output)?;
+        } else {
+            frontend::parse(&name, text, types.declared.iter().copied(), &mut wire.output)?;
+            frontend::describe(b'S', &name, &mut wire.output)?;
+            wire.bind(&name, parameters, Format::Text)?;
         }
-        answer.describe(described.into_iter());
+        frontend::execute("", 0, &mut wire.output)?;
+        frontend::sync(&mut wire.output);
+        Ok(Self { types, were_types_cached, preamble, prepared, was_prepared })
     }
-    Ok(answer.into())
+
+    /// Reads its response, which must be the connection's next one.
+    pub(super) async fn receive(
+        self,
+        connection: &mut InUse,
+        catalog: &Catalog,
+        statement: &SqlStatement,
+    ) -> Result<Response, Failure> {
+        let Self { types, were_types_cached, preamble, prepared, was_prepared } = self;
+        let mut response = Response { preamble, ..Response::default() };
+        let mut outcome = connection.exchange(|message| response.handle(message, statement)).await;
+        let is_outdated = match &outcome {
+            Ok(()) => types.are_outdated_by(&response.parameter_types, &statement.parameters),
+            // The schema may have changed, or a pooler has switched to a connection without the prepared statement.
+            Err(Failure::Server(error)) => {
+                (were_types_cached || was_prepared)
+                    && !response.is_bound
+                    && matches!(error.class(), "0A" | "22" | "26" | "42")
+            }
+            Err(_) => false,
+        };
+        if is_outdated {
+            catalog.parameters.remove(&ParameterTypes::cache_key(statement));
+            let why =
+                "the types of the statement's parameters have changed with the schema: try again";
+            let failure =
+                outcome.err().unwrap_or_else(|| SqlError::new(SqlErrorKind::Busy, why).into());
+            outcome = Err(Failure::Outdated(Box::new(failure)));
+        }
+        if let Some(prepared) = prepared
+            && (is_outdated || !was_prepared)
+        {
+            connection.prepared.insert(prepared, response.is_bound && !is_outdated);
+        }
+        connection.may_have_prepared |= response.may_have_prepared;
+        outcome.map(|()| response)
+    }
 }
 
 /// Returns whether the statement `key` is prepared. If it is not, frees its name and a place among `limit`.
@@ -147,7 +181,7 @@ fn prepared_name(key: u128) -> String {
 
 /// The server's response to a statement, as far as it has arrived.
 #[derive(Default)]
-struct Response {
+pub(super) struct Response {
     /// The number of commands before the statement that have not completed yet.
     preamble: usize,
     parameter_types: Vec<Oid>,
@@ -160,6 +194,24 @@ struct Response {
 }
 
 impl Response {
+    /// The name and type of each column; none if there are no rows.
+    pub(super) fn take_columns(&mut self) -> Vec<(String, Oid)> {
+        if self.answer.has_rows() { std::mem::take(&mut self.columns) } else { Vec::new() }
+    }
+
+    /// The reply, given the name and type name of each column.
+    pub(super) fn reply(
+        mut self,
+        statement: &SqlStatement,
+        columns: Vec<(String, String)>,
+    ) -> SqlReply {
+        if !statement.returns_rows {
+            return SqlReply::Changed(self.changed);
+        }
+        self.answer.describe(columns.into_iter());
+        self.answer.into()
+    }
+
     fn handle(&mut self, message: Message, statement: &SqlStatement) -> Result<(), Failure> {
         match message {
             Message::CommandComplete(_) if self.preamble > 0 => self.preamble -= 1,
