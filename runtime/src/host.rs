@@ -12,6 +12,7 @@ pub(crate) mod messaging;
 mod pipe;
 mod requests;
 mod secrets;
+mod shadow;
 pub(crate) mod sockets;
 pub(crate) mod sql;
 mod stdio;

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use http::HeaderName;
 use http_body_util::BodyExt;
 use wasmtime::StoreContextMut;
-use wasmtime::component::{Linker, Resource};
+use wasmtime::component::{Linker, LinkerInstance, Resource};
 use wasmtime_wasi_http::p2::bindings::LinkOptions;
 use wasmtime_wasi_http::p2::bindings::http::outgoing_handler;
 use wasmtime_wasi_http::p2::bindings::http::types::{
@@ -17,6 +17,7 @@ use wasmtime_wasi_http::{
 };
 
 use super::WASI;
+use super::shadow::replace;
 use crate::host_services::HttpTimeouts;
 use crate::http_body::HttpBody;
 use crate::state::{ActiveCall, State};
@@ -57,10 +58,7 @@ pub(super) const NO_HOST: &str = ":80";
 pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     let options = LinkOptions::default();
     types::add_to_linker::<_, WasiHttp>(linker, &(&options).into(), State::http)?;
-    linker.allow_shadowing(true);
-    let replaced = replace_functions(linker);
-    linker.allow_shadowing(false);
-    replaced
+    replace(linker, &format!("wasi:http/types@{WASI}"), replace_functions)
 }
 
 /// Adds `wasi:http/outgoing-handler`. Unlike the library's, it accepts a request without an authority.
@@ -82,8 +80,7 @@ pub(super) fn add_outgoing_handler(linker: &mut Linker<State>) -> wasmtime::Resu
     )
 }
 
-fn replace_functions(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    let mut types = linker.instance(&format!("wasi:http/types@{WASI}"))?;
+fn replace_functions(types: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
     // Otherwise each request could hold a method as long as the component's output limit.
     types.func_wrap(
         "[method]outgoing-request.set-method",

@@ -14,7 +14,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use futures::future::BoxFuture;
-use wasmtime::component::{Linker, LinkerInstance, Resource};
+use wasmtime::component::Resource;
 use wasmtime_wasi::sockets::{SocketAddrUse, WasiSocketsCtx};
 use wasmtime_wasi::{TrappableError, WasiCtx};
 use wattle_contracts::record::SocketProtocol;
@@ -180,27 +180,4 @@ impl State {
         };
         Ok(Box::pin(ready(found)))
     }
-}
-
-/// Splits the error of a host function into a trap, and an error code that the component receives.
-fn returned<T, E>(result: Result<T, TrappableError<E>>) -> wasmtime::Result<(Result<T, E>,)>
-where
-    E: std::error::Error + Send + Sync + 'static,
-{
-    match result {
-        Ok(value) => Ok((Ok(value),)),
-        Err(error) => Ok((Err(error.downcast()?),)),
-    }
-}
-
-/// Replaces functions of an `interface` that `linker` already has.
-fn replace(
-    linker: &mut Linker<State>,
-    interface: &str,
-    define: fn(&mut LinkerInstance<'_, State>) -> wasmtime::Result<()>,
-) -> wasmtime::Result<()> {
-    linker.allow_shadowing(true);
-    let replaced = linker.instance(interface).and_then(|mut functions| define(&mut functions));
-    linker.allow_shadowing(false);
-    replaced
 }

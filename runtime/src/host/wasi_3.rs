@@ -2,7 +2,7 @@
 
 use http::uri::Authority;
 use wasmtime::StoreContextMut;
-use wasmtime::component::{Accessor, Linker, Resource};
+use wasmtime::component::{Accessor, Linker, LinkerInstance, Resource};
 use wasmtime_wasi::cli::{WasiCli, WasiCliView as _};
 use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView as _};
 use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView as _};
@@ -13,6 +13,7 @@ use wasmtime_wasi_http::p3::bindings::http::{client, types as http_types};
 use wasmtime_wasi_http::{WasiHttp, WasiHttpView as _};
 
 use super::http::{MAX_METHOD, NO_HOST};
+use super::shadow::{replace, returned};
 use super::{HostInterface, interfaces, sockets};
 use crate::state::State;
 
@@ -70,10 +71,7 @@ fn add_http_client(linker: &mut Linker<State>) -> wasmtime::Result<()> {
                     authority.get_or_insert_with(|| Authority::from_static(NO_HOST));
                     wasmtime::Result::<()>::Ok(())
                 })?;
-                match <WasiHttp as client::HostWithStore<State>>::send(&http, request).await {
-                    Ok(response) => Ok((Ok(response),)),
-                    Err(error) => Ok((Err(error.downcast()?),)),
-                }
+                returned(<WasiHttp as client::HostWithStore<State>>::send(&http, request).await)
             })
         },
     )
@@ -82,14 +80,11 @@ fn add_http_client(linker: &mut Linker<State>) -> wasmtime::Result<()> {
 /// Adds `wasi:http/types`, with the same length limit on methods as in 0.2.
 fn add_http_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     http_types::add_to_linker::<_, WasiHttp>(linker, State::http)?;
-    linker.allow_shadowing(true);
-    let replaced = replace_set_method(linker);
-    linker.allow_shadowing(false);
-    replaced
+    replace(linker, &format!("wasi:http/types@{WASI}"), replace_set_method)
 }
 
-fn replace_set_method(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    linker.instance(&format!("wasi:http/types@{WASI}"))?.func_wrap(
+fn replace_set_method(types: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
+    types.func_wrap(
         "[method]request.set-method",
         |mut store: StoreContextMut<'_, State>, (request, method): (Resource<Request>, Method)| {
             match &method {

@@ -10,18 +10,16 @@ use wattle_contracts::http::{HttpFailure, HttpRequestOptions};
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::record::LinkOptions;
 use wattle_mesh_core::links::ImportTarget;
-use wattle_node_providers::http::http_message::{self, INCOMING};
+use wattle_node_providers::http::http_message;
 use wattle_runtime::{Actor, CallContext, HttpBody, HttpTimeouts, MovingDeadline};
 
 use super::CallRouter;
 use super::retry::{ForOlderNodes, RetryableCall};
 use super::selection::UNCONSTRAINED;
 use super::sleeping::in_turn;
-use crate::peers::{call_header, contract};
+use crate::peers::call_header;
 
-/// [`INCOMING`], parsed once.
-static INCOMING_CONTRACT: LazyLock<Result<ContractId, CallError>> =
-    LazyLock::new(|| contract(INCOMING));
+static HANDLER: LazyLock<ContractId> = LazyLock::new(ContractId::http_handler);
 
 impl CallRouter {
     /// Lets `target` answer `request`: here if it runs here and has room, else on a node where it runs.
@@ -57,8 +55,7 @@ impl CallRouter {
             }
             return actor.http(context, request).await;
         }
-        let contract = INCOMING_CONTRACT.as_ref().map_err(Clone::clone)?;
-        let header = call_header(&context, target, contract, "handle", Encoding::Message);
+        let header = call_header(&context, target, &HANDLER, "handle", Encoding::Message);
         // Boxed, since most requests are served locally and their futures should stay small.
         let sent = self.http_over_mesh(options, header, request, HttpTimeouts::default());
         Box::pin(sent).await?.map_err(|HttpFailure { code, detail }| {

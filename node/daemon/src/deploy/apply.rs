@@ -188,15 +188,16 @@ impl Deployer {
         let homes = self.choose_homes(&manifest, request, &mut notes).await?;
         let app = from_manifest::app(&manifest, found.collect(), &homes);
         self.check_releases(&app, request).await?;
+        let links = self.links_with(&app);
         for (name, declared) in &manifest.components {
             let Some((_, found)) = loaded.get(name) else { continue };
             let actor = self
-                .check_component(&app, name, &found.component)
+                .check_component(&app, &links, name, &found.component)
                 .map_err(|why| failed(request, name, declared, why))?;
             if actor.needs_release_0_3() {
                 self.check_members("this app has a component whose interfaces need").await?;
             }
-            notes.extend(unserved::warnings(&actor, &app, &self.links_with(&app)));
+            notes.extend(unserved::warnings(&actor, &app, &links));
         }
         self.check_hubs(&app)?;
         self.check_migrations(&app, &manifest, request).await?;
@@ -277,11 +278,11 @@ impl Deployer {
     fn check_component(
         &self,
         app: &App,
+        links: &Links,
         name: &LocalName,
         component: &Component,
     ) -> Result<Arc<Actor>, String> {
         let id = ComponentId::new(app.name.clone(), name.clone());
-        let links = self.links_with(app);
         for ImportSpec { contract, .. } in &link_check::imports(component) {
             let Some(import) = links.get(&id, contract) else { continue };
             // Overrides were checked when they were put, and may be another app's.

@@ -22,8 +22,6 @@ use wattle_runtime::{HttpBody, HttpOutError, HttpTimeouts, http_heads};
 use self::body::{OtherBody, plain_in, plain_out, records_in, records_out, watched};
 use super::forwarding_headers;
 
-/// The contract of incoming requests.
-pub const INCOMING: &str = "wasi:http/incoming-handler";
 /// The contract of requests that go out of the mesh.
 pub static OUTGOING: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wasi", "http", "outgoing-handler"));

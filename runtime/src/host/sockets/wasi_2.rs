@@ -14,8 +14,9 @@ use wasmtime_wasi::p2::{Network, Pollable, SocketResult, TcpSocket, UdpSocket, s
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtxView, WasiSocketsView as _};
 use wattle_contracts::record::SocketProtocol;
 
-use super::{Lookup, replace, returned};
+use super::Lookup;
 use crate::host::WASI;
+use crate::host::shadow::{replace, returned};
 use crate::host_services::{LookupError, SocketRefusal};
 use crate::state::State;
 

@@ -21,7 +21,8 @@ use wasmtime_wasi::sockets::{
 };
 use wattle_contracts::record::SocketProtocol;
 
-use super::{SocketGuard, replace, returned};
+use super::SocketGuard;
+use crate::host::shadow::{replace, returned};
 use crate::host::wasi_3::WASI;
 use crate::host_services::{LookupError, SocketRefusal};
 use crate::state::State;

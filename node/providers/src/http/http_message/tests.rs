@@ -105,7 +105,7 @@ fn an_upstream_error_is_carried_in_both_versions() {
         encoding: wattle_contracts::call::Encoding::Message,
     };
     assert_eq!(failure_of_host(&error, &route), Some(HttpOutError::Refused));
-    route.contract = INCOMING.parse().unwrap();
+    route.contract = ContractId::http_handler();
     assert_eq!(failure_of_host(&error, &route), None);
 }
 

@@ -1,0 +1,31 @@
+//! Helpers for the functions that stand in for those of wasmtime's WASI libraries.
+
+use wasmtime::component::{Linker, LinkerInstance};
+use wasmtime_wasi::TrappableError;
+
+use crate::state::State;
+
+/// Splits the error of a host function into a trap, and an error code that the component receives.
+pub(super) fn returned<T, E>(
+    result: Result<T, TrappableError<E>>,
+) -> wasmtime::Result<(Result<T, E>,)>
+where
+    E: std::error::Error + Send + Sync + 'static,
+{
+    match result {
+        Ok(value) => Ok((Ok(value),)),
+        Err(error) => Ok((Err(error.downcast()?),)),
+    }
+}
+
+/// Replaces functions of an `interface` that `linker` already has.
+pub(super) fn replace(
+    linker: &mut Linker<State>,
+    interface: &str,
+    define: fn(&mut LinkerInstance<'_, State>) -> wasmtime::Result<()>,
+) -> wasmtime::Result<()> {
+    linker.allow_shadowing(true);
+    let replaced = linker.instance(interface).and_then(|mut functions| define(&mut functions));
+    linker.allow_shadowing(false);
+    replaced
+}
