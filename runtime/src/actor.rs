@@ -80,18 +80,23 @@ impl Actor {
         if limits.memory as u64 > Limits::MAX_MEMORY {
             return Err(BindError::Memory { id, wanted: limits.memory.div_ceil(1 << 20) });
         }
-        let component = &component
-            .with_memory(limits.memory)
-            .map_err(|error| BindError::Engine { id: id.clone(), error })?;
-        let (instances, unsupported) = bind::bind(&id, component)?;
-        let exports = Exports::of(component);
-        let handler = Handler::of(&exports, &instances)
-            .map_err(|error| BindError::Engine { id: id.clone(), error })?;
-        let spin_routes = SpinRoutes::of(&config);
         let mut shared = Shared::new(id, config, component.files(), limits, host_services);
         shared.line_table = component.line_table();
-        let shared = Arc::new(shared);
-        let component = component.clone();
+        Self::bind(Arc::new(shared), component)
+    }
+
+    /// This actor with other code of the same component. The two share their limits and statistics.
+    pub fn with_code(&self, component: &Component) -> Result<Arc<Self>, BindError> {
+        Self::bind(Arc::clone(&self.shared), component)
+    }
+
+    fn bind(shared: Arc<Shared>, component: &Component) -> Result<Arc<Self>, BindError> {
+        let failed = |error| BindError::Engine { id: shared.id.clone(), error };
+        let component = component.with_memory(shared.limits.memory).map_err(failed)?;
+        let (instances, unsupported) = bind::bind(&shared.id, &component)?;
+        let exports = Exports::of(&component);
+        let handler = Handler::of(&exports, &instances).map_err(failed)?;
+        let spin_routes = SpinRoutes::of(&shared.config);
         let instances = Arc::new(Instances::new(instances, component.engine().clone()));
         Ok(Arc::new(Self {
             shared,

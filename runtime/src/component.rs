@@ -7,7 +7,9 @@ use wattle_contracts::artifact::{self, LineTable};
 use wattle_contracts::id::{ContractId, Digest};
 
 use crate::adapters::{Adapter, BuiltInAdapters};
-use crate::engine::{Engine, EngineError, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
+use crate::engine::{
+    Engine, EngineError, IsWanted, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT, Urgency,
+};
 use crate::files::{Files, FilesError};
 use crate::interface_names::InterfaceNames;
 use crate::value;
@@ -137,18 +139,41 @@ impl Component {
         bytes: &[u8],
         adapters: &[Adapter],
     ) -> Result<Self, LoadError> {
+        Self::load_with(engine, digest, bytes, adapters, Urgency::Now)
+    }
+
+    /// Like [`Component::load_adapted`], for the code that replaces [baseline](Component::is_baseline) code. It gives way
+    /// to other compilations, and fails soon after `is_wanted` has turned false.
+    pub fn load_optimized(
+        engine: &Engine,
+        digest: &Digest,
+        bytes: &[u8],
+        adapters: &[Adapter],
+        is_wanted: IsWanted<'_>,
+    ) -> Result<Self, LoadError> {
+        Self::load_with(engine, digest, bytes, adapters, Urgency::Background(is_wanted))
+    }
+
+    fn load_with(
+        engine: &Engine,
+        digest: &Digest,
+        bytes: &[u8],
+        adapters: &[Adapter],
+        urgency: Urgency<'_>,
+    ) -> Result<Self, LoadError> {
         check_kind(bytes)?;
         let (files, mut adapters) = files_among(adapters)?;
         let built_in = BuiltInAdapters::take(&mut adapters);
         let adapters = adapters.as_slice();
-        let engine = &engine.for_component(bytes, adapters)?;
+        let engine = engine.for_component(bytes, adapters)?;
         let refused = |names: InterfaceNames| {
             let interface = names.of_wasi_3().filter(|_| !cfg!(feature = "wasi-0-3"))?.to_owned();
             Some(LoadError::Wasi3 { interface })
         };
-        let component = engine.compile(digest, bytes, adapters).map_err(|error| {
-            refused(InterfaceNames::of(bytes)).unwrap_or(LoadError::Invalid(error))
-        })?;
+        let (engine, component) =
+            engine.compile(digest, bytes, adapters, urgency).map_err(|error| {
+                refused(InterfaceNames::of(bytes)).unwrap_or(LoadError::Invalid(error))
+            })?;
         let ty = component.component_type();
         let engine_handle = engine.wasmtime();
         let names = InterfaceNames {
@@ -175,7 +200,7 @@ impl Component {
                 _ => None,
             })
             .collect();
-        let (engine, digest) = (engine.clone(), *digest);
+        let digest = *digest;
         Ok(Self {
             inner: Arc::new(Inner {
                 engine,
@@ -194,6 +219,11 @@ impl Component {
     /// The SHA-256 that it was loaded under.
     pub fn digest(&self) -> &Digest {
         &self.inner.digest
+    }
+
+    /// Whether it has the slower code of the baseline compiler, which [`Component::load_optimized`] should replace.
+    pub fn is_baseline(&self) -> bool {
+        self.inner.engine.is_baseline()
     }
 
     /// The interfaces that it imports. Imports that are not interfaces of a package are omitted

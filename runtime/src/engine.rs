@@ -11,6 +11,7 @@ mod functions;
 mod parts;
 mod settings;
 mod ticker;
+mod tiers;
 #[cfg(feature = "wasi-0-3")]
 mod wasi_3_draft;
 #[cfg(test)]
@@ -20,7 +21,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
-use wattle_contracts::id::Digest;
 
 use self::abi::Abi;
 pub use self::apart::{CompilerProcess, OUT_OF_MEMORY, serve as serve_compiler};
@@ -33,9 +33,12 @@ use self::parts::Parts;
 pub(crate) use self::settings::{
     CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT,
 };
-use self::settings::{common, pooled};
+use self::settings::{for_tier, pooled};
 use self::ticker::Ticker;
 pub(crate) use self::ticker::Ticking;
+pub use self::tiers::IsWanted;
+use self::tiers::Tier;
+pub(crate) use self::tiers::Urgency;
 use crate::adapters::Adapter;
 use crate::component::LoadError;
 
@@ -64,6 +67,9 @@ pub struct EngineConfig {
     pub deterministic: bool,
     /// Whether components for WASI 0.3, and others with asynchronous functions, may run.
     pub wasi_0_3: bool,
+    /// Whether a large component is first compiled by wasmtime's baseline compiler, which is much faster and emits
+    /// slower code. See [`Component::is_baseline`](crate::Component::is_baseline).
+    pub baseline: bool,
 }
 
 impl Default for EngineConfig {
@@ -77,6 +83,7 @@ impl Default for EngineConfig {
             work: None,
             deterministic: false,
             wasi_0_3: true,
+            baseline: false,
         }
     }
 }
@@ -123,13 +130,15 @@ pub enum Allocator {
     },
 }
 
-/// The source of an engine's linear memories.
+/// The purpose of an engine.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Memory {
-    /// A pool, if one can be reserved.
+enum Variant {
+    /// Optimized code, with memories from a pool if one can be reserved.
     Pooled,
-    /// The operating system: memories may outgrow their reservation.
+    /// Optimized code, with memories that may outgrow their reservation.
     Unpooled,
+    /// Baseline code, which serves too briefly to need a pool.
+    Baseline,
 }
 
 /// A failure to create an engine.
@@ -163,6 +172,7 @@ pub struct Engine {
 struct Inner {
     engine: wasmtime::Engine,
     abi: Abi,
+    tier: Tier,
     allocator: Allocator,
     /// The configuration, without its `cache` and `compiler` settings.
     config: EngineConfig,
@@ -175,6 +185,8 @@ struct Inner {
     beside: Beside,
     /// The engine for components whose memory does not fit into this one's pool.
     unpooled: Beside,
+    /// The engine for components whose optimized code is not ready.
+    baseline: Beside,
 }
 
 impl Engine {
@@ -189,24 +201,27 @@ impl Engine {
         let cache =
             |engine: &wasmtime::Engine| cache.map(|cache| Cache::open(cache, engine)).transpose();
         let compiler = compiler.map(|process| Arc::new(Compiler::new(process)));
-        Self::start(config, Abi::Sync, Memory::Pooled, cache, compiler)
+        Self::start(config, Abi::Sync, Variant::Pooled, cache, compiler)
     }
 
     /// Creates an engine for this ABI, with the cache that `cache` returns for it.
     fn start(
         config: EngineConfig,
         abi: Abi,
-        memory: Memory,
+        variant: Variant,
         cache: impl FnOnce(&wasmtime::Engine) -> Result<Option<Cache>, EngineError>,
         compiler: Option<Arc<Compiler>>,
     ) -> Result<Self, EngineError> {
+        let tier = if variant == Variant::Baseline { Tier::Baseline } else { Tier::Optimized };
         let on_demand = |why: String| {
-            let engine = wasmtime::Engine::new(&common(&config, abi));
+            let engine = wasmtime::Engine::new(&for_tier(&config, abi, tier));
             engine.map(|engine| (engine, Allocator::OnDemand { why })).map_err(EngineError::Engine)
         };
         let (engine, allocator) = if config.deterministic {
             on_demand("a rehearsal has no pool".into())?
-        } else if memory == Memory::Unpooled {
+        } else if variant == Variant::Baseline {
+            on_demand("baseline code has no pool".into())?
+        } else if variant == Variant::Unpooled {
             on_demand(format!("its instances may use more than {} MiB", config.memory >> 20))?
         } else {
             match pooled(&config, abi) {
@@ -227,6 +242,7 @@ impl Engine {
         let inner = Inner {
             engine,
             abi,
+            tier,
             allocator,
             config,
             cache,
@@ -235,6 +251,7 @@ impl Engine {
             #[cfg(feature = "wasi-0-3")]
             beside: Beside::default(),
             unpooled: Beside::default(),
+            baseline: Beside::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -260,7 +277,7 @@ impl Engine {
         if bytes <= config.memory as u64 || matches!(allocator, Allocator::OnDemand { .. }) {
             return Ok(None);
         }
-        unpooled.engine(self, *abi, Memory::Unpooled).map(Some)
+        unpooled.engine(self, *abi, Variant::Unpooled).map(Some)
     }
 
     /// Copies a component's code from an engine for the same kind of functions. Nothing is compiled.
@@ -311,7 +328,7 @@ impl Engine {
             if !self.inner.config.wasi_0_3 {
                 return Err(LoadError::Wasi3Disabled);
             }
-            return self.inner.beside.engine(self, abi, Memory::Pooled).map_err(LoadError::Engine);
+            return self.inner.beside.engine(self, abi, Variant::Pooled).map_err(LoadError::Engine);
         }
         let _ = abi;
         Ok(self.clone())
@@ -319,34 +336,6 @@ impl Engine {
 
     pub(crate) fn wasmtime(&self) -> &wasmtime::Engine {
         &self.inner.engine
-    }
-
-    /// The code of a component with its adapters: loaded from the cache if it has a valid entry, or
-    /// else compiled.
-    pub(crate) fn compile(
-        &self,
-        digest: &Digest,
-        bytes: &[u8],
-        adapters: &[Adapter],
-    ) -> wasmtime::Result<wasmtime::component::Component> {
-        let engine = &self.inner.engine;
-        let digest = &compose::code_digest(digest, adapters);
-        if let Some(component) =
-            self.inner.cache.as_ref().and_then(|cache| cache.load(engine, digest))
-        {
-            return Ok(component);
-        }
-        let parts = Parts::new(bytes, adapters);
-        let component = match &self.inner.compiler {
-            Some(compiler) => {
-                deserialize(engine, &compiler.compile(self.inner.config.memory, digest, &parts)?)?
-            }
-            None => wasmtime::component::Component::from_binary(engine, &parts.composed()?)?,
-        };
-        if let Some(cache) = &self.inner.cache {
-            cache.store(digest, &component);
-        }
-        Ok(component)
     }
 }
 

@@ -34,8 +34,8 @@ pub use bind::{BindError, UnsupportedImport};
 pub use component::{Component, Function, Interface, LoadError};
 pub use deadline::MovingDeadline;
 pub use engine::{
-    Allocator, CacheConfig, CompilerProcess, Engine, EngineConfig, EngineError, OUT_OF_MEMORY,
-    free_memory, interfaces_of, serve_compiler,
+    Allocator, CacheConfig, CompilerProcess, Engine, EngineConfig, EngineError, IsWanted,
+    OUT_OF_MEMORY, free_memory, interfaces_of, serve_compiler,
 };
 pub use files::{FilesError, pack_folder};
 pub use host::{CommandEvents, is_host_contract};

@@ -29,7 +29,7 @@ impl Inspect {
         // The claimed signers, and whether each signature is valid.
         let genuine = |signer: &PublisherKey| artifact::verify(&bytes, &[*signer]).is_ok();
         let signers: Vec<_> = signers.iter().map(|signer| (*signer, genuine(signer))).collect();
-        let engine = Engine::new(EngineConfig::default())?;
+        let engine = Engine::new(EngineConfig { baseline: true, ..EngineConfig::default() })?;
         let component = Component::load(&engine, &digest, &bytes).with_context(|| name.clone())?;
         if self.json {
             let interfaces = |all: &[Interface]| {

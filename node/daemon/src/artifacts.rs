@@ -19,7 +19,9 @@ use wattle_node_storage::state::{ArtifactStore, StoreArtifactError};
 use wattle_runtime::{Allocator, Engine};
 
 use self::compiling::Compiling;
-pub(crate) use self::components::{Adapters, NotLoaded, Obtaining, limits, load, obtain};
+pub(crate) use self::components::{
+    Adapters, NotLoaded, Obtaining, limits, load, load_optimized, obtain,
+};
 pub(crate) use self::fetch::{ArtifactFetchError, fetch};
 pub(crate) use self::holders::{FailedSources, wait_for_holder};
 pub(crate) use self::models::model_file_of;

@@ -92,6 +92,8 @@ pub(crate) struct NodeSettings {
     pub(crate) compile_time: Duration,
     /// Whether it runs components for WASI 0.3.
     pub(crate) wasi_0_3: bool,
+    /// Whether large components start with the code of the baseline compiler.
+    pub(crate) baseline_compiler: bool,
     /// Memory limit for compiling, in bytes. The default is the free memory.
     pub(crate) compile_memory: Option<u64>,
     /// The publishers whose programs it starts for providers that are processes.
@@ -121,6 +123,7 @@ impl Node {
             trusted,
             compile_time,
             wasi_0_3,
+            baseline_compiler,
             compile_memory,
             process_publishers,
             dev,
@@ -145,6 +148,7 @@ impl Node {
             compiler: (!dev).then(|| compiler(compile_time, compile_memory)).transpose()?,
             incremental: dev,
             wasi_0_3,
+            baseline: baseline_compiler && !dev,
             work: Some(work.clone()),
             ..EngineConfig::default()
         })

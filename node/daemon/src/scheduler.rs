@@ -2,6 +2,7 @@
 //! running components.
 
 mod migrations;
+mod optimizer;
 mod probe;
 mod start;
 mod statements;

@@ -11,7 +11,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -20,7 +20,8 @@ use wattle_contracts::artifact::LineTable;
 use super::abi::Abi;
 use super::free_memory::free_memory;
 use super::parts::Parts;
-use super::{EngineConfig, EngineError, common};
+use super::tiers::{IsWanted, Tier};
+use super::{EngineConfig, EngineError, for_tier};
 
 /// The first byte of the response: code follows, or an error message.
 const CODE: u8 = 0;
@@ -41,6 +42,18 @@ const LARGE_COMPONENT_MEMORY: u64 = 768 << 20;
 
 /// The additional memory per compiler thread, in bytes.
 const MEMORY_PER_THREAD: u64 = 96 << 20;
+
+/// Interval at which a compilation in the background checks whether it is still wanted.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The input of one compilation.
+#[derive(Clone, Copy)]
+pub(super) struct Input<'a> {
+    /// The size of a slot in the pool, in bytes.
+    pub(super) memory: usize,
+    pub(super) tier: Tier,
+    pub(super) parts: &'a Parts<'a>,
+}
 
 /// The compiler program and its limits.
 #[derive(Debug, Clone)]
@@ -69,6 +82,8 @@ pub(super) enum CompileError {
         .0 >> 20
     )]
     Memory(u64),
+    #[error("compiling it was cancelled")]
+    Cancelled,
     #[error("{0}")]
     Invalid(String),
     #[error("the compiler process failed: {0}")]
@@ -76,11 +91,12 @@ pub(super) enum CompileError {
 }
 
 impl CompilerProcess {
-    /// The code of a component with its adapters.
+    /// The code of a component with its adapters. With `is_wanted`, only the processor time is limited, since a busy node
+    /// leaves little of it.
     pub(super) fn compile(
         &self,
-        memory: usize,
-        parts: &Parts<'_>,
+        input: Input<'_>,
+        is_wanted: Option<IsWanted<'_>>,
     ) -> Result<Vec<u8>, CompileError> {
         let most = self.memory_limit();
         let mut child = Command::new(&self.program)
@@ -96,14 +112,16 @@ impl CompilerProcess {
             .stderr(Stdio::null())
             .spawn()
             .map_err(CompileError::Process)?;
-        let answer = self.ask(&mut child, memory, parts);
+        let answer = self.ask(&mut child, input, is_wanted);
         let ended = child.wait();
-        let answer = answer.map_err(CompileError::Process)?;
-        let Some(answer) = answer else { return Err(CompileError::Time(self.time)) };
+        let mut answer = answer?;
         let ended = ended.map_err(CompileError::Process)?;
         match answer.split_first() {
             _ if !ended.success() => Err(self.failure(ended, most)),
-            Some((&CODE, code)) => Ok(code.to_vec()),
+            Some((&CODE, _)) => {
+                answer.remove(0);
+                Ok(answer)
+            }
             Some((&ERROR, why)) => {
                 Err(CompileError::Invalid(String::from_utf8_lossy(why).into_owned()))
             }
@@ -117,16 +135,16 @@ impl CompilerProcess {
         self.memory.unwrap_or_else(free)
     }
 
-    /// Sends the input and reads the whole response. `None` if the process timed out and was killed.
+    /// Sends the input and reads the whole response. Without one, the process is killed.
     fn ask(
         &self,
         child: &mut Child,
-        memory: usize,
-        parts: &Parts<'_>,
-    ) -> io::Result<Option<Vec<u8>>> {
+        Input { memory, tier, parts }: Input<'_>,
+        is_wanted: Option<IsWanted<'_>>,
+    ) -> Result<Vec<u8>, CompileError> {
         let (Some(mut stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            child.kill()?;
-            return Err(io::Error::other("it has no pipes"));
+            let _ = child.kill();
+            return Err(CompileError::Process(io::Error::other("it has no pipes")));
         };
         let (done, answer) = mpsc::channel();
         let read = move || {
@@ -137,6 +155,7 @@ impl CompilerProcess {
         let tell = move || {
             // If the process exits before reading everything, its response, if any, gives the reason.
             let _ = stdin.write_all(&(memory as u64).to_le_bytes());
+            let _ = stdin.write_all(&[u8::from(tier == Tier::Baseline)]);
             let _ = parts.write(&mut stdin);
         };
         // Read and write on separate threads, so that a stuck process can be killed on timeout,
@@ -145,12 +164,29 @@ impl CompilerProcess {
             let begin = |name: &str| std::thread::Builder::new().name(name.into());
             let begun = begin("compiled").spawn_scoped(scope, read);
             let begun = begun.and_then(|_| begin("to-compile").spawn_scoped(scope, tell));
-            let answer = begun.map(|_| answer.recv_timeout(self.time).ok());
-            if !matches!(answer, Ok(Some(_))) {
+            let answer =
+                begun.map_err(CompileError::Process).and_then(|_| self.wait(&answer, is_wanted));
+            if answer.is_err() {
                 let _ = child.kill();
             }
-            answer?.transpose()
+            answer
         })
+    }
+
+    fn wait(
+        &self,
+        answer: &Receiver<io::Result<Vec<u8>>>,
+        is_wanted: Option<IsWanted<'_>>,
+    ) -> Result<Vec<u8>, CompileError> {
+        loop {
+            match (answer.recv_timeout(is_wanted.map_or(self.time, |_| CHECK_INTERVAL)), is_wanted)
+            {
+                (Ok(answer), _) => return answer.map_err(CompileError::Process),
+                (Err(RecvTimeoutError::Timeout), Some(is_wanted)) if is_wanted() => {}
+                (Err(_), Some(_)) => return Err(CompileError::Cancelled),
+                (Err(_), None) => return Err(CompileError::Time(self.time)),
+            }
+        }
     }
 
     /// Maps the exit status to the limit that ended the process.
@@ -176,8 +212,10 @@ fn threads(memory: u64) -> usize {
 /// The main function of the compiler process. Reads a component and its adapters from `input` to
 /// its end, and writes the compiled code or an error message to `output`.
 pub fn serve(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), EngineError> {
-    let mut memory = [0; 8];
-    input.read_exact(&mut memory).map_err(EngineError::Compiler)?;
+    let mut head = [0; 9];
+    input.read_exact(&mut head).map_err(EngineError::Compiler)?;
+    let [memory @ .., is_baseline] = head;
+    let tier = if is_baseline == 0 { Tier::Optimized } else { Tier::Baseline };
     let memory = usize::try_from(u64::from_le_bytes(memory)).unwrap_or(usize::MAX);
     let mut bytes = Vec::new();
     input.read_to_end(&mut bytes).map_err(EngineError::Compiler)?;
@@ -187,8 +225,9 @@ pub fn serve(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), EngineE
     let abi = parts.as_ref().map_or(Abi::Sync, Parts::abi);
     // An engine loads code with or without an address map.
     let has_lines = parts.as_ref().is_ok_and(|parts| LineTable::of(parts.component).is_some());
-    let engine = wasmtime::Engine::new(common(&config, abi).generate_address_map(has_lines))
-        .map_err(EngineError::Engine)?;
+    let engine =
+        wasmtime::Engine::new(for_tier(&config, abi, tier).generate_address_map(has_lines))
+            .map_err(EngineError::Engine)?;
     let composed = parts.and_then(|parts| parts.composed());
     let (kind, answer) = match composed.and_then(|bytes| engine.precompile_component(&bytes)) {
         Ok(code) => (CODE, code),

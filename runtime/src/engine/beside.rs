@@ -2,11 +2,12 @@
 //!
 //! One is for asynchronous functions, and makes calls several times slower (docs/decisions/0017).
 //! Another has no pool, for components whose memory limit exceeds a slot (docs/decisions/0041).
+//! A third runs baseline code (docs/decisions/0062).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::abi::Abi;
-use super::{Engine, EngineError, Memory};
+use super::{Engine, EngineError, Variant};
 
 /// A lazily created secondary engine.
 #[derive(Default)]
@@ -18,7 +19,7 @@ impl Beside {
         &self,
         first: &Engine,
         abi: Abi,
-        memory: Memory,
+        variant: Variant,
     ) -> Result<Engine, EngineError> {
         // Other threads wait while it is created.
         let mut made = self.lock();
@@ -28,8 +29,13 @@ impl Beside {
         let inner = &first.inner;
         let cache = |engine: &_| Ok(inner.cache.as_ref().map(|cache| cache.of(engine)));
         let compiler = inner.compiler.clone();
-        let engine = Engine::start(inner.config.clone(), abi, memory, cache, compiler)?;
+        let engine = Engine::start(inner.config.clone(), abi, variant, cache, compiler)?;
         Ok(made.insert(engine).clone())
+    }
+
+    /// The engine, if it has been created.
+    pub(super) fn get(&self) -> Option<Engine> {
+        self.lock().clone()
     }
 
     /// The number of live component instances on this engine.

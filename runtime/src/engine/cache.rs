@@ -106,6 +106,11 @@ impl Cache {
         }
     }
 
+    /// Deletes an entry. If that fails, it is evicted later.
+    pub(super) fn remove(&self, digest: &Digest) {
+        let _ = fs::remove_file(self.path(digest));
+    }
+
     fn path(&self, digest: &Digest) -> PathBuf {
         self.directory.join(format!("{}-{:016x}.{EXTENSION}", digest.hex(), self.compiler))
     }

@@ -1,12 +1,13 @@
 //! Schedules compilations in the compiler process.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use wattle_contracts::id::Digest;
 
-use super::apart::{CompileError, CompilerProcess};
-use super::parts::Parts;
+use super::apart::{CHECK_INTERVAL, CompileError, CompilerProcess, Input};
+use super::tiers::{IsWanted, Tier, Urgency};
 
 /// With a memory limit below this, in bytes, components are compiled one at a time.
 const MEMORY_FOR_SEVERAL: u64 = 2 << 30;
@@ -15,9 +16,11 @@ const MEMORY_FOR_SEVERAL: u64 = 2 << 30;
 pub(super) struct Compiler {
     process: CompilerProcess,
     /// Components that exceeded the time or memory limit, and would again.
-    given_up: Mutex<BTreeMap<Digest, GivenUp>>,
+    given_up: Mutex<BTreeMap<(Digest, Tier), GivenUp>>,
     /// Held during a compilation, if memory is scarce.
     turn: Mutex<()>,
+    /// The number of compilations that a caller waits for.
+    urgent: AtomicUsize,
 }
 
 /// A compilation that exceeded a limit.
@@ -29,38 +32,78 @@ struct GivenUp {
 
 impl Compiler {
     pub(super) fn new(process: CompilerProcess) -> Self {
-        Self { process, given_up: Mutex::default(), turn: Mutex::default() }
+        Self {
+            process,
+            given_up: Mutex::default(),
+            turn: Mutex::default(),
+            urgent: AtomicUsize::new(0),
+        }
     }
 
-    /// Compiles the component `digest`, for instances with at most `memory` bytes.
+    /// Compiles the component `digest`.
     pub(super) fn compile(
         &self,
-        memory: usize,
         digest: &Digest,
-        parts: &Parts<'_>,
+        input: Input<'_>,
+        urgency: Urgency<'_>,
     ) -> wasmtime::Result<Vec<u8>> {
-        let limit = self.process.memory_limit();
+        let (key, limit) = ((*digest, input.tier), self.process.memory_limit());
         // Don't repeat a compilation that has already exceeded these limits.
         if let Some(GivenUp { why, .. }) =
-            lock(&self.given_up).get(digest).filter(|given_up| limit <= given_up.memory)
+            lock(&self.given_up).get(&key).filter(|given_up| limit <= given_up.memory)
         {
             return Err(wasmtime::format_err!("{why}"));
         }
-        // Serialize compilations, because each may use most of the free memory.
-        let _turn = (limit < MEMORY_FOR_SEVERAL).then(|| lock(&self.turn));
-        self.process.compile(memory, parts).map_err(|error| {
+        let code = match urgency {
+            Urgency::Now => {
+                self.urgent.fetch_add(1, Ordering::Relaxed);
+                let code = self.run(input, None);
+                self.urgent.fetch_sub(1, Ordering::Relaxed);
+                code
+            }
+            Urgency::Background(is_wanted) => self.run_in_background(input, is_wanted),
+        };
+        code.map_err(|error| {
             let why = error.to_string();
             let memory = match error {
                 CompileError::Time(_) => Some(u64::MAX),
                 // Free memory fluctuates, so retry only with a clearly higher limit.
                 CompileError::Memory(most) => Some(most.saturating_add(most / 4)),
-                CompileError::Invalid(_) | CompileError::Process(_) => None,
+                CompileError::Cancelled | CompileError::Invalid(_) | CompileError::Process(_) => {
+                    None
+                }
             };
             if let Some(memory) = memory {
-                lock(&self.given_up).insert(*digest, GivenUp { why: why.clone(), memory });
+                lock(&self.given_up).insert(key, GivenUp { why: why.clone(), memory });
             }
             wasmtime::format_err!("{why}")
         })
+    }
+
+    /// Leaves the processor and the memory to urgent compilations, and starts again after them.
+    fn run_in_background(
+        &self,
+        input: Input<'_>,
+        is_wanted: IsWanted<'_>,
+    ) -> Result<Vec<u8>, CompileError> {
+        let may_run = || self.urgent.load(Ordering::Relaxed) == 0 && is_wanted();
+        while is_wanted() {
+            match may_run().then(|| self.run(input, Some(&may_run))) {
+                None | Some(Err(CompileError::Cancelled)) => std::thread::sleep(CHECK_INTERVAL),
+                Some(outcome) => return outcome,
+            }
+        }
+        Err(CompileError::Cancelled)
+    }
+
+    fn run(
+        &self,
+        input: Input<'_>,
+        is_wanted: Option<IsWanted<'_>>,
+    ) -> Result<Vec<u8>, CompileError> {
+        // Serialize compilations, because each may use most of the free memory.
+        let _turn = (self.process.memory_limit() < MEMORY_FOR_SEVERAL).then(|| lock(&self.turn));
+        self.process.compile(input, is_wanted)
     }
 }
 

@@ -3,12 +3,13 @@
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use wasmtime::{Config, OptLevel, PoolingAllocationConfig};
+use wasmtime::{Config, OptLevel, PoolingAllocationConfig, Strategy};
 
 use super::EngineConfig;
 use super::abi::Abi;
 use super::free_memory::free_memory;
 use super::functions::Functions;
+use super::tiers::Tier;
 
 /// The native stack of one call. Host code runs on it too, and when a component calls another one
 /// of this node the host's part of the callee runs on the caller's stack.
@@ -16,6 +17,9 @@ const CALL_STACK_BYTES: usize = 2 << 20;
 
 /// The part of it that WebAssembly may use: a recursion deeper than this traps.
 const WASM_STACK_BYTES: usize = 512 << 10;
+
+/// The same for baseline code, whose frames are larger.
+const BASELINE_WASM_STACK_BYTES: usize = 4 * WASM_STACK_BYTES;
 
 /// Maximum number of frames captured at a trap. Rust's panic handling alone takes a dozen.
 const BACKTRACE_FRAMES: usize = 64;
@@ -53,7 +57,7 @@ impl EngineConfig {
 }
 
 /// The settings common to pooled and unpooled engines, so that compiled code works on both.
-pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
+fn common(config: &EngineConfig, abi: Abi) -> Config {
     let memory = config.memory as u64;
     let mut common = Config::new();
     common
@@ -111,6 +115,22 @@ pub(super) fn common(config: &EngineConfig, abi: Abi) -> Config {
         let _ = common.enable_incremental_compilation(Arc::new(Functions::default()));
     }
     common
+}
+
+/// The settings of an engine without a pool.
+pub(super) fn for_tier(config: &EngineConfig, abi: Abi, tier: Tier) -> Config {
+    if tier == Tier::Optimized {
+        return common(config, abi);
+    }
+    let mut baseline = common(&EngineConfig { incremental: false, ..config.clone() }, abi);
+    // Winch traps only through signals, and has no tail calls. A component that it refuses waits for Cranelift.
+    baseline
+        .strategy(Strategy::Winch)
+        .signals_based_traps(true)
+        .wasm_tail_call(false)
+        .max_wasm_stack(BASELINE_WASM_STACK_BYTES)
+        .async_stack_size(CALL_STACK_BYTES - WASM_STACK_BYTES + BASELINE_WASM_STACK_BYTES);
+    baseline
 }
 
 pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmtime::Engine> {

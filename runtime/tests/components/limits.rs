@@ -284,6 +284,8 @@ async fn compiling_is_bounded() {
     }
     // Run the compiler process's main function in this process.
     let mut asked = (64u64 << 20).to_le_bytes().to_vec();
+    // The optimizing compiler.
+    asked.push(0);
     asked.extend(&bytes);
     let mut answer = Vec::new();
     wattle_runtime::serve_compiler(&mut asked.as_slice(), &mut answer).unwrap();

@@ -32,7 +32,7 @@ async fn a_component_for_wasi_0_3_compiles_for_its_engine_and_uses_outgoing_http
     let directory = tempfile::tempdir().unwrap();
     let (code, bytes) = (directory.path().join("code"), guest_bytes("forwarder"));
     let mut answer = Vec::new();
-    let asked = [&(64u64 << 20).to_le_bytes(), &*bytes].concat();
+    let asked = [&(64u64 << 20).to_le_bytes()[..], &[0], &bytes].concat();
     serve_compiler(&mut asked.as_slice(), &mut answer).unwrap();
     std::fs::write(&code, answer).unwrap();
 

@@ -20,6 +20,7 @@ mod authority_rotation;
 mod backends;
 mod background;
 mod backup;
+mod baseline;
 mod blobs;
 mod broker_sessions;
 mod brokers;

@@ -126,6 +126,9 @@ pub(super) struct Options {
     /// Refuse components for WASI 0.3, whose support in wasmtime is experimental.
     #[arg(long)]
     no_wasi_0_3: bool,
+    /// Run a large component only once it is fully optimized, instead of starting it with quickly compiled code.
+    #[arg(long)]
+    no_baseline_compiler: bool,
     /// Refuse operators' calls (`wattle call`) that come through other nodes.
     #[arg(long)]
     no_remote_operators: bool,
@@ -273,6 +276,7 @@ impl Options {
             trust: self.trust,
             compile_time: self.compile_time,
             wasi_0_3: !self.no_wasi_0_3,
+            baseline_compiler: !self.no_baseline_compiler,
             compile_memory: self.compile_memory,
             process_publishers: self.process_publishers,
             remote_operators: !self.no_remote_operators,

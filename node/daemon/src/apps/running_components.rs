@@ -86,6 +86,18 @@ impl Running {
         self.changes.fetch_add(1, Ordering::Release);
     }
 
+    /// Gives a running component other code, unless `old` has been replaced or stopped. Returns whether it did.
+    pub(crate) fn replace_code(&self, old: &Arc<Actor>, new: Arc<Actor>) -> bool {
+        let mut actors = self.actors.write().unwrap_or_else(PoisonError::into_inner);
+        let Some(entry) = actors.get_mut(old.id()).filter(|entry| Arc::ptr_eq(&entry.actor, old))
+        else {
+            return false;
+        };
+        entry.actor = new;
+        self.changes.fetch_add(1, Ordering::Release);
+        true
+    }
+
     /// Sets the status of a component that has failed for the reason `why`, and is being started again.
     pub(crate) fn set_retrying(&self, id: ComponentId, why: String) {
         self.retried.lock().unwrap_or_else(PoisonError::into_inner).insert(id.clone());

@@ -10,7 +10,7 @@ use wattle_contracts::record::{AdapterSpec, ComponentSpec, SignedComponent};
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_net::{Mesh, WallClock};
-use wattle_runtime::{Adapter, Component, Limits};
+use wattle_runtime::{Adapter, Component, IsWanted, Limits};
 
 use super::ArtifactLoader;
 use super::fetch::{ArtifactFetchError, fetch};
@@ -115,12 +115,11 @@ pub(crate) async fn load(
         let desired = loader.state.desired();
         let loading = Loading { loader: &loader, desired: &desired, id: &id };
         let own = loading.signed(digest, &publishers)?;
-        let WithAdapters { signed, built_in } = match adapters {
+        let adapters = match adapters {
             Adapters::Declared(specs) => loading.declared(specs)?,
             Adapters::Chosen(digests) => loading.chosen(&own.bytes, digests, &publishers)?,
         };
-        let all: Vec<Adapter> =
-            signed.iter().map(SignedFile::adapter).chain(built_in.iter().cloned()).collect();
+        let (all, WithAdapters { signed, built_in }) = (adapters.all(), adapters);
         let under_way = loader.compiling.begin(&id);
         let component = Component::load_adapted(&loader.engine, &digest, &own.bytes, &all)
             .map_err(|error| error.to_string())?;
@@ -141,6 +140,21 @@ pub(crate) async fn load(
     tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }
 
+/// Compiles the optimized code of a component that runs with baseline code, as long as it `is_wanted`. Blocks.
+pub(crate) fn load_optimized(
+    loader: &ArtifactLoader,
+    id: &ComponentId,
+    spec: &ComponentSpec,
+    is_wanted: IsWanted<'_>,
+) -> Result<Component, NotLoaded> {
+    let desired = loader.state.desired();
+    let loading = Loading { loader, desired: &desired, id };
+    let own = loading.signed(spec.digest, &[spec.publisher])?;
+    let adapters = loading.declared(spec.adapters.clone())?.all();
+    Component::load_optimized(&loader.engine, &spec.digest, &own.bytes, &adapters, is_wanted)
+        .map_err(|error| error.to_string().into())
+}
+
 /// A file, and the requested publishers that have signed it.
 struct SignedFile {
     digest: Digest,
@@ -158,6 +172,12 @@ impl SignedFile {
 struct WithAdapters {
     signed: Vec<SignedFile>,
     built_in: Vec<Adapter>,
+}
+
+impl WithAdapters {
+    fn all(&self) -> Vec<Adapter> {
+        self.signed.iter().map(SignedFile::adapter).chain(self.built_in.iter().cloned()).collect()
+    }
 }
 
 /// The context for loading one component.

@@ -84,6 +84,8 @@ pub struct UpOptions {
     pub compile_time: Duration,
     /// Whether it runs components for WASI 0.3.
     pub wasi_0_3: bool,
+    /// Whether large components start with the code of the baseline compiler.
+    pub baseline_compiler: bool,
     /// Memory limit for compiling, in bytes. The default is the free memory.
     pub compile_memory: Option<u64>,
     /// The publishers whose programs it starts for providers that are processes.
@@ -168,6 +170,7 @@ async fn serve(
         trusted: options.trust.clone(),
         compile_time: options.compile_time,
         wasi_0_3: options.wasi_0_3,
+        baseline_compiler: options.baseline_compiler,
         compile_memory: options.compile_memory,
         process_publishers: options.process_publishers.clone(),
         dev: options.dev,

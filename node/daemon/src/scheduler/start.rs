@@ -15,6 +15,7 @@ use wattle_runtime::{Actor, ActorConfig};
 
 use super::MAX_INSTANCES_PER_COMPONENT;
 use super::migrations::wait_for_schemas;
+use super::optimizer::Optimizer;
 use super::probe::probe;
 use super::values::RELOAD_INTERVAL;
 use crate::apps::{ComponentConfig, Running, Updates};
@@ -61,7 +62,8 @@ impl Started {
     /// Replaces the instance of `id` that serves, if there is one.
     pub(super) fn serve(self, starter: &Starter, id: &ComponentId, spec: ComponentSpec) {
         let (digest, publisher) = (spec.digest, spec.publisher);
-        starter.running.insert(id.clone(), spec.clone(), self.actor);
+        starter.running.insert(id.clone(), spec.clone(), Arc::clone(&self.actor));
+        starter.optimizer.optimize(&self.actor, &spec);
         starter.secrets.values().give(id, &spec, &self.config);
         tracing::info!(component = %id, %digest, "started");
         starter.audit.note(AuditEvent::ComponentStarted {
@@ -83,6 +85,7 @@ pub(crate) struct Starter {
     audit: Arc<Audit>,
     host_services: NodeHostServices,
     obtaining: Obtaining,
+    optimizer: Arc<Optimizer>,
 }
 
 impl Starter {
@@ -98,6 +101,11 @@ impl Starter {
         host_services: NodeHostServices,
     ) -> Self {
         Self {
+            optimizer: Optimizer::new(
+                Arc::clone(&state),
+                Arc::clone(&loader),
+                Arc::clone(&running),
+            ),
             state,
             refresher,
             loader,

@@ -1,0 +1,57 @@
+//! A large component serves with baseline code until the node has optimized it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use wattle_tests::http::{HttpConnection, served};
+use wattle_tests::node::meet;
+use wattle_tests::wait::PATIENCE;
+use wattle_tests::{TestMesh, Up};
+
+const SWITCHED: &str = "switched to optimized code";
+
+const APP: &str = r#"app = "shop"
+
+[component.hello]
+wasm = "large.wasm"
+replicas = "all"
+
+[[http]]
+component = "hello"
+"#;
+
+#[tokio::test]
+async fn a_large_component_switches_to_optimized_code_without_a_failed_request() {
+    let mesh = TestMesh::new().await;
+    let nodes = [mesh.node("a").http(), mesh.node("b").http().args(["--no-baseline-compiler"])];
+    let [mut a, b] = Up::start_all(nodes).await;
+    meet(&[&a, &b], PATIENCE).await;
+    // A custom section of 2 MiB.
+    let padding = [vec![0, 0x80, 0x80, 0x80, 1], vec![0; 2 << 20]].concat();
+    let hello = std::fs::read(wattle_tests::paths::guest("hello")).unwrap();
+    let file = mesh.write("large.wasm", [hello, padding].concat());
+    mesh.publisher().sign(&file, &file).await;
+    let (manifest, gateway, is_done) =
+        (mesh.write("app.toml", APP), a.http().await, AtomicBool::new(false));
+    let switch = async {
+        a.apply(&manifest).await.ok();
+        a.has_logged(SWITCHED).await;
+        is_done.store(true, Ordering::Relaxed);
+    };
+    let requests = async {
+        served(gateway, "shop", "/").await;
+        let mut connection = HttpConnection::open(gateway).await;
+        loop {
+            let is_last = is_done.load(Ordering::Relaxed);
+            assert_eq!(connection.get("shop", "/").await.text, "hello\n");
+            if is_last {
+                break;
+            }
+        }
+    };
+    tokio::join!(switch, requests);
+    a.sees_running("shop/hello", &[&a, &b]).await;
+    assert!(!b.process().log().contains(SWITCHED));
+
+    a.restart().await;
+    assert_eq!(served(a.http().await, "shop", "/").await.text, "hello\n");
+}
