@@ -14,7 +14,7 @@ use tokio::task::spawn_blocking;
 /// Maximum time for which either end polls. With one processor, it would only keep the other end from running.
 static POLL_TIME: LazyLock<Duration> = LazyLock::new(|| {
     let has_several = std::thread::available_parallelism().is_ok_and(|count| count.get() > 1);
-    Duration::from_micros(if has_several { 60 } else { 0 })
+    Duration::from_micros(if has_several { 100 } else { 0 })
 });
 
 type Job = Box<dyn FnOnce() + Send>;
