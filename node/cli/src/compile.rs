@@ -4,12 +4,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use rustix::process::{Resource, Rlimit, nice, setrlimit};
+use rustix::process::{Resource, Rlimit, getppid, nice, setrlimit};
 use wattle_node_local::system::resident_memory;
 use wattle_runtime::OUT_OF_MEMORY;
 
-/// Interval between two checks of the memory usage.
-const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between two checks of the memory usage and of the node.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Args)]
 pub(super) struct Compile {
@@ -32,11 +32,15 @@ impl Compile {
         // Serving takes priority, both for the CPU and when memory runs out (proc_pid_oom_score_adj(5)).
         let _ = nice(10);
         let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-        let memory = self.memory;
+        let (memory, node) = (self.memory, getppid());
         // A system limit would count the memory that the allocator reserves, which is several times its usage.
         std::thread::spawn(move || {
             while resident_memory() <= memory {
-                std::thread::sleep(MEMORY_CHECK_INTERVAL);
+                // A node that was killed can't end its compiler.
+                if getppid() != node {
+                    std::process::exit(1);
+                }
+                std::thread::sleep(CHECK_INTERVAL);
             }
             std::process::exit(OUT_OF_MEMORY.into())
         });
