@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::commands::Options;
-use crate::load::{self, Exchange};
+use crate::load::{self, Exchange, Expected};
 use crate::node::{Site, run, wait};
 use crate::places;
 use crate::report::{Comparison, Report, Target};
@@ -55,12 +55,11 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         let site = Site::new()?;
         let node = site.start("a", true).await?;
         let gateway = node.http().await?;
-        for ((file, (_, response_end, _)), seconds) in files.iter().zip(VERSIONS).zip(&mut seconds)
-        {
+        for ((file, (_, greeting, _)), seconds) in files.iter().zip(VERSIONS).zip(&mut seconds) {
             site.sign(file, "service")?;
             let begun = Instant::now();
             site.declare(&node, APP)?;
-            let exchange = Exchange { response_end, ..load::HELLO };
+            let exchange = Exchange { response: Expected::Exactly(greeting), ..load::HELLO };
             wait("the app", async || {
                 load::put(gateway, exchange, 1, Duration::ZERO).await.map(drop)
             })

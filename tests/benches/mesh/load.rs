@@ -12,15 +12,33 @@ use tokio::net::TcpStream;
 
 use crate::statistics::{nanos_since, rate};
 
-/// A request without a body, and the end of the response that it must get.
+/// A request without a body, and the response that it must get.
 #[derive(Clone, Copy)]
 pub(crate) struct Exchange {
     pub(crate) method: &'static str,
     pub(crate) path: &'static str,
-    pub(crate) response_end: &'static str,
+    pub(crate) response: Expected,
 }
 
-pub(crate) const HELLO: Exchange = Exchange { method: "GET", path: "/", response_end: "hello\n" };
+/// The expected body of a response.
+#[derive(Clone, Copy)]
+pub(crate) enum Expected {
+    Exactly(&'static str),
+    /// For a body that begins with an id or a count.
+    EndingIn(&'static str),
+}
+
+impl Expected {
+    fn matches(self, body: &[u8]) -> bool {
+        match self {
+            Self::Exactly(text) => body == text.as_bytes(),
+            Self::EndingIn(text) => body.ends_with(text.as_bytes()),
+        }
+    }
+}
+
+pub(crate) const HELLO: Exchange =
+    Exchange { method: "GET", path: "/", response: Expected::Exactly("hello\n") };
 
 /// Requests per second, and the nanoseconds of each.
 pub(crate) struct Load {
@@ -62,7 +80,7 @@ async fn client(server: SocketAddr, exchange: Exchange, end: Instant) -> Result<
         let status = response.status();
         let body = response.into_body().collect().await?.to_bytes();
         ensure!(
-            status == StatusCode::OK && body.ends_with(exchange.response_end.as_bytes()),
+            status == StatusCode::OK && exchange.response.matches(&body),
             "it answered {status}: {}",
             String::from_utf8_lossy(&body)
         );

@@ -8,7 +8,7 @@ use wattle_tests::http::get;
 
 use crate::commands::Options;
 use crate::helper::Helper;
-use crate::load::{self, Exchange};
+use crate::load::{self, Exchange, Expected};
 use crate::node::{Node, Site, wait};
 use crate::report::{Report, Target};
 use crate::threads::Threads;
@@ -16,10 +16,13 @@ use crate::timed::{Timed, compared, in_turns};
 use crate::{native_till, places};
 
 pub(crate) const SELL: Exchange =
-    Exchange { method: "POST", path: "/sell/tea", response_end: " tea 119\n" };
+    Exchange { method: "POST", path: "/sell/tea", response: Expected::EndingIn(" tea 119\n") };
 
-const SET_PRICE: Exchange =
-    Exchange { method: "POST", path: "/office/price/tea/100", response_end: "tea 100\n" };
+const SET_PRICE: Exchange = Exchange {
+    method: "POST",
+    path: "/office/price/tea/100",
+    response: Expected::Exactly("tea 100\n"),
+};
 
 const GUESTS: [&str; 2] = ["retail_till", "retail_office"];
 

@@ -8,7 +8,7 @@ use wattle_tests::http::get;
 
 use crate::commands::Options;
 use crate::idle::resident_mib;
-use crate::load::{self, Exchange};
+use crate::load::{self, Exchange, Expected};
 use crate::node::{Node, Site, wait};
 use crate::report::Report;
 use crate::{places, sale};
@@ -19,7 +19,8 @@ const BURST_TIME: Duration = Duration::from_millis(3);
 const BURST_CONNECTIONS: usize = 4;
 
 /// The office's totals: a call to another node, and a query there.
-const TOTALS: Exchange = Exchange { method: "GET", path: "/office", response_end: "\n" };
+const TOTALS: Exchange =
+    Exchange { method: "GET", path: "/office", response: Expected::EndingIn("\n") };
 const HELLO: Exchange = Exchange { path: "/hello", ..load::HELLO };
 
 const HELLO_APP: &str = r#"app = "greeter"
