@@ -70,6 +70,10 @@ pub(crate) fn bind(
     // A world or interface that `use`s one of these only aliases it.
     let mut host_resources: Vec<ResourceType> = Vec::new();
     for (name, item) in component.wasmtime().component_type().imports(engine) {
+        if let Some(module) = component.shared_module(name) {
+            linker.root().module(name, module).map_err(failed)?;
+            continue;
+        }
         let (ComponentItem::ComponentInstance(instance), Ok(contract)) =
             (&item.ty, name.parse::<ContractId>())
         else {

@@ -7,9 +7,7 @@ use wattle_contracts::artifact::{self, LineTable};
 use wattle_contracts::id::{ContractId, Digest};
 
 use crate::adapters::{Adapter, BuiltInAdapters};
-use crate::engine::{
-    Engine, EngineError, IsWanted, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT, Urgency,
-};
+use crate::engine::{Code, Engine, EngineError, IsWanted, Urgency};
 use crate::files::{Files, FilesError};
 use crate::interface_names::InterfaceNames;
 use crate::value;
@@ -25,9 +23,8 @@ pub struct Component {
 
 #[derive(Clone)]
 struct Inner {
-    engine: Engine,
     digest: Digest,
-    component: wasmtime::component::Component,
+    code: Code,
     imports: Vec<Interface>,
     exports: Vec<Interface>,
     functions: Vec<Function>,
@@ -170,12 +167,11 @@ impl Component {
             let interface = names.of_wasi_3().filter(|_| !cfg!(feature = "wasi-0-3"))?.to_owned();
             Some(LoadError::Wasi3 { interface })
         };
-        let (engine, component) =
-            engine.compile(digest, bytes, adapters, urgency).map_err(|error| {
-                refused(InterfaceNames::of(bytes)).unwrap_or(LoadError::Invalid(error))
-            })?;
-        let ty = component.component_type();
-        let engine_handle = engine.wasmtime();
+        let code = engine.compile(digest, bytes, adapters, urgency).map_err(|error| {
+            refused(InterfaceNames::of(bytes)).unwrap_or(LoadError::Invalid(error))
+        })?;
+        let ty = code.component.component_type();
+        let engine_handle = code.engine.wasmtime();
         let names = InterfaceNames {
             imports: ty.imports(engine_handle).map(|(name, _)| name.to_owned()).collect(),
             exports: ty.exports(engine_handle).map(|(name, _)| name.to_owned()).collect(),
@@ -203,9 +199,8 @@ impl Component {
         let digest = *digest;
         Ok(Self {
             inner: Arc::new(Inner {
-                engine,
                 digest,
-                component,
+                code,
                 imports,
                 exports,
                 functions,
@@ -223,7 +218,7 @@ impl Component {
 
     /// Whether it has the slower code of the baseline compiler, which [`Component::load_optimized`] should replace.
     pub fn is_baseline(&self) -> bool {
-        self.inner.engine.is_baseline()
+        self.engine().is_baseline()
     }
 
     /// The interfaces that it imports. Imports that are not interfaces of a package are omitted
@@ -250,27 +245,23 @@ impl Component {
     /// The number of its instances that fit in `instances` pool slots. A slot holds one memory and
     /// two tables, so a component with several modules may need several slots.
     pub fn instances_within(&self, instances: u32) -> usize {
-        let required = self.inner.component.resources_required();
-        let (memories, tables) = required
-            .map_or((MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT), |required| {
-                (required.num_memories, required.num_tables)
-            });
+        let (memories, tables) = self.inner.code.required;
         let places = memories.max(tables.div_ceil(2)).max(1);
         (instances / places).max(1) as usize
     }
 
     /// The engine that compiled it.
     pub fn engine(&self) -> &Engine {
-        &self.inner.engine
+        &self.inner.code.engine
     }
 
     /// This component on an engine whose instances can have `bytes` of linear memory.
     pub(crate) fn with_memory(&self, bytes: usize) -> wasmtime::Result<Self> {
-        let Some(engine) = self.inner.engine.for_memory(bytes as u64)? else {
+        let Some(engine) = self.engine().for_memory(bytes as u64)? else {
             return Ok(self.clone());
         };
-        let component = engine.adopt(&self.inner.component)?;
-        Ok(Self { inner: Arc::new(Inner { engine, component, ..Inner::clone(&self.inner) }) })
+        let code = self.inner.code.on(engine)?;
+        Ok(Self { inner: Arc::new(Inner { code, ..Inner::clone(&self.inner) }) })
     }
 
     pub(crate) fn adapters(&self) -> &BuiltInAdapters {
@@ -286,7 +277,12 @@ impl Component {
     }
 
     pub(crate) fn wasmtime(&self) -> &wasmtime::component::Component {
-        &self.inner.component
+        &self.inner.code.component
+    }
+
+    /// The part of its own code that it imports as `name`.
+    pub(crate) fn shared_module(&self, name: &str) -> Option<&wasmtime::Module> {
+        self.inner.code.module(name)
     }
 }
 

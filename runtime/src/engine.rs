@@ -4,12 +4,14 @@ mod abi;
 mod apart;
 mod beside;
 mod cache;
+mod code;
 mod compiler;
 mod compose;
 mod free_memory;
 mod functions;
 mod parts;
 mod settings;
+mod split;
 mod ticker;
 mod tiers;
 #[cfg(feature = "wasi-0-3")]
@@ -26,6 +28,8 @@ use self::abi::Abi;
 pub use self::apart::{CompilerProcess, OUT_OF_MEMORY, serve as serve_compiler};
 use self::beside::Beside;
 use self::cache::Cache;
+pub(crate) use self::code::Code;
+use self::code::LoadedModules;
 use self::compiler::Compiler;
 pub use self::compose::interfaces_of;
 pub use self::free_memory::free_memory;
@@ -178,6 +182,7 @@ struct Inner {
     config: EngineConfig,
     cache: Option<Cache>,
     compiler: Option<Arc<Compiler>>,
+    modules: LoadedModules,
     /// Ends with the engine.
     ticker: Option<Ticker>,
     /// The engine for components whose functions this one can't call.
@@ -247,6 +252,7 @@ impl Engine {
             config,
             cache,
             compiler,
+            modules: LoadedModules::default(),
             ticker: ticker.map_err(EngineError::Ticker)?,
             #[cfg(feature = "wasi-0-3")]
             beside: Beside::default(),
@@ -278,14 +284,6 @@ impl Engine {
             return Ok(None);
         }
         unpooled.engine(self, *abi, Variant::Unpooled).map(Some)
-    }
-
-    /// Copies a component's code from an engine for the same kind of functions. Nothing is compiled.
-    pub(crate) fn adopt(
-        &self,
-        component: &wasmtime::component::Component,
-    ) -> wasmtime::Result<wasmtime::component::Component> {
-        deserialize(&self.inner.engine, &component.serialize()?)
     }
 
     /// The number of live component instances. `None` without a pool, which does the counting.
@@ -337,22 +335,6 @@ impl Engine {
     pub(crate) fn wasmtime(&self) -> &wasmtime::Engine {
         &self.inner.engine
     }
-}
-
-/// Loads code that this program has just compiled or serialized.
-fn deserialize(
-    engine: &wasmtime::Engine,
-    code: &[u8],
-) -> wasmtime::Result<wasmtime::component::Component> {
-    #[expect(
-        unsafe_code,
-        reason = "this process has just written it, or its own compiler over a pipe"
-    )]
-    // SAFETY: the bytes come from `Engine::precompile_component` of the same version with the
-    // same settings, in a process that this one has started from its own program, and nobody
-    // else has the other end of the pipe; or from `Component::serialize` in this process.
-    let component = unsafe { wasmtime::component::Component::deserialize(engine, code) };
-    component
 }
 
 #[cfg(test)]

@@ -228,8 +228,7 @@ pub fn serve(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), EngineE
     let engine =
         wasmtime::Engine::new(for_tier(&config, abi, tier).generate_address_map(has_lines))
             .map_err(EngineError::Engine)?;
-    let composed = parts.and_then(|parts| parts.composed());
-    let (kind, answer) = match composed.and_then(|bytes| engine.precompile_component(&bytes)) {
+    let (kind, answer) = match parts.and_then(|parts| precompile(&engine, &parts)) {
         Ok(code) => (CODE, code),
         Err(error) => (ERROR, format!("{error:#}").into_bytes()),
     };
@@ -238,4 +237,22 @@ pub fn serve(input: &mut dyn Read, output: &mut dyn Write) -> Result<(), EngineE
         .and_then(|()| output.write_all(&answer))
         .map_err(EngineError::Compiler)?;
     output.flush().map_err(EngineError::Compiler)
+}
+
+/// Compiles a component and the modules beside it, and returns their code as encoded [`Parts`].
+pub(super) fn precompile(
+    engine: &wasmtime::Engine,
+    parts: &Parts<'_>,
+) -> wasmtime::Result<Vec<u8>> {
+    let component = engine.precompile_component(&parts.composed()?)?;
+    if parts.modules.is_empty() {
+        return Ok(component);
+    }
+    let modules = parts.modules.iter().map(|module| engine.precompile_module(module));
+    let modules = modules.collect::<wasmtime::Result<Vec<_>>>()?;
+    let size = component.len() + modules.iter().map(|code| code.len() + 32).sum::<usize>();
+    let (modules, mut all) =
+        (modules.iter().map(Vec::as_slice).collect(), Vec::with_capacity(size));
+    Parts { component: &component, adapters: Vec::new(), modules }.write(&mut all)?;
+    Ok(all)
 }

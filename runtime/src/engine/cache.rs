@@ -13,9 +13,9 @@ use std::time::SystemTime;
 
 use ring::hmac;
 use wasmtime::Engine;
-use wasmtime::component::Component;
 use wattle_contracts::id::Digest;
 
+use super::code::Native;
 use super::{CacheConfig, EngineError};
 use crate::plain_file::open_plain;
 
@@ -61,8 +61,12 @@ impl Cache {
         }
     }
 
-    /// Loads the compiled component, if the cache has a valid entry.
-    pub(super) fn load(&self, engine: &Engine, digest: &Digest) -> Option<Component> {
+    pub(super) fn contains(&self, digest: &Digest) -> bool {
+        self.path(digest).exists()
+    }
+
+    /// Loads compiled code, if the cache has a valid entry.
+    pub(super) fn load<T: Native>(&self, engine: &Engine, digest: &Digest) -> Option<T> {
         let path = self.path(digest);
         let code = match self.read(&path, digest) {
             Ok(code) => code,
@@ -73,18 +77,11 @@ impl Cache {
                 return None;
             }
         };
-        #[expect(
-            unsafe_code,
-            reason = "the keyed hash just matched: these are the bytes that this code wrote"
-        )]
-        // SAFETY: the bytes come from `Component::serialize` of an engine with the same version
-        // and settings, in this process's memory, and were not changed since.
-        let component = unsafe { Component::deserialize(engine, &code) };
-        match component {
-            Ok(component) => {
+        match T::load(engine, &code) {
+            Ok(loaded) => {
                 // The time of last use determines the eviction order. A failure is harmless.
                 let _ = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
-                Some(component)
+                Some(loaded)
             }
             Err(error) => {
                 tracing::warn!(%digest, file = %path.display(), %error, "compiling again");
@@ -94,13 +91,9 @@ impl Cache {
         }
     }
 
-    /// Stores the compiled component. A failure only costs time, and is logged.
-    pub(super) fn store(&self, digest: &Digest, component: &Component) {
-        let stored = component
-            .serialize()
-            .map_err(|error| io::Error::other(format!("{error:#}")))
-            .and_then(|code| self.write(digest, &code));
-        if let Err(error) = stored {
+    /// Stores compiled code. A failure only costs time, and is logged.
+    pub(super) fn store(&self, digest: &Digest, code: &[u8]) {
+        if let Err(error) = self.write(digest, code) {
             let directory = self.directory.display();
             tracing::warn!(%digest, %directory, %error, "failed to cache compiled code");
         }
@@ -149,7 +142,7 @@ impl Cache {
         let path = self.path(digest);
         static COUNTER: AtomicU64 = AtomicU64::new(0);
         let unique = COUNTER.fetch_add(1, Ordering::Relaxed);
-        // Written aside and renamed: a crash leaves the old file or the new one, never a part.
+        // Readers never see a part. It is not synced: what a power failure tears fails its keyed hash, and is compiled again.
         let aside = path.with_extension(format!("{UNFINISHED}{}-{unique}", std::process::id()));
         let written = write_private(&aside, &[MAGIC, self.tag(digest, code).as_ref(), code])
             .and_then(|()| fs::rename(&aside, &path));
@@ -225,8 +218,5 @@ fn write_private(path: &Path, parts: &[&[u8]]) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let mut file = options.open(path)?;
-    for part in parts {
-        file.write_all(part)?;
-    }
-    file.sync_all()
+    parts.iter().try_for_each(|part| file.write_all(part))
 }

@@ -9,20 +9,23 @@ use super::abi::Abi;
 use super::compose::compose;
 use crate::adapters::Adapter;
 
-/// The marker that precedes adapters. A component without adapters is written unchanged, and starts
-/// differently.
-const ADAPTED: &[u8; 8] = b"adapters";
+/// The markers that precede the lists of files. A component without any is written unchanged, and starts differently.
+const ADAPTERS: &[u8; 8] = b"adapters";
+const MODULES: &[u8; 8] = b"modules\0";
 
-/// A component, and the files of its adapters.
-#[derive(Debug, PartialEq, Eq)]
+/// A component, the files of its adapters, and the core modules that are compiled beside it. The compiler's response has
+/// the same form.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Parts<'a> {
     pub(super) component: &'a [u8],
     pub(super) adapters: Vec<&'a [u8]>,
+    pub(super) modules: Vec<&'a [u8]>,
 }
 
 impl<'a> Parts<'a> {
     pub(super) fn new(component: &'a [u8], adapters: &'a [Adapter]) -> Self {
-        Self { component, adapters: adapters.iter().map(|adapter| &*adapter.file).collect() }
+        let adapters = adapters.iter().map(|adapter| &*adapter.file).collect();
+        Self { component, adapters, modules: Vec::new() }
     }
 
     /// The ABI of the composition.
@@ -55,34 +58,36 @@ impl<'a> Parts<'a> {
         Ok(composed)
     }
 
-    /// Writes the number of adapters, each adapter with a length prefix, and then the component.
+    /// Writes each list with its marker, its length and the lengths of its files, and then the component.
     pub(super) fn write(&self, out: &mut impl Write) -> io::Result<()> {
-        if !self.adapters.is_empty() {
-            out.write_all(ADAPTED)?;
-            out.write_all(&(self.adapters.len() as u64).to_le_bytes())?;
-        }
-        for adapter in &self.adapters {
-            out.write_all(&(adapter.len() as u64).to_le_bytes())?;
-            out.write_all(adapter)?;
+        for (marker, files) in [(ADAPTERS, &self.adapters), (MODULES, &self.modules)] {
+            if !files.is_empty() {
+                out.write_all(marker)?;
+                out.write_all(&(files.len() as u64).to_le_bytes())?;
+            }
+            for file in files {
+                out.write_all(&(file.len() as u64).to_le_bytes())?;
+                out.write_all(file)?;
+            }
         }
         out.write_all(self.component)
     }
 
     /// Reads what [`Parts::write`] has written.
-    pub(super) fn read(bytes: &'a [u8]) -> wasmtime::Result<Self> {
-        let Some(mut rest) = bytes.strip_prefix(ADAPTED) else {
-            return Ok(Self { component: bytes, adapters: Vec::new() });
-        };
-        let cut_short = || wasmtime::format_err!("the compiler's input is truncated");
-        let mut adapters = Vec::new();
-        for _ in 0..number(&mut rest).ok_or_else(cut_short)? {
-            let length = number(&mut rest).ok_or_else(cut_short)?;
-            let (adapter, after) = rest.split_at_checked(length).ok_or_else(cut_short)?;
-            adapters.push(adapter);
-            rest = after;
-        }
-        Ok(Self { component: rest, adapters })
+    pub(super) fn read(mut bytes: &'a [u8]) -> wasmtime::Result<Self> {
+        let cut_short = || wasmtime::format_err!("the compiler's data is truncated");
+        let adapters = list(&mut bytes, ADAPTERS).ok_or_else(cut_short)?;
+        let modules = list(&mut bytes, MODULES).ok_or_else(cut_short)?;
+        Ok(Self { component: bytes, adapters, modules })
     }
+}
+
+fn list<'a>(bytes: &mut &'a [u8], marker: &[u8]) -> Option<Vec<&'a [u8]>> {
+    let Some(rest) = bytes.strip_prefix(marker) else { return Some(Vec::new()) };
+    *bytes = rest;
+    let count = number(bytes)?;
+    let file = |_| number(bytes).and_then(|length| bytes.split_off(..length));
+    (0..count).map(file).collect()
 }
 
 fn number(bytes: &mut &[u8]) -> Option<usize> {
@@ -102,10 +107,11 @@ mod tests {
             parts.write(&mut bytes).unwrap();
             bytes
         };
-        let alone = Parts { component: b"\0asm...", adapters: Vec::new() };
+        let alone = Parts::new(b"\0asm...", &[]);
         assert_eq!(written(&alone), alone.component);
         for adapters in [vec![], vec![&b"(component)"[..]], vec![b"", b"\0asm"]] {
-            let parts = Parts { adapters, ..alone };
+            let modules = adapters.iter().skip(1).copied().collect();
+            let parts = Parts { adapters, modules, ..alone };
             let bytes = written(&parts);
             assert_eq!(Parts::read(&bytes).unwrap(), parts);
             if !parts.adapters.is_empty() {

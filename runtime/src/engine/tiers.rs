@@ -1,16 +1,17 @@
 //! Obtains a component's code: from the cache, from the baseline compiler, or from the optimizing one
 //! (docs/decisions/0062).
 
-use wasmtime::component::Component;
+use wattle_contracts::artifact::LineTable;
 use wattle_contracts::id::Digest;
 
-use super::apart::Input;
+use super::code::{Code, Found, Source};
 use super::parts::Parts;
-use super::{Engine, Variant, compose, deserialize};
+use super::split::Split;
+use super::{Engine, Variant, compose};
 use crate::adapters::Adapter;
 
-/// The size from which a component starts with baseline code, in bytes. A smaller one is optimized in a second or two.
-const MIN_BASELINE_SIZE: usize = 2 << 20;
+/// The size from which a component is split and starts with baseline code, in bytes. Less is optimized in a second or two.
+const MIN_LARGE_SIZE: usize = 2 << 20;
 
 /// The compiler of an engine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,75 +35,56 @@ pub(crate) enum Urgency<'a> {
 }
 
 impl Engine {
-    /// The code of a component with its adapters, and the engine that runs it.
+    /// The code of a component with its adapters.
     pub(crate) fn compile(
         &self,
         digest: &Digest,
         bytes: &[u8],
         adapters: &[Adapter],
         urgency: Urgency<'_>,
-    ) -> wasmtime::Result<(Self, Component)> {
-        let (digest, parts) =
-            (&compose::code_digest(digest, adapters), &Parts::new(bytes, adapters));
-        if let Some(component) = self.cached(digest) {
-            return Ok((self.clone(), component));
-        }
-        if self.inner.config.baseline
-            && matches!(urgency, Urgency::Now)
-            && bytes.len() >= MIN_BASELINE_SIZE
+    ) -> wasmtime::Result<Code> {
+        let digest = compose::code_digest(digest, adapters);
+        // A line table refers to offsets in the original file.
+        if bytes.len() >= MIN_LARGE_SIZE
+            && adapters.is_empty()
+            && LineTable::of(bytes).is_none()
+            && !self.inner.cache.as_ref().is_some_and(|cache| cache.contains(&digest))
+            && let Some(split) = Split::of(bytes)
         {
-            match self.compile_baseline(digest, parts) {
-                Ok(found) => return Ok(found),
-                Err(error) => {
-                    tracing::debug!(%digest, %error, "the baseline compiler can't compile it")
-                }
+            match self.compile_source(&Source::split(digest, &split), urgency) {
+                Ok(code) => return Ok(code),
+                Err(error) => tracing::debug!(%digest, %error, "can't compile it in parts"),
             }
         }
-        let component = self.compile_anew(digest, parts, urgency)?;
-        if let Some(baseline) = self.inner.baseline.get()
-            && let Some(cache) = &baseline.inner.cache
-        {
-            cache.remove(digest);
-        }
-        Ok((self.clone(), component))
+        self.compile_source(&Source::whole(digest, Parts::new(bytes, adapters)), urgency)
     }
 
     pub(crate) fn is_baseline(&self) -> bool {
         self.inner.tier == Tier::Baseline
     }
 
-    fn compile_baseline(
-        &self,
-        digest: &Digest,
-        parts: &Parts<'_>,
-    ) -> wasmtime::Result<(Self, Component)> {
-        let baseline = self.inner.baseline.engine(self, self.inner.abi, Variant::Baseline)?;
-        let component = match baseline.cached(digest) {
-            Some(component) => component,
-            None => baseline.compile_anew(digest, parts, Urgency::Now)?,
-        };
-        Ok((baseline, component))
-    }
-
-    fn cached(&self, digest: &Digest) -> Option<Component> {
-        self.inner.cache.as_ref()?.load(&self.inner.engine, digest)
-    }
-
-    fn compile_anew(
-        &self,
-        digest: &Digest,
-        parts: &Parts<'_>,
-        urgency: Urgency<'_>,
-    ) -> wasmtime::Result<Component> {
-        let (inner, engine) = (&self.inner, &self.inner.engine);
-        let input = Input { memory: inner.config.memory, tier: inner.tier, parts };
-        let component = match &inner.compiler {
-            Some(compiler) => deserialize(engine, &compiler.compile(digest, input, urgency)?)?,
-            None => Component::from_binary(engine, &parts.composed()?)?,
-        };
-        if let Some(cache) = &inner.cache {
-            cache.store(digest, &component);
+    fn compile_source(&self, source: &Source<'_>, urgency: Urgency<'_>) -> wasmtime::Result<Code> {
+        let found = Found::on(self, source);
+        if self.inner.config.baseline
+            && matches!(urgency, Urgency::Now)
+            && found.missing_size() >= MIN_LARGE_SIZE
+        {
+            match self.compile_baseline(source) {
+                Ok(code) => return Ok(code),
+                Err(error) => tracing::debug!(%error, "the baseline compiler can't compile it"),
+            }
         }
-        Ok(component)
+        let code = found.complete(urgency)?;
+        if let Some(baseline) = self.inner.baseline.get()
+            && let Some(cache) = &baseline.inner.cache
+        {
+            source.digests().for_each(|digest| cache.remove(digest));
+        }
+        Ok(code)
+    }
+
+    fn compile_baseline(&self, source: &Source<'_>) -> wasmtime::Result<Code> {
+        let baseline = self.inner.baseline.engine(self, self.inner.abi, Variant::Baseline)?;
+        Found::on(&baseline, source).complete(Urgency::Now)
     }
 }

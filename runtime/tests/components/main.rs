@@ -14,5 +14,6 @@ mod guests;
 mod handlers;
 mod limits;
 mod reuse;
+mod shared_code;
 #[cfg(feature = "wasi-0-3")]
 mod wasi_3;

@@ -19,16 +19,22 @@ replicas = "all"
 component = "hello"
 "#;
 
+/// `hello`, with another module that has 2 MiB of code. `version` is in a custom section.
+fn large_hello(version: u8) -> Vec<u8> {
+    let code = format!("(func {})", "f64.const 0 drop ".repeat(7_000)).repeat(31);
+    let text = format!("(component (core module {code}))");
+    let hello = std::fs::read(wattle_tests::paths::guest("hello")).unwrap();
+    // Without the second file's header.
+    [&hello, &wat::parse_str(text).unwrap()[8..], &[0, 2, 0, version]].concat()
+}
+
 #[tokio::test]
 async fn a_large_component_switches_to_optimized_code_without_a_failed_request() {
     let mesh = TestMesh::new().await;
     let nodes = [mesh.node("a").http(), mesh.node("b").http().args(["--no-baseline-compiler"])];
     let [mut a, b] = Up::start_all(nodes).await;
     meet(&[&a, &b], PATIENCE).await;
-    // A custom section of 2 MiB.
-    let padding = [vec![0, 0x80, 0x80, 0x80, 1], vec![0; 2 << 20]].concat();
-    let hello = std::fs::read(wattle_tests::paths::guest("hello")).unwrap();
-    let file = mesh.write("large.wasm", [hello, padding].concat());
+    let file = mesh.write("large.wasm", large_hello(1));
     mesh.publisher().sign(&file, &file).await;
     let (manifest, gateway, is_done) =
         (mesh.write("app.toml", APP), a.http().await, AtomicBool::new(false));
@@ -51,6 +57,13 @@ async fn a_large_component_switches_to_optimized_code_without_a_failed_request()
     tokio::join!(switch, requests);
     a.sees_running("shop/hello", &[&a, &b]).await;
     assert!(!b.process().log().contains(SWITCHED));
+
+    // The next version shares that module, so it needs no baseline code.
+    mesh.write("large.wasm", large_hello(2));
+    mesh.publisher().sign(&file, &file).await;
+    a.apply(&manifest).await.ok();
+    assert_eq!(served(gateway, "shop", "/").await.text, "hello\n");
+    assert_eq!(a.process().log().matches(SWITCHED).count(), 1);
 
     a.restart().await;
     assert_eq!(served(a.http().await, "shop", "/").await.text, "hello\n");
