@@ -3,5 +3,6 @@
 //! Nothing here knows the running node. An operation that reports success is on disk.
 
 pub mod audit;
+pub mod polling;
 pub mod rotation;
 pub mod state;

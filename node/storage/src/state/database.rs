@@ -3,6 +3,7 @@
 mod batch;
 mod check;
 mod file;
+mod lone;
 mod losses;
 mod pages;
 mod rebuild;
@@ -22,6 +23,7 @@ use tokio::sync::oneshot;
 use self::batch::{Queued, Urgency};
 use self::file::DatabaseFile;
 pub(crate) use self::file::SharedLosses;
+use self::lone::LoneWrites;
 pub(crate) use self::verified::DamagedPage;
 pub(crate) use self::verified::catch_damage;
 use super::reserve::Reserve;
@@ -51,6 +53,7 @@ pub struct Database {
 struct Inner {
     file: Arc<DatabaseFile>,
     reserve: Arc<Reserve>,
+    lone: Arc<LoneWrites>,
     // Dropped before the thread is joined, which ends it.
     jobs: Option<SyncSender<Queued<Job>>>,
     writer: Option<JoinHandle<()>>,
@@ -73,16 +76,17 @@ impl Database {
                 path.display()
             )
         })?;
-        let (file, reserve) = (Arc::new(file), Arc::new(reserve));
+        let (file, reserve, lone) = (Arc::new(file), Arc::new(reserve), Arc::default());
         let (jobs, queue) = sync_channel(QUEUE);
         let writer = std::thread::Builder::new()
             .name("wattle-db-writer".into())
             .spawn({
-                let (file, reserve) = (Arc::clone(&file), Arc::clone(&reserve));
-                move || write_batches(&file, &reserve, &queue)
+                let (file, reserve, lone) =
+                    (Arc::clone(&file), Arc::clone(&reserve), Arc::clone(&lone));
+                move || write_batches(&file, &reserve, &lone, &queue)
             })
             .context("can't start the database's writer thread")?;
-        let inner = Inner { file, reserve, jobs: Some(jobs), writer: Some(writer) };
+        let inner = Inner { file, reserve, lone, jobs: Some(jobs), writer: Some(writer) };
         Ok(Self { inner: Arc::new(inner) })
     }
 
@@ -125,6 +129,15 @@ impl Database {
         self.write_with(Urgency::Soon, change).await
     }
 
+    /// The same for a change that a component waits for. If it is alone and the disk is fast, neither thread sleeps.
+    pub(crate) async fn write_polled<T, F>(&self, change: F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
+    {
+        self.write_with(Urgency::Polled, change).await
+    }
+
     async fn write_with<T, F>(&self, urgency: Urgency, change: F) -> Result<T>
     where
         T: Send + 'static,
@@ -132,6 +145,9 @@ impl Database {
     {
         let (done, told) = oneshot::channel();
         self.submit(urgency, change, move |outcome| drop(done.send(outcome)))?;
+        if urgency == Urgency::Polled {
+            self.inner.lone.poll_for_commit(&told).await;
+        }
         told.await.context(WRITE_ABORTED)?
     }
 
@@ -142,13 +158,17 @@ impl Database {
         T: Send + 'static,
         F: FnOnce(&WriteTransaction) -> Result<T> + Send + 'static,
     {
+        self.write(self.with_room(bytes, change)).await
+    }
+
+    /// Makes `change` fail unless there is room for `bytes`. The writer thread checks that, since it may wait for the disk.
+    pub(crate) fn with_room<T, F: FnOnce(&WriteTransaction) -> Result<T>>(
+        &self,
+        bytes: u64,
+        change: F,
+    ) -> impl FnOnce(&WriteTransaction) -> Result<T> + use<T, F> {
         let reserve = Arc::clone(&self.inner.reserve);
-        // On the thread of the writer, which may wait for the disk.
-        self.write(move |transaction| {
-            reserve.check(bytes)?;
-            change(transaction)
-        })
-        .await
+        move |transaction| reserve.check(bytes).and_then(|()| change(transaction))
     }
 
     /// Fails unless the disk has room for `bytes` of component data.
@@ -211,10 +231,17 @@ impl Drop for Inner {
     }
 }
 
-fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued<Job>>) {
+fn write_batches(
+    file: &DatabaseFile,
+    reserve: &Reserve,
+    lone: &LoneWrites,
+    queue: &Receiver<Queued<Job>>,
+) {
     let mut is_settled = true;
     loop {
-        let first = if is_settled {
+        let first = if let Some(first) = lone.poll_for_write(queue) {
+            Ok(first)
+        } else if is_settled {
             queue.recv().map_err(|_| RecvTimeoutError::Disconnected)
         } else {
             queue.recv_timeout(IDLE_TIME)
@@ -237,7 +264,7 @@ fn write_batches(file: &DatabaseFile, reserve: &Reserve, queue: &Receiver<Queued
         let batch = batch::gather(first, queue, batch::MAX_DELAY);
         let writing = file.lock_writes();
         // If a change unwinds, the writers of its batch learn from their closed channels that it failed.
-        match catch_damage(|| Ok(write_batch(file, batch))) {
+        match catch_damage(|| Ok(write_batch(file, lone, batch))) {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "can't write to the database"),
             Err(error) => {
@@ -269,7 +296,8 @@ fn compact_if_needed(file: &DatabaseFile, reserve: &Reserve) {
 }
 
 /// Runs a batch in one transaction, and tells each of its writers.
-fn write_batch(file: &DatabaseFile, batch: Vec<Job>) -> Result<(), String> {
+fn write_batch(file: &DatabaseFile, lone: &LoneWrites, batch: Vec<Job>) -> Result<(), String> {
+    let start = Instant::now();
     let begun =
         file.begin_write().map_err(|error| format!("can't write to the database: {error:#}"));
     let transaction = match begun {
@@ -289,6 +317,7 @@ fn write_batch(file: &DatabaseFile, batch: Vec<Job>) -> Result<(), String> {
         // Close before notifying the writers, so that their next read uses a reopened database.
         file.close();
     }
+    lone.note_commit(completions.len(), start.elapsed());
     for completion in completions {
         completion(committed.clone());
     }

@@ -247,7 +247,7 @@ impl KeyValueTables {
             rows.put(pairs.iter().map(|(key, value)| (key.as_str(), value.as_slice(), None)))?;
             Ok(KeyValueReply::Done)
         };
-        self.database.write_with_room(bytes, set).await
+        self.database.write_polled(self.database.with_room(bytes, set)).await
     }
 
     /// Executes a write that depends on the current value of its key, or on the time.
@@ -272,7 +272,7 @@ impl KeyValueTables {
             }
             Ok(reply)
         };
-        self.database.write_with_room(bytes, update).await
+        self.database.write_polled(self.database.with_room(bytes, update)).await
     }
 
     async fn delete(
@@ -286,7 +286,7 @@ impl KeyValueTables {
             let mut rows = RowWriter::open(transaction, &checks, &store, &bucket, &keys)?;
             keys.iter().map(|key| rows.remove(key)).sum::<Result<u64>>()
         };
-        let bytes = self.database.write(remove).await?;
+        let bytes = self.database.write_polled(remove).await?;
         self.database.deleted(bytes);
         Ok(KeyValueReply::Done)
     }

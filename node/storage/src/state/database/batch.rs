@@ -12,6 +12,8 @@ pub(super) const MAX_DELAY: Duration = Duration::from_millis(2);
 /// The urgency of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
+    /// Now, and the caller may poll for it.
+    Polled,
     Now,
     Soon,
 }
