@@ -209,7 +209,7 @@ impl Transaction for SqliteTransaction {
     fn end(mut self: Box<Self>, commit: bool) -> BoxFuture<'static, Result<(), SqlError>> {
         Box::pin(async move {
             let end = move |connection: &_| statement::end(connection, commit);
-            self.take()?.finish(end).await
+            self.take()?.end(end).await
         })
     }
 }

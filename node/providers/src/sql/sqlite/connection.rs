@@ -73,6 +73,8 @@ pub(super) struct Guarded {
     reserve: Reserve,
     /// The turn to write, if a single statement has taken it on the blocking thread.
     turn: Cell<Option<OwnedSemaphorePermit>>,
+    /// The last limits of [`Self::leave_room`], in pages: of the database, and of its log.
+    limits: Cell<(u64, u64)>,
 }
 
 /// The state that the authorizer shares with the node.
@@ -135,7 +137,7 @@ impl Guarded {
         connection.authorizer(Some(move |asked: rusqlite::hooks::AuthContext<'_>| {
             authorizer.authorize(&asked.action)
         }))?;
-        Ok(Self { connection, state, reserve, turn: Cell::default() })
+        Ok(Self { connection, state, reserve, turn: Cell::default(), limits: Cell::default() })
     }
 
     /// Keeps the turn to write until the connection is returned.
@@ -172,6 +174,11 @@ impl Guarded {
         self.as_node(|connection| connection.execute_batch(statement))
     }
 
+    /// The same for a frequent one, which stays compiled.
+    pub(super) fn run_cached(&self, statement: &str) -> rusqlite::Result<()> {
+        self.as_node(|connection| connection.prepare_cached(statement)?.execute([]).map(drop))
+    }
+
     /// Runs a query of this node's own that returns a count.
     pub(super) fn number(&self, query: &str) -> rusqlite::Result<u64> {
         let number = self.as_node(|connection| connection.query_row(query, [], |row| row.get(0)));
@@ -204,13 +211,21 @@ impl Guarded {
     pub(super) fn leave_room(&self) -> rusqlite::Result<()> {
         self.state.has_written.store(true, Ordering::Relaxed);
         let Some(left) = self.reserve.left() else { return Ok(()) };
+        // Rounded down to its first eight bits, so that the limits rarely change.
+        let left = left & !(u64::MAX.unbounded_shr(left.leading_zeros() + 8));
         let path = self.connection.path().unwrap_or_default();
         let size = size_of_database(Path::new(path)).unwrap_or(0);
         // A change is temporarily stored twice: in the database and in the log.
         let pages = ((size + left / 2) / PAGE).clamp(1, u64::from(u32::MAX) - 1);
         // The log must start over before it reaches its limit.
         let log = (left / PAGE / 8).clamp(*CHECKPOINT_PAGES.start(), *CHECKPOINT_PAGES.end());
-        self.run(&format!("PRAGMA max_page_count = {pages}; PRAGMA wal_autocheckpoint = {log}"))
+        if self.limits.get() != (pages, log) {
+            self.run(&format!(
+                "PRAGMA max_page_count = {pages}; PRAGMA wal_autocheckpoint = {log}"
+            ))?;
+            self.limits.set((pages, log));
+        }
+        Ok(())
     }
 
     /// Rolls back an open transaction. Returns whether the connection can be reused.

@@ -3,19 +3,13 @@
 //! A wake-up takes longer than most statements, and all other writers wait meanwhile. So both ends poll for a moment
 //! before they sleep.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
-
-/// Maximum time for which either end polls. With one processor, it would only keep the other end from running.
-static POLL_TIME: LazyLock<Duration> = LazyLock::new(|| {
-    let has_several = std::thread::available_parallelism().is_ok_and(|count| count.get() > 1);
-    Duration::from_micros(if has_several { 100 } else { 0 })
-});
+use wattle_node_storage::polling::poll_until;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -37,10 +31,12 @@ enum Slot {
 }
 
 impl Handoff {
-    /// Starts `work` on a blocking thread. The channel closes if it panics.
+    /// Starts `work` on a blocking thread. The channel closes if it panics. With `is_quick`, waits a moment for the result,
+    /// unless a thread must be woken: that may need this processor.
     pub(super) fn start<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce() -> T + Send + 'static,
+        is_quick: bool,
     ) -> oneshot::Receiver<T> {
         let (done, result) = oneshot::channel();
         let job: Job = Box::new(move || drop(done.send(work())));
@@ -48,6 +44,8 @@ impl Handoff {
         if matches!(*slot, Slot::Open) {
             *slot = Slot::Filled(job);
             self.is_filled.store(true, Ordering::Relaxed);
+            drop(slot);
+            poll_until(|| !is_quick || !result.is_empty());
         } else {
             drop(slot);
             let handoff = Arc::clone(self);
@@ -78,25 +76,18 @@ impl Handoff {
     }
 }
 
-/// Blocks until `is_ready`, for at most [`POLL_TIME`].
-pub(super) fn poll_until(is_ready: impl Fn() -> bool) {
-    let until = Instant::now() + *POLL_TIME;
-    while !is_ready() && Instant::now() < until {
-        (0..16).for_each(|_| std::hint::spin_loop());
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use super::*;
 
     #[tokio::test]
     async fn every_job_runs_whether_or_not_a_thread_is_polling() {
         let handoff = Arc::<Handoff>::default();
         for number in 0..2000_u64 {
-            let results = [0, 1].map(|offset| handoff.start(move || number + offset));
+            let results = [0, 1].map(|offset| handoff.start(move || number + offset, offset == 0));
             for (result, offset) in results.into_iter().zip(0..) {
-                poll_until(|| !result.is_empty());
                 assert_eq!(result.await, Ok(number + offset));
             }
             // Lands before, at and after the end of the polling.
@@ -108,8 +99,8 @@ mod tests {
     #[tokio::test]
     async fn a_panic_fails_only_its_own_job() {
         let handoff = Arc::<Handoff>::default();
-        handoff.start(|| ()).await.unwrap();
-        handoff.start(|| panic!("on purpose")).await.unwrap_err();
-        assert_eq!(handoff.start(|| 7).await, Ok(7));
+        handoff.start(|| (), true).await.unwrap();
+        handoff.start(|| panic!("on purpose"), true).await.unwrap_err();
+        assert_eq!(handoff.start(|| 7, true).await, Ok(7));
     }
 }

@@ -15,7 +15,7 @@ use wattle_node_storage::state::{GatePass, StoreGate};
 
 use super::check::{damaged, is_damage};
 use super::connection::{BUSY_TIMEOUT, Guarded};
-use super::handoff::{Handoff, poll_until};
+use super::handoff::Handoff;
 use super::quota::{MAX_HEAP, Quota};
 use super::reclaim;
 use super::replica::View;
@@ -25,6 +25,9 @@ const MAX_CONNECTIONS: usize = 8;
 
 /// Timeout of the wait for a free connection.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum time for which a writer that has committed lets the next one go first.
+const MAX_GIVE_WAY_TIME: Duration = Duration::from_millis(1);
 
 /// The connections to one database.
 pub(super) struct Pool {
@@ -37,6 +40,8 @@ pub(super) struct Pool {
     /// The one turn to write. SQLite's own waiters sleep and retry, so under load newcomers would take its lock first.
     writers: Arc<Semaphore>,
     handoff: Arc<Handoff>,
+    /// Signals that the writer with the turn has begun its last step, in which it waits for the disk.
+    finishing: Notify,
     quota: Arc<Quota>,
     /// Wakes the task that returns free space.
     written: Arc<Notify>,
@@ -60,6 +65,13 @@ pub(super) struct InUse {
     /// Released after the connection, so that the next writer gets that one and its cache.
     turn: Option<OwnedSemaphorePermit>,
     access: Access,
+}
+
+/// The position of a step in its transaction.
+#[derive(PartialEq, Eq)]
+enum Step {
+    Inner,
+    Last,
 }
 
 impl Pool {
@@ -95,6 +107,7 @@ impl Pool {
             permits: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
             writers: Arc::new(Semaphore::new(1)),
             handoff: Arc::default(),
+            finishing: Notify::new(),
             written: Arc::default(),
             opening: Mutex::default(),
             is_read_only,
@@ -181,9 +194,9 @@ impl InUse {
         T: Send + 'static,
         F: FnOnce(&Guarded) -> Result<T, SqlError> + Send + 'static,
     {
-        let (result, _waiting) = self
-            .start(|mut own, running| Ok((own.run(running, |connection| work(connection))?, own)));
-        poll_until(|| !result.is_empty());
+        let (result, _waiting) = self.start(Step::Inner, |mut own, running| {
+            Ok((own.run(running, |connection| work(connection))?, own))
+        });
         result.await.unwrap_or_else(|_| Err(aborted()))
     }
 
@@ -202,12 +215,29 @@ impl InUse {
         T: Send + 'static,
         F: FnOnce(&mut Guarded) -> Result<T, SqlError> + Send + 'static,
     {
-        let (result, _waiting) = self.start(|mut own, running| own.run(running, work));
+        let pool = self.turn.is_some().then(|| Arc::clone(&self.access.pool));
+        let (result, _waiting) = self.start(Step::Last, |mut own, running| own.run(running, work));
+        pool.iter().for_each(|pool| pool.finishing.notify_waiters());
         result.await.unwrap_or_else(|_| Err(aborted()))
+    }
+
+    /// Ends a transaction with `work`. If another writer then has the turn, the caller resumes while that one waits for the
+    /// disk, so that the two don't compete for the processor while all further writers wait.
+    pub(super) async fn end<F>(self, work: F) -> Result<(), SqlError>
+    where
+        F: FnOnce(&Guarded) -> Result<(), SqlError> + Send + 'static,
+    {
+        let pool = Arc::clone(&self.access.pool);
+        self.finish(work).await?;
+        if pool.view.is_none() && pool.writers.available_permits() == 0 {
+            _ = timeout(MAX_GIVE_WAY_TIME, pool.finishing.notified()).await;
+        }
+        Ok(())
     }
 
     fn start<T: Send + 'static>(
         self,
+        step: Step,
         job: impl FnOnce(Self, &Running) -> T + Send + 'static,
     ) -> (oneshot::Receiver<T>, Waiting) {
         let running = Arc::new(Running::default());
@@ -215,7 +245,7 @@ impl InUse {
         let handoff = self.turn.is_some().then(|| Arc::clone(&self.access.pool.handoff));
         let job = move || job(self, &running);
         if let Some(handoff) = handoff {
-            return (handoff.start(job), waiting);
+            return (handoff.start(job, step == Step::Inner), waiting);
         }
         let (done, result) = oneshot::channel();
         spawn_blocking(move || drop(done.send(job())));

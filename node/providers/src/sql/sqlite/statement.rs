@@ -87,7 +87,7 @@ pub(super) fn try_run(
 pub(super) fn begin(connection: &Guarded) -> Result<(), SqlError> {
     reclaim::make_room(connection).map_err(explain)?;
     connection.leave_room().map_err(explain)?;
-    connection.run("BEGIN IMMEDIATE").map_err(explain)
+    connection.run_cached("BEGIN IMMEDIATE").map_err(explain)
 }
 
 pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
@@ -95,7 +95,7 @@ pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
         connection.foreign_keys().check(connection.of_component())?;
     }
     let _write = commit.then(StoreWrite::begin);
-    connection.run(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)
+    connection.run_cached(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)
 }
 
 /// Compiles a statement and binds its parameters.

@@ -137,6 +137,26 @@ async fn writers_wait_for_each_other_and_readers_for_nobody() {
 }
 
 #[tokio::test]
+async fn a_commit_waits_neither_for_the_next_writer_nor_for_one_that_gave_up() {
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(folder.path());
+    databases.run(DEFAULT, execute("CREATE TABLE t (a integer)", &[])).await.unwrap();
+    let mut first = databases.begin(DEFAULT).await.unwrap();
+    first.run(execute("INSERT INTO t VALUES (1)", &[])).await.unwrap();
+    let gave_up = tokio::time::timeout(Duration::from_millis(10), databases.begin(DEFAULT)).await;
+    assert!(gave_up.is_err());
+    let (second, committed) = tokio::join!(databases.begin(DEFAULT), first.end(true));
+    committed.unwrap();
+    let mut second = second.unwrap();
+    second.run(execute("INSERT INTO t VALUES (2)", &[])).await.unwrap();
+    assert_eq!(number(&*databases, "SELECT sum(a) FROM t").await, 1);
+    // The node's own statements are cached, and must not let a component's pass.
+    let refused = second.run(execute("COMMIT", &[])).await.unwrap_err();
+    assert_eq!(refused.kind, SqlErrorKind::Refused);
+    assert_eq!(number(&*databases, "SELECT sum(a) FROM t").await, 1);
+}
+
+#[tokio::test]
 async fn a_cancelled_statement_is_interrupted() {
     let folder = tempfile::tempdir().unwrap();
     let databases = open(folder.path());
