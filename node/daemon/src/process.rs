@@ -4,6 +4,8 @@ mod credentials;
 mod launcher;
 mod lifecycle;
 mod signals;
+#[cfg(target_os = "linux")]
+mod startup_code;
 mod systemd;
 mod threads;
 
