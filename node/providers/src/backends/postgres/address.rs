@@ -84,6 +84,7 @@ pub(super) struct Keepalive {
     pub(super) idle: Option<Duration>,
     pub(super) interval: Option<Duration>,
     pub(crate) count: Option<u32>,
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux has the option"))]
     pub(super) user_timeout: Option<Duration>,
 }
 
