@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use wattle_tests::http::get;
 
 use crate::commands::Options;
-use crate::idle::resident_mib;
+use crate::idle::{resident_mib, status};
 use crate::load::{self, Exchange, Expected};
 use crate::node::{Node, Site, wait};
 use crate::report::Report;
@@ -98,5 +98,6 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 
 fn usage(node: &Node) -> Result<String> {
     let files = fs::read_dir(format!("/proc/{}/fd", node.process_id()))?.count();
-    Ok(format!("{:.0} MiB, {files} open files", resident_mib(node)?))
+    let (resident, anonymous) = (resident_mib(node)?, status(node, "RssAnon")? >> 10);
+    Ok(format!("{resident:.0} MiB resident, {anonymous} MiB of it anonymous, {files} open files"))
 }
