@@ -207,17 +207,21 @@ fn change_group(
 }
 
 fn bodies(database: &Database, sequences: &[u64]) -> Result<Vec<Option<Vec<u8>>>> {
-    let Some(bodies) = table(database.read()?.open_table(BODIES))? else {
+    // A damaged body counts as a missing one: its delivery fails, and those before it go on. Opening a table reads its root.
+    let read = database.read()?;
+    let Some(bodies) = unless_damaged(|| table(read.open_table(BODIES)))? else {
         return Ok(vec![None; sequences.len()]);
     };
-    // A damaged body counts as a missing one: its delivery fails, and those before it go on.
-    let one = |sequence| match catch_damage(|| {
-        Ok(bodies.get(sequence)?.map(|body| body.value().to_vec()))
-    }) {
-        Err(error) if error.is::<DamagedPage>() => Ok(None),
-        body => body,
-    };
+    let one =
+        |sequence| unless_damaged(|| Ok(bodies.get(sequence)?.map(|body| body.value().to_vec())));
     sequences.iter().map(one).collect()
+}
+
+fn unless_damaged<T>(read: impl FnOnce() -> Result<Option<T>>) -> Result<Option<T>> {
+    match catch_damage(read) {
+        Err(error) if error.is::<DamagedPage>() => Ok(None),
+        found => found,
+    }
 }
 
 type Heads<'a> = Table<'a, u64, &'static [u8]>;
