@@ -9,12 +9,12 @@ mod pages;
 mod rebuild;
 mod verified;
 mod walk;
+mod writer;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use redb::{ReadableDatabase as _, WriteTransaction};
@@ -26,20 +26,14 @@ pub(crate) use self::file::SharedLosses;
 use self::lone::LoneWrites;
 pub(crate) use self::verified::DamagedPage;
 pub(crate) use self::verified::catch_damage;
+use self::writer::{Job, write_batches};
 use super::reserve::Reserve;
 
 /// Capacity of the write queue.
 const QUEUE: usize = 4096;
-/// Idle time after which the allocator state is saved for a quick repair.
-const IDLE_TIME: Duration = Duration::from_secs(1);
 
 const WRITE_ABORTED: &str =
     "the write was aborted, probably by damage on the disk; see: wattle store check";
-
-/// A change to the database. Its own channel reports whether it was committed.
-type Job = Box<dyn FnOnce(Result<&WriteTransaction, &str>) -> Completion + Send>;
-/// Run once the transaction that holds the change is on disk, or has failed.
-type Completion = Box<dyn FnOnce(Result<(), String>) + Send>;
 
 /// A handle on the node's database; cheap to clone.
 ///
@@ -229,99 +223,6 @@ impl Drop for Inner {
             tracing::error!("the database's writer thread panicked");
         }
     }
-}
-
-fn write_batches(
-    file: &DatabaseFile,
-    reserve: &Reserve,
-    lone: &LoneWrites,
-    queue: &Receiver<Queued<Job>>,
-) {
-    let mut is_settled = true;
-    loop {
-        let first = if let Some(first) = lone.poll_for_write(queue) {
-            Ok(first)
-        } else if is_settled {
-            queue.recv().map_err(|_| RecvTimeoutError::Disconnected)
-        } else {
-            queue.recv_timeout(IDLE_TIME)
-        };
-        let first = match first {
-            Ok(first) => first,
-            Err(RecvTimeoutError::Timeout) => {
-                if let Err(error) = file.save_allocator_state() {
-                    tracing::debug!(%error, "a start after a crash would check the whole database");
-                }
-                is_settled = true;
-                continue;
-            }
-            Err(RecvTimeoutError::Disconnected) => return,
-        };
-        is_settled = false;
-        if reserve.needs_compaction(|| file.size().unwrap_or(0)) {
-            compact_if_needed(file, reserve);
-        }
-        let batch = batch::gather(first, queue, batch::MAX_DELAY);
-        let writing = file.lock_writes();
-        // If a change unwinds, the writers of its batch learn from their closed channels that it failed.
-        match catch_damage(|| Ok(write_batch(file, lone, batch))) {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::error!(%error, "can't write to the database"),
-            Err(error) => {
-                tracing::error!(%error, "can't write to the database");
-                // The next write to that page would fail its whole batch again.
-                if !error.is::<DamagedPage>() {
-                    file.close();
-                } else if let Err(error) = file.rebuild(&writing, &|| false) {
-                    tracing::error!(error = format!("{error:#}"), "can't rebuild the database");
-                    file.close();
-                }
-            }
-        }
-    }
-}
-
-/// Compacts the file. That is slow, so it is only done when the disk needs the space.
-fn compact_if_needed(file: &DatabaseFile, reserve: &Reserve) {
-    let begun = Instant::now();
-    match catch_damage(|| file.compact()) {
-        Ok((before, after)) => {
-            reserve.note_compacted();
-            let (before, after) = (before >> 20, after >> 20);
-            tracing::info!(before, after, took = ?begun.elapsed(), "the disk was nearly full: compacted the database (sizes in MiB)");
-        }
-        // It is tried again after the next write.
-        Err(error) => tracing::debug!(%error, "can't compact the database"),
-    }
-}
-
-/// Runs a batch in one transaction, and tells each of its writers.
-fn write_batch(file: &DatabaseFile, lone: &LoneWrites, batch: Vec<Job>) -> Result<(), String> {
-    let start = Instant::now();
-    let begun =
-        file.begin_write().map_err(|error| format!("can't write to the database: {error:#}"));
-    let transaction = match begun {
-        Ok(transaction) => transaction,
-        Err(error) => {
-            file.close();
-            for job in batch {
-                job(Err(&error))(Err(error.clone()));
-            }
-            return Err(error);
-        }
-    };
-    let completions: Vec<Completion> = batch.into_iter().map(|job| job(Ok(&transaction))).collect();
-    let committed =
-        transaction.commit().map_err(|error| format!("can't write to the database: {error}"));
-    if committed.is_err() {
-        // Close before notifying the writers, so that their next read uses a reopened database.
-        file.close();
-    }
-    lone.note_commit(completions.len(), start.elapsed());
-    for completion in completions {
-        completion(committed.clone());
-    }
-    committed
 }
 
 /// A simulated disk that hangs until it is released or times out.

@@ -12,7 +12,7 @@ use crate::polling::{poll_until, yield_until};
 /// A commit that takes longer gains too little from polling.
 const MAX_COMMIT_TIME: Duration = Duration::from_micros(500);
 
-/// What the writer thread and the callers tell each other.
+/// The polling state that the writer thread and its callers share.
 #[derive(Default)]
 pub(super) struct LoneWrites {
     /// The last commit was quick, had one write, and no caller has polled since.
