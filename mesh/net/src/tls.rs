@@ -1,19 +1,19 @@
 //! TLS as libp2p specifies it: each side presents one certificate, in which its host key signs the
 //! handshake key.
 //!
-//! libp2p generates the certificates. Admission decides whether their owner is a member.
+//! Admission decides whether the owner of a certificate is a member.
 
 mod certificate;
+mod key_exchange;
 
 use std::io;
 use std::sync::Arc;
 
 use libp2p::PeerId;
 use libp2p::identity::Keypair;
-use libp2p::tls::certificate::generate;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use rustls::crypto::ring::{cipher_suite, default_provider};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -24,7 +24,8 @@ use rustls::{
 };
 
 pub(super) use certificate::ForeignCertificate;
-use certificate::{SCHEMES, check_signature, owner};
+use certificate::{SCHEMES, check_signature, generate, owner};
+use key_exchange::X25519MlKem768;
 
 const ALPN: &[u8] = b"libp2p";
 
@@ -56,8 +57,15 @@ impl Cipher {
         };
         // QUIC uses this suite for the initial packets of every handshake (RFC 9001, section 5.2).
         cipher_suites.push(cipher_suite::TLS13_AES_128_GCM_SHA256);
-        Arc::new(CryptoProvider { cipher_suites, ..default_provider() })
+        Arc::new(CryptoProvider { cipher_suites, ..crypto_provider() })
     }
+}
+
+/// The cryptography of connections between nodes: that of `ring`, with a post-quantum key exchange as the first choice.
+pub fn crypto_provider() -> CryptoProvider {
+    let mut provider = default_provider();
+    provider.kx_groups.insert(0, &X25519MlKem768);
+    provider
 }
 
 /// The client and server configurations for the node with this key. AES is used if both ends prefer it.
@@ -66,7 +74,7 @@ pub(super) fn configs(
     preferred: Cipher,
 ) -> io::Result<(ClientConfig, ServerConfig)> {
     let provider = preferred.provider();
-    let (certificate, key) = generate(keypair).map_err(io::Error::other)?;
+    let (certificate, key) = generate(keypair)?;
     let key = provider.key_provider.load_private_key(key).map_err(io::Error::other)?;
     let own = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key)));
 
@@ -192,7 +200,9 @@ impl ClientCertVerifier for Verifier {
 
 #[cfg(test)]
 mod tests {
-    use rustls::{CipherSuite, ClientConnection, Connection, ServerConnection};
+    use rustls::{
+        CipherSuite, ClientConnection, Connection, HandshakeKind, NamedGroup, ServerConnection,
+    };
 
     use super::*;
 
@@ -247,6 +257,38 @@ mod tests {
         let client = libp2p::tls::make_client_config(&theirs, None).unwrap();
         let [they, we] = shake(client, server).unwrap();
         assert_eq!([other(&we), other(&they)], ids);
+    }
+
+    /// Nodes up to 0.3 use the same implementation of the key exchange as libp2p.
+    #[test]
+    fn the_key_exchange_is_post_quantum_among_nodes_and_with_libp2p() {
+        let theirs = Keypair::generate_ed25519();
+        let pairs = [
+            (node(Cipher::Aes).0, node(Cipher::Aes).1),
+            (node(Cipher::Aes).0, libp2p::tls::make_server_config(&theirs).unwrap()),
+            (libp2p::tls::make_client_config(&theirs, None).unwrap(), node(Cipher::Aes).1),
+        ];
+        for (client, server) in pairs {
+            let [client, _] = shake(client, server).unwrap();
+            let group = client.negotiated_key_exchange_group().unwrap().name();
+            assert_eq!(group, NamedGroup::X25519MLKEM768);
+        }
+    }
+
+    #[test]
+    fn a_peer_without_the_post_quantum_key_exchange_costs_no_round_trip() {
+        let (certificate, key) = generate(&Keypair::generate_ed25519()).unwrap();
+        let key = default_provider().key_provider.load_private_key(key).unwrap();
+        let own = SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key));
+        let server = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_protocol_versions(&[&TLS13])
+            .unwrap()
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(own));
+
+        let [client, _] = shake(node(Cipher::Aes).0, server).unwrap();
+        assert_eq!(client.negotiated_key_exchange_group().unwrap().name(), NamedGroup::X25519);
+        assert_eq!(client.handshake_kind(), Some(HandshakeKind::Full));
     }
 
     #[test]

@@ -1,29 +1,34 @@
-//! Verifies a peer's TLS certificate as libp2p specifies, except for its dates.
+//! Generates and verifies TLS certificates as libp2p specifies, but does not check their dates.
 //!
 //! libp2p's certificates are valid from 1975, and its own verifier checks that against the system
 //! clock, so a machine that boots in 1970 could not connect. Admission decides whether a node is a
 //! member at the current time.
 
+use std::io;
 use std::sync::Arc;
 
 use libp2p::PeerId;
-use libp2p::identity::PublicKey;
+use libp2p::identity::{Keypair, PublicKey};
+use rcgen::{CertificateParams, CustomExtension, DistinguishedName, PKCS_ECDSA_P256_SHA256};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::crypto::ring::default_provider;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
-use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
 use x509_parser::asn1_rs::{FromDer as _, OctetString, Sequence};
 use x509_parser::certificate::X509Certificate;
 
-/// The supported signature schemes. libp2p generates certificates with the first.
+/// The supported signature schemes. [`generate`] uses the first.
 pub(super) const SCHEMES: [SignatureScheme; 3] = [
     SignatureScheme::ECDSA_NISTP256_SHA256,
     SignatureScheme::ECDSA_NISTP384_SHA384,
     SignatureScheme::ED25519,
 ];
 
-/// The OID of libp2p's public key extension, 1.3.6.1.4.1.53594.1.1, in DER.
+/// The OID of libp2p's public key extension.
+const EXTENSION_ARCS: [u64; 9] = [1, 3, 6, 1, 4, 1, 53594, 1, 1];
+
+/// The same in DER.
 const EXTENSION: [u8; 10] = [0x2b, 6, 1, 4, 1, 0x83, 0xa2, 0x5a, 1, 1];
 
 /// The host key signs this prefix, followed by the certificate's public key.
@@ -38,6 +43,26 @@ const MAX_NAME: usize = 120;
 pub(crate) struct ForeignCertificate {
     subject: String,
     issuer: String,
+}
+
+/// Generates a key for handshakes, and a self-signed certificate in which the host key signs it.
+pub(super) fn generate(
+    host: &Keypair,
+) -> io::Result<(CertificateDer<'static>, PrivateKeyDer<'static>)> {
+    let key = rcgen::KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
+    let signed = [SIGNING_PREFIX, &key.public_key_der()].concat();
+    let signature = host.sign(&signed).map_err(io::Error::other)?;
+
+    // A sequence of two octet strings, which `host_key_owner` reads.
+    let proof = yasna::encode_der(&(host.public().encode_protobuf(), signature));
+    let mut extension = CustomExtension::from_oid_content(&EXTENSION_ARCS, proof);
+    extension.set_criticality(true);
+
+    let mut contents = CertificateParams::default();
+    contents.distinguished_name = DistinguishedName::new();
+    contents.custom_extensions = vec![extension];
+    let certificate = contents.self_signed(&key).map_err(io::Error::other)?;
+    Ok((certificate.into(), PrivateKeyDer::Pkcs8(key.serialize_der().into())))
 }
 
 /// Fails with [`ForeignCertificate`] if the certificate lacks libp2p's extension.
@@ -121,9 +146,6 @@ fn host_key_owner(extension: &[u8], certificate_key: &[u8]) -> Result<PeerId, Er
 
 #[cfg(test)]
 mod tests {
-    use libp2p::identity::Keypair;
-    use libp2p::tls::certificate::generate;
-
     use super::*;
 
     #[test]

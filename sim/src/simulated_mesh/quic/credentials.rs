@@ -53,7 +53,7 @@ impl fmt::Debug for QuicCredentials {
 
 impl QuicCredentials {
     pub(super) fn new(key: &SigningKey) -> anyhow::Result<Self> {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+        let provider = Arc::new(wattle_mesh_net::crypto_provider());
         let secret = PrivatePkcs8KeyDer::from([PKCS8.as_slice(), key.seed()].concat());
         let pair = KeyPair::from_pkcs8_der_and_sign_algo(&secret, &PKCS_ED25519)?;
         let certificate = CertificateParams::default().self_signed(&pair)?.der().clone();
