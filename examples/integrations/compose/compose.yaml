@@ -2,7 +2,7 @@
 name: wattle
 
 x-node: &node
-  image: ${WATTLE_IMAGE:-localhost/wattle:0.3.0}
+  image: ${WATTLE_IMAGE:-localhost/wattle:0.4.0}
   command: [up, --invite, /run/secrets/invite]
   restart: unless-stopped
   stop_grace_period: 30s

@@ -23,7 +23,7 @@ pub use lines::{pairs, read_lines, write_pairs};
 pub use lock::{DataDirLock, Release, lock_soon, release};
 
 /// This release, as far as on-disk formats depend on it.
-pub const RELEASE: Release = (0, 3);
+pub const RELEASE: Release = (0, 4);
 
 /// The data folder of the node that runs as a system service.
 pub const SERVICE_DATA: &str = "/var/lib/wattle";

@@ -183,9 +183,10 @@ fn version(at: Text<'_>, text: &Spanned<String>) -> Result<Option<u16>, Scenario
         concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
     match text.get_ref().as_str() {
         "0.1" => Ok(Some(wire::VERSION)),
-        OWN => Ok(None),
+        // Version 0.3 has the same wire version as this one.
+        "0.3" | OWN => Ok(None),
         _ => {
-            let message = format!("expected a version of Wattle, \"0.1\" or \"{OWN}\"");
+            let message = format!("expected a version of Wattle, \"0.1\", \"0.3\" or \"{OWN}\"");
             Err(at.error(text.span(), message))
         }
     }

@@ -180,6 +180,8 @@ fn nodes_of_an_older_version_are_upgraded_when_they_leave() {
     assert!(scenario.faults[0].text.contains("upgrade store"));
     let error = read(&fault("crash = \"store\"\nupgrade = true")).unwrap_err().to_string();
     assert!(error.contains("belongs to `leave`"), "{error}");
+    let same_wire = read(&old.replace("version = \"0.1\"", "version = \"0.3\"")).unwrap();
+    assert!(same_wire.nodes.iter().all(|node| node.reads.is_none()));
     let error = read(&old.replace("0.1", "3")).unwrap_err().to_string();
     assert!(error.contains("a version of Wattle"), "{error}");
 }
