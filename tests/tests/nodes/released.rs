@@ -2,8 +2,11 @@
 //! upgrades need the released binaries, `wattle-COMMIT.xz`, in `$WATTLE_RELEASED` or in `released` beside the repository's
 //! `shared` folder.
 
+mod fixtures;
 mod folders;
+mod mixed;
 mod promises;
+mod stores;
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -28,6 +31,7 @@ pub(crate) struct Release {
 
 const V0_1: Release = Release { version: "0.1", commit: "89bce0b" };
 pub(crate) const V0_2: Release = Release { version: "0.2", commit: "a9750b9b" };
+const V0_3: Release = Release { version: "0.3", commit: "352e1fcf" };
 
 impl Release {
     /// The binary, unpacked into `folder`. Without it, `test` is reported as left out.
@@ -218,5 +222,11 @@ async fn nodes_of_version_0_1_are_upgraded_one_by_one_and_downgraded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_of_version_0_2_are_upgraded_one_by_one_and_downgraded() {
     is_replaced_and_goes_back(V0_2, "nodes_of_version_0_2_are_upgraded_one_by_one_and_downgraded")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_of_version_0_3_are_upgraded_one_by_one_and_downgraded() {
+    is_replaced_and_goes_back(V0_3, "nodes_of_version_0_3_are_upgraded_one_by_one_and_downgraded")
         .await;
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 use wattle_tests::http::served;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, paths};
+use wattle_tests::{TestMesh, TestNode, paths};
 
 use super::{Release, V0_1, V0_2};
 
@@ -16,11 +16,16 @@ const NOTES: [&str; 2] = ["kept for later", "and this"];
 
 /// The folder that a node of this release wrote, with everything in it that a node keeps. Its component files are old.
 pub(super) fn kept_folder(mesh: &TestMesh, release: Release) -> PathBuf {
-    let archive = paths::in_repository(&format!("tests/released/{}.tar.gz", release.version));
+    unpack(mesh, &format!("{}.tar.gz", release.version));
+    mesh.folder().join("data")
+}
+
+/// Unpacks an archive of `tests/released` into the mesh's folder.
+pub(super) fn unpack(mesh: &TestMesh, archive: &str) {
+    let archive = paths::in_repository(&format!("tests/released/{archive}"));
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(&archive).arg("-C").arg(mesh.folder());
     assert!(tar.status().unwrap().success());
-    mesh.folder().join("data")
 }
 
 #[tokio::test]
@@ -65,12 +70,8 @@ async fn a_data_folder_of_version_0_1_opens_whole() {
     says(&json(&["history", "app/gone"]).await, &["\"is_delete\":true"]);
     let guest = "admitted/12D3KooWL1g9WH5UqXwtA86HtTAffkUAp55DbAfYNsR8Q2mQq62m";
     says(&json(&["history", guest]).await, &["guest"]);
-    for (route, fields) in api() {
-        let answer = node.api(&route).await;
-        let has = |field: &&str| has_field(&answer, field);
-        let missing: Vec<&str> = fields.iter().copied().filter(|field| !has(field)).collect();
-        assert!(missing.is_empty(), "{route} has no {missing:?}: {answer}");
-    }
+    let missing = missing_fields(&node, include_str!("../../../released/api.txt")).await;
+    assert!(missing.is_empty(), "{missing:#?}");
     node.verb(["audit", "verify"]).await.ok();
     assert!(!node.process().log().contains("damaged"), "{}", node.process().log());
 
@@ -131,14 +132,19 @@ async fn a_data_folder_of_version_0_2_opens_whole() {
     node.verb(["audit", "verify"]).await.ok();
 }
 
-/// The routes of the API of version 0.1, each with the fields that its answer had for the kept folder.
-fn api() -> Vec<(String, Vec<&'static str>)> {
-    let text = include_str!("../../../released/api.txt");
-    let routes = text.split("\n\n").skip(1).map(|route| {
-        let mut lines = route.lines();
-        (lines.next().unwrap().to_owned(), lines.map(str::trim).collect())
-    });
-    routes.collect()
+/// The fields that the responses of `node` lack. `released` lists the routes of an API, each with its fields.
+pub(super) async fn missing_fields(node: &TestNode, released: &str) -> Vec<String> {
+    let mut problems = Vec::new();
+    for paragraph in released.split("\n\n").skip(1) {
+        let mut lines = paragraph.lines().map(str::trim);
+        let route = lines.next().unwrap();
+        let answer = node.api(route).await;
+        let missing: Vec<&str> = lines.filter(|field| !has_field(&answer, field)).collect();
+        if !missing.is_empty() {
+            problems.push(format!("{route} has no {missing:?}: {answer}"));
+        }
+    }
+    problems
 }
 
 /// Whether a value has a field, by its path; `*` is an element of a list.

@@ -1,14 +1,17 @@
-//! The promises of `docs/upgrade.md` to the command lines and data folders of released versions.
+//! The promises of `docs/upgrade.md` to the command lines, manifests, records and data folders of released versions.
 
 use std::ffi::OsStr;
 use std::path::Path;
 
+use wattle_contracts::manifest::Manifest;
+use wattle_contracts::record::{AppVersion, HomeClaims, OfflineSite, Record, UpdateVerdicts};
+use wattle_contracts::wire;
 use wattle_tests::command::{self, Answer};
 use wattle_tests::http::served;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::{TestMesh, TestNode};
 
-use super::{V0_1, V0_2};
+use super::{V0_1, V0_2, V0_3};
 
 /// The notice of the command after which version 0.1 can't open the data folder.
 const NOTICE: &str = "a downgrade to Wattle 0.1 is no longer possible";
@@ -33,7 +36,7 @@ async fn released_command_lines_update_an_app_in_a_mesh_with_operators() {
     let node = mesh.node("a").http().start().await;
     let key = mesh.admin(&node).await;
     let mut version = 0;
-    for release in [V0_1, V0_2, V0_1] {
+    for release in [V0_1, V0_2, V0_3, V0_1] {
         let Some(program) = release.binary(test, mesh.folder()) else { return };
         for _ in 0..2 {
             version += 1;
@@ -69,5 +72,59 @@ async fn an_at_once_update_allows_a_downgrade_and_the_command_that_ends_this_war
         let answer = verb(&["apply", &counter(&mesh, 4).await, "--at-once"]).await;
         assert!(!answer.stderr.contains(NOTICE), "{answer:#?}");
         assert!(!answer.stdout.contains("not kept"), "{answer:#?}");
+    }
+}
+
+/// The lines of a fixture, without its comments.
+fn entries(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter(|line| !line.starts_with('#'))
+}
+
+#[tokio::test]
+async fn every_command_and_flag_of_version_0_3_exists() {
+    for line in entries(include_str!("../../../released/0.3/commands.txt")) {
+        let (flags, words): (Vec<&str>, Vec<&str>) =
+            line.split(' ').partition(|word| word.starts_with('-'));
+        let help = command::wattle(words.iter().chain(&["--help"])).await.ok();
+
+        let shown: Vec<&str> = help.split([' ', ',', '[', '\n']).collect();
+        for flag in flags {
+            assert!(shown.contains(&flag), "{words:?} has no {flag}: {help}");
+        }
+    }
+}
+
+#[test]
+fn every_key_of_a_manifest_of_version_0_3_is_read() {
+    let text = include_str!("../../../released/0.3/manifest.toml");
+    let manifest = Manifest::parse("manifest.toml", text).unwrap();
+
+    let replicated = manifest.providers.values().filter(|one| one.replication.is_some());
+    assert_eq!(replicated.count(), 3);
+    assert_eq!(manifest.providers.len(), 9);
+    assert_eq!(manifest.subscriptions.len(), 2);
+    assert_eq!(manifest.bridges.len(), 2);
+    assert_eq!(manifest.timers.len(), 2);
+}
+
+#[test]
+fn records_of_version_0_3_are_understood_and_encode_to_the_same_bytes() {
+    for line in entries(include_str!("../../../released/0.3/records.txt")) {
+        let (kind, encoded) = line.split_once(' ').unwrap();
+        let bytes = hex::decode(encoded).unwrap();
+        let record: Record = wire::decode(&bytes).unwrap();
+        record.verify().unwrap_or_else(|error| panic!("{kind}: {error}"));
+        assert_eq!(wire::encode(&record).unwrap(), bytes, "{kind}");
+
+        // A node also stores and replicates a record whose payload it can't read.
+        let is_understood = match kind {
+            "app" => record.app().is_some(),
+            "app-version" => AppVersion::read(&record.key, &record.body).is_some(),
+            "offline-site" => OfflineSite::of(&record).is_some(),
+            "store-homes" => HomeClaims::of(&record).is_some(),
+            "update-verdicts" => UpdateVerdicts::of(&record).is_some(),
+            _ => false,
+        };
+        assert!(is_understood, "{kind}: {record:?}");
     }
 }
