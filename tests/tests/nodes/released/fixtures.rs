@@ -18,18 +18,30 @@ fn kept_node(mesh: &TestMesh, name: &str) -> Up {
     mesh.node(name).trusting_nobody().admitted().http()
 }
 
+/// Waits until `node` runs `components`. The fixtures have no compiled code, so it compiles all of them at its start.
+async fn has_compiled(node: &TestNode, components: &[&str]) {
+    eventually(&format!("{} runs {components:?}", node.name()), 4 * PATIENCE, async || {
+        let view = node.nodes().await;
+        let running = &view.get(node.id()).unwrap().runs;
+        holds(components.iter().all(|id| running.iter().any(|one| one == id)), running)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn replicated_stores_and_waiting_messages_of_version_0_3_open_whole() {
     let mesh = TestMesh::new().await;
     unpack(&mesh, "0.3/replicas.tar.gz");
 
     let [mut a, c] = Up::start_all([kept_node(&mesh, "a"), kept_node(&mesh, "c")]).await;
+    has_compiled(&a, &["post/till", "shop/teller", "sides/teller", "single/teller"]).await;
     majority_stores_serve_without_b(&a).await;
     reads(&a, "sides", &[("/get/count", "103"), ("/get/gone", "1"), ("/download/from-b", "0")])
         .await;
     prints(&a, &WAITING, "2").await;
 
     let b = kept_node(&mesh, "b").start().await;
+    has_compiled(&b, &["post/office", "shop/teller", "sides/teller"]).await;
     meet(&[&a, &b, &c], PATIENCE).await;
     each_side_stores_merge([&a, &b]).await;
     waiting_messages_are_handled_once(&a).await;
@@ -128,6 +140,7 @@ async fn backups_of_a_node_and_of_stores_of_version_0_3_are_restored() {
 
     command::wattle(["restore", &path("office.backup"), "--data", &path("office")]).await.ok();
     let office = kept_node(&mesh, "office").label("cell", "hq").start().await;
+    has_compiled(&office, &["shop/teller"]).await;
     let kept = [("/get/count", "31"), ("/download/photo", "31"), ("/books", "969 1031/1")];
     reads(&office, "shop", &kept).await;
     prints(&office, &["kv", "get", "notes/site", "note"], "kept by a site").await;
