@@ -20,7 +20,6 @@ mod http_body;
 pub mod http_heads;
 mod interface_names;
 mod limits;
-mod plain_file;
 mod state;
 mod trap;
 pub mod value;
@@ -48,5 +47,4 @@ pub use host_services::{
 pub use http_body::{BodyError, HttpBody};
 pub use interface_names::InterfaceNames;
 pub use limits::Limits;
-pub use plain_file::open_plain;
 pub use wasmtime::component::Val;

@@ -14,10 +14,10 @@ use std::time::SystemTime;
 use ring::hmac;
 use wasmtime::Engine;
 use wattle_contracts::id::Digest;
+use wattle_plain_file::open_plain;
 
 use super::code::Native;
 use super::{CacheConfig, EngineError};
-use crate::plain_file::open_plain;
 
 /// The first bytes of each file; the number changes with the format.
 const MAGIC: &[u8; 16] = b"wattle-code-v1\n\0";

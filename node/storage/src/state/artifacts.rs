@@ -15,7 +15,7 @@ use wattle_contracts::artifact::{self, ArtifactError, MAX_ARTIFACT};
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_node_local::data_dir;
 use wattle_node_local::store_report::Damage;
-use wattle_runtime::open_plain;
+use wattle_plain_file::open_plain;
 
 use super::ARTIFACTS;
 

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use wattle_contracts::artifact::{self, MAX_ARTIFACT};
 use wattle_contracts::id::{Digest, PublisherKey};
 use wattle_node_local::data_dir::{self, DOWNLOADS};
-use wattle_runtime::open_plain;
+use wattle_plain_file::open_plain;
 
 use super::{ArtifactStore, StoreArtifactError, missing_is_gone};
 

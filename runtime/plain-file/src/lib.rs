@@ -1,4 +1,7 @@
 //! Safely opens regular files in folders that hold executable code.
+//!
+//! The cache of compiled code and the store of artifacts both use it. As a crate of its own, it
+//! keeps the store independent of wasmtime.
 
 use std::fs::File;
 use std::io;
