@@ -226,12 +226,12 @@ impl Actor {
     /// its limits, without calling it.
     pub async fn instantiate(&self, context: CallContext) -> Result<(), CallError> {
         let mut seat = self.instances.seat_for_one(&self.shared, context)?;
-        let deadline = seat.store.data().deadline();
+        let deadline = seat.state()?.deadline();
         let made = self.in_time(deadline, seat.instance(self.instances.pre())).await;
         self.count_fuel(&seat);
         match made {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(trap::failure(seat.store.data(), "its initialization", &error)),
+            Ok(Err(error)) => Err(seat.failure("its initialization", &error)),
             Err(_) => Err(self.shared.deadline_error()),
         }
     }
@@ -338,7 +338,7 @@ impl Actor {
     ) -> Result<(), CallError> {
         let _in_flight = self.shared.enter()?;
         let mut seat = self.instances.seat(&self.shared, context)?;
-        let deadline = seat.store.data().deadline();
+        let deadline = seat.state()?.deadline();
         let called = self.in_time(deadline, async {
             let instance = seat.instance(self.instances.pre()).await?;
             let function = instance
@@ -373,7 +373,7 @@ impl Actor {
     {
         let _in_flight = self.shared.enter()?;
         let mut seat = self.instances.seat(&self.shared, context)?;
-        let deadline = seat.store.data().deadline();
+        let deadline = seat.state()?.deadline();
         let called = self.in_time(deadline, async {
             let instance = seat.instance(self.instances.pre()).await?;
             let function = instance.get_typed_func::<P, R>(&mut seat.store, export.index)?;
@@ -422,14 +422,13 @@ impl Actor {
         function: &str,
         called: Result<wasmtime::Result<T>, Elapsed>,
     ) -> Result<T, CallError> {
-        let state = seat.store.data();
         let error = match called {
             Ok(Ok(results)) => return Ok(results),
-            Ok(Err(error)) => trap::failure(state, function, &error),
+            Ok(Err(error)) => seat.failure(function, &error),
             Err(_) => self.shared.deadline_error(),
         };
         self.count_fuel(seat);
-        Err(self.shared.failed(state.trace(), "wattle", error))
+        Err(self.shared.failed(seat.state()?.trace(), "wattle", error))
     }
 
     /// Releases a seat after a successful call.

@@ -22,9 +22,10 @@ pub(crate) mod types;
 use std::borrow::Cow;
 
 use wattle_contracts::id::{ContractId, Digest};
+use wattle_runtime_wasi::{HostInterface, interfaces};
 
 use self::names::{BUILT_IN, BuiltIn};
-use crate::host::{HostInterface, interfaces};
+use crate::host::{all_interfaces, serves};
 use crate::interface_names::InterfaceNames;
 
 /// An adapter of a component.
@@ -132,7 +133,7 @@ impl BuiltInAdapters {
     /// The implementation of `import`, if one of them serves it: that of its version, or else of a compatible one.
     pub(crate) fn implementation(&self, import: &ContractId) -> Option<&'static HostInterface> {
         let exact = implementations().find(|one| *import == *full_name(one));
-        let compatible = || implementations().find(|one| one.serves(import));
+        let compatible = || implementations().find(|one| serves(one, import));
         exact.or_else(compatible).filter(|_| self.serve(import))
     }
 
@@ -155,7 +156,7 @@ fn full_name(HostInterface { name, version, .. }: &HostInterface) -> String {
 /// The suggested alternative to a contract that nodes don't serve.
 pub(crate) fn instead_of(contract: &ContractId) -> Option<String> {
     let name = contract.unversioned().to_string();
-    let all = implementations().chain(HostInterface::all()).filter(|one| !one.version.is_empty());
+    let all = implementations().chain(all_interfaces()).filter(|one| !one.version.is_empty());
     let versions: Vec<_> = all.filter(|one| one.name == name).map(|one| one.version).collect();
     match &*name {
         _ if !versions.is_empty() => Some(format!("use version {}", versions.join(" or "))),

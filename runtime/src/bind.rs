@@ -13,10 +13,10 @@ use std::sync::Arc;
 use wasmtime::component::types::{ComponentInstance, ComponentItem};
 use wasmtime::component::{InstancePre, Linker, LinkerInstance, ResourceType};
 use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_runtime_wasi::StoreData;
 
 use crate::component::Component;
-use crate::host::HostInterface;
-use crate::state::State;
+use crate::host::{find_interface, serves};
 use crate::value::FunctionSignature;
 
 pub(crate) use self::known::KnownSignature;
@@ -61,10 +61,10 @@ pub enum BindError {
 pub(crate) fn bind(
     id: &ComponentId,
     component: &Component,
-) -> Result<(InstancePre<State>, Vec<UnsupportedImport>), BindError> {
+) -> Result<(InstancePre<StoreData>, Vec<UnsupportedImport>), BindError> {
     let engine = component.engine().wasmtime();
     let failed = |error| BindError::Engine { id: id.clone(), error };
-    let mut linker = Linker::<State>::new(engine);
+    let mut linker = Linker::<StoreData>::new(engine);
     let mut defined: Vec<(&'static str, &'static str)> = Vec::new();
     let mut unsupported = Vec::new();
     // A world or interface that `use`s one of these only aliases it.
@@ -85,7 +85,7 @@ pub(crate) fn bind(
             }
             return Err(BindError::NotAnInterface { id: id.clone(), name: name.into() });
         };
-        let native = HostInterface::find(&contract).filter(|host| host.serves(&contract));
+        let native = find_interface(&contract).filter(|host| serves(host, &contract));
         // An interface that only names types needs no adapter, whose functions might need another engine.
         let is_used =
             instance.exports(engine).any(|(_, item)| !matches!(item.ty, ComponentItem::Type(_)));
@@ -93,7 +93,7 @@ pub(crate) fn bind(
         if let Some(host) = native.or_else(adapted) {
             // A component can import two versions of an interface that map to the same implementation.
             if !defined.contains(&(host.name, host.version)) {
-                host.add(&mut linker).map_err(failed)?;
+                (host.add)(&mut linker).map_err(failed)?;
                 defined.push((host.name, host.version));
             }
         } else if let Some(import) =
@@ -120,7 +120,7 @@ fn dynamic(
     contract: &ContractId,
     instance: &ComponentInstance,
     engine: &wasmtime::Engine,
-    mut functions: LinkerInstance<'_, State>,
+    mut functions: LinkerInstance<'_, StoreData>,
 ) -> wasmtime::Result<()> {
     for (function, item) in instance.exports(engine) {
         let ComponentItem::ComponentFunc(ty) = &item.ty else { continue };
@@ -130,7 +130,7 @@ fn dynamic(
             import.unlinked =
                 unsupported::error_value(ty, &format!("{id} has no link for {contract}"));
         }
-        let define: fn(&mut LinkerInstance<'_, State>, Arc<ImportedFunction>) -> _ =
+        let define: fn(&mut LinkerInstance<'_, StoreData>, Arc<ImportedFunction>) -> _ =
             match KnownSignature::find(&import.signature) {
                 #[cfg(feature = "wasi-0-3")]
                 _ if ty.async_() => out::define_async,

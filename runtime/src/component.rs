@@ -5,10 +5,10 @@ use std::sync::Arc;
 use wasmtime::component::types::{ComponentFunc, ComponentItem};
 use wattle_contracts::artifact::{self, LineTable};
 use wattle_contracts::id::{ContractId, Digest};
+use wattle_runtime_wasi::files::{Files, FilesError};
 
 use crate::adapters::{Adapter, BuiltInAdapters};
 use crate::engine::{Code, Engine, EngineError, IsWanted, Urgency};
-use crate::files::{Files, FilesError};
 use crate::interface_names::InterfaceNames;
 use crate::value;
 
@@ -295,7 +295,9 @@ fn files_among(all: &[Adapter]) -> Result<(Option<Arc<Files>>, Vec<Adapter>), Lo
             Some(_) if files.is_some() => {
                 return Err(LoadError::Files(FilesError::SeveralFolders));
             }
-            Some(found) => files = Some(Files::new(one.digest, &found).map_err(LoadError::Files)?),
+            Some(found) => {
+                files = Some(Files::new(*one.digest.as_bytes(), &found).map_err(LoadError::Files)?)
+            }
         }
     }
     Ok((files.map(Arc::new), adapters))

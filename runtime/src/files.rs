@@ -1,209 +1,135 @@
-//! The files bundled with a component: a read-only tree in memory.
-
-mod folder;
+//! Packs a folder on disk into the form that is signed and distributed.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::path::Path;
+use std::{fs, io};
 
-use bytes::Bytes;
-use wattle_contracts::id::Digest;
+use wattle_contracts::artifact::{self, MAX_ARTIFACT};
+use wattle_runtime_wasi::files::{MAX_DEPTH, MAX_FILES};
 
-pub use self::folder::pack_folder;
+/// The only hidden name that is meant to be served (RFC 8615).
+const WELL_KNOWN: &str = ".well-known";
 
-/// Maximum number of files per component.
-const MAX_FILES: usize = 100_000;
-
-/// Maximum nesting depth of folders.
-const MAX_DEPTH: usize = 64;
-
-/// The files and folders of a component.
-#[derive(Debug)]
-pub(crate) struct Files {
-    /// The digest of the signed file that contained them.
-    digest: Digest,
-    /// The first entry is the root folder.
-    entries: Vec<FileEntry>,
-}
-
-/// The index of a file or folder in its [`Files`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct EntryId(pub(crate) usize);
-
-#[derive(Debug)]
-pub(crate) enum FileEntry {
-    File(Bytes),
-    Folder(BTreeMap<String, EntryId>),
-}
-
-/// A failure to resolve a path.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NotFound {
-    Missing,
-    /// The path continues after a file.
-    NoFolder,
-    /// The path escapes its starting folder.
-    Outside,
-}
-
-/// An unusable folder of files that comes with a component.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FilesError {
-    /// It has this many files, which is too many.
-    #[error("there are {0} files, but at most {max} are accepted", max = MAX_FILES)]
-    TooMany(usize),
-    /// This path is invalid, or conflicts with another.
-    #[error("{0:?} is not a valid path, or conflicts with another file")]
-    Path(String),
-    /// The component has several folders.
-    #[error("it has more than one folder of files")]
-    SeveralFolders,
-}
-
-impl Files {
-    /// The root folder.
-    pub(crate) const ROOT: EntryId = EntryId(0);
-
-    /// Builds the tree from a map of paths to contents.
-    pub(crate) fn new(digest: Digest, all: &BTreeMap<&str, &[u8]>) -> Result<Self, FilesError> {
-        if all.len() > MAX_FILES {
-            return Err(FilesError::TooMany(all.len()));
+/// Packs all files below `folder` into one. Hidden files and editor backups such as `.git`, `.env`
+/// and `index.html~` are skipped, because neither the mesh nor its clients should see them. A
+/// symbolic link must point to something that is packed anyway.
+pub fn pack_folder(folder: &Path) -> io::Result<Vec<u8>> {
+    let root = fs::canonicalize(folder).map_err(about(folder))?;
+    let (mut files, mut bytes) = (BTreeMap::new(), 0_u64);
+    let mut left = vec![(folder.to_path_buf(), String::new(), 0)];
+    while let Some((at, prefix, depth)) = left.pop() {
+        if depth > MAX_DEPTH {
+            return Err(refused(&at, &format!("is more than {MAX_DEPTH} folders deep")));
         }
-        let mut files = Self { digest, entries: vec![FileEntry::Folder(BTreeMap::new())] };
-        for (path, content) in all {
-            let added = files.add(path, content);
-            added.ok_or_else(|| FilesError::Path((*path).into()))?;
-        }
-        Ok(files)
-    }
-
-    pub(crate) fn digest(&self) -> &Digest {
-        &self.digest
-    }
-
-    pub(crate) fn entry(&self, id: EntryId) -> Result<&FileEntry, NotFound> {
-        self.entries.get(id.0).ok_or(NotFound::Missing)
-    }
-
-    /// The entries of the folder `id`.
-    pub(crate) fn folder(&self, id: EntryId) -> Result<&BTreeMap<String, EntryId>, NotFound> {
-        match self.entry(id)? {
-            FileEntry::Folder(names) => Ok(names),
-            FileEntry::File(_) => Err(NotFound::NoFolder),
-        }
-    }
-
-    /// Resolves `path` relative to the folder `from`.
-    pub(crate) fn find(&self, from: EntryId, path: &str) -> Result<EntryId, NotFound> {
-        if path.starts_with('/') {
-            return Err(NotFound::Outside);
-        }
-        let (mut at, mut above) = (from, Vec::new());
-        for name in path.split('/') {
-            let names = self.folder(at)?;
-            match name {
-                "" | "." => {}
-                ".." => at = above.pop().ok_or(NotFound::Outside)?,
-                name => {
-                    above.push(at);
-                    at = *names.get(name).ok_or(NotFound::Missing)?;
-                }
+        for entry in fs::read_dir(&at).map_err(about(&at))? {
+            let entry = entry.map_err(about(&at))?;
+            let (path, name) = (entry.path(), entry.file_name());
+            if is_private(&name) {
+                continue;
             }
+            if entry.file_type().map_err(about(&path))?.is_symlink() {
+                check_link(&root, &path)?;
+            }
+            let name =
+                name.to_str().ok_or_else(|| refused(&path, "has a name that is not UTF-8"))?;
+            // Follows symbolic links.
+            let is = fs::metadata(&path).map_err(about(&path))?;
+            if is.is_dir() {
+                left.push((path, format!("{prefix}{name}/"), depth + 1));
+                continue;
+            }
+            if !is.is_file() {
+                return Err(refused(&path, "is neither a file nor a folder"));
+            }
+            bytes = bytes.saturating_add(is.len());
+            if files.len() >= MAX_FILES || bytes >= MAX_ARTIFACT as u64 {
+                let most = format!("{MAX_FILES} files or {} MiB", MAX_ARTIFACT >> 20);
+                return Err(refused(folder, &format!("has more than {most}: use a blob store")));
+            }
+            files.insert(format!("{prefix}{name}"), fs::read(&path).map_err(about(&path))?);
         }
-        Ok(at)
     }
+    artifact::of_files(&files).map_err(io::Error::other)
+}
 
-    fn add(&mut self, path: &str, content: &[u8]) -> Option<()> {
-        let names: Vec<&str> = path.splitn(MAX_DEPTH + 1, '/').collect();
-        if names.iter().any(|name| ["", ".", ".."].contains(name) || name.contains('/')) {
-            return None;
-        }
-        let (file, folders) = names.split_last()?;
-        let mut at = Self::ROOT;
-        for name in folders {
-            at = match self.folder(at).ok()?.get(*name).copied() {
-                Some(known) => known,
-                None => self.insert(at, name, FileEntry::Folder(BTreeMap::new()))?,
-            };
-        }
-        self.insert(at, file, FileEntry::File(Bytes::copy_from_slice(content))).map(drop)
-    }
+/// Whether a name is hidden, or that of an editor's backup or autosave file.
+fn is_private(name: &OsStr) -> bool {
+    name != WELL_KNOWN
+        && matches!(name.as_encoded_bytes(), [b'.', ..] | [.., b'~'] | [b'#', .., b'#'])
+}
 
-    /// Adds an entry. `None` if `folder` is a file, or already has this name.
-    fn insert(&mut self, folder: EntryId, name: &str, entry: FileEntry) -> Option<EntryId> {
-        let id = EntryId(self.entries.len());
-        let FileEntry::Folder(names) = self.entries.get_mut(folder.0)? else { return None };
-        if names.insert(name.to_owned(), id).is_some() {
-            return None;
-        }
-        self.entries.push(entry);
-        Some(id)
-    }
+fn check_link(root: &Path, link: &Path) -> io::Result<()> {
+    let target = fs::canonicalize(link).map_err(about(link))?;
+    let problem = match target.strip_prefix(root) {
+        Ok(inside) if !inside.iter().any(is_private) => return Ok(()),
+        Ok(_) => "is hidden or a backup",
+        Err(_) => "is outside the folder",
+    };
+    let why = format!(
+        "is a symbolic link to {}, which {problem}: remove the link, or replace it with a copy to publish it",
+        target.display()
+    );
+    Err(refused(link, &why))
+}
+
+fn refused(path: &Path, why: &str) -> io::Error {
+    io::Error::other(format!("{} {why}", path.display()))
+}
+
+fn about(path: &Path) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
+    use std::os::unix::fs::symlink;
 
     use super::*;
 
-    /// Files whose content is their own path.
-    fn files(paths: &[&str]) -> Result<Files, FilesError> {
-        Files::new(Digest::of(b""), &paths.iter().map(|path| (*path, path.as_bytes())).collect())
-    }
+    #[test]
+    fn packing_follows_symlinks_and_skips_hidden_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |name: &str| folder.path().join(name);
+        for name in ["index.html", "a/b é.css", ".env", ".git/config", ".well-known/x"] {
+            fs::create_dir_all(at(name).parent().unwrap()).unwrap();
+            fs::write(at(name), name).unwrap();
+        }
+        symlink("index.html", at("start.html")).unwrap();
+        let packed = pack_folder(folder.path()).unwrap();
+        let files = artifact::files(&packed).unwrap();
+        let names: Vec<&str> = files.keys().copied().collect();
+        assert_eq!(names, [".well-known/x", "a/b é.css", "index.html", "start.html"]);
+        assert_eq!(files["start.html"], b"index.html");
 
-    fn read(files: &Files, from: EntryId, path: &str) -> Result<String, NotFound> {
-        Ok(match files.entry(files.find(from, path)?)? {
-            FileEntry::File(content) => String::from_utf8(content.to_vec()).unwrap(),
-            FileEntry::Folder(names) => format!("{:?}", names.keys()),
-        })
+        symlink(".", at("a/circle")).unwrap();
+        assert!(pack_folder(folder.path()).unwrap_err().to_string().contains("circle"));
+        let why = pack_folder(&at("none")).unwrap_err().to_string();
+        assert!(why.contains("none: No such file"), "{why}");
     }
 
     #[test]
-    fn paths_resolve_as_on_a_disk_and_never_escape_the_root() {
-        let files = files(&["a/b/c.txt", "a/d", "é f"]).unwrap();
-        for (path, expected) in [
-            (".", Ok(r#"["a", "é f"]"#)),
-            ("a/", Ok(r#"["b", "d"]"#)),
-            ("./a//b/../b/c.txt", Ok("a/b/c.txt")),
-            ("é f", Ok("é f")),
-            ("A", Err(NotFound::Missing)),
-            ("none/../a/d", Err(NotFound::Missing)),
-            ("a/d/", Err(NotFound::NoFolder)),
-            ("a/d/..", Err(NotFound::NoFolder)),
-            ("a/../..", Err(NotFound::Outside)),
-            ("/a", Err(NotFound::Outside)),
-        ] {
-            assert_eq!(read(&files, Files::ROOT, path), expected.map(Into::into), "{path}");
+    fn editor_backups_are_skipped_and_symlinks_out_of_the_folder_are_refused() {
+        let project = tempfile::tempdir().unwrap();
+        let public = project.path().join("public");
+        fs::create_dir(&public).unwrap();
+        for name in ["index.html", "index.html~", "#index.html#", "#1", ".env", "../.env", "../key"]
+        {
+            fs::write(public.join(name), name).unwrap();
         }
-        let b = files.find(Files::ROOT, "a/b").unwrap();
-        assert_eq!(read(&files, b, "c.txt"), Ok("a/b/c.txt".into()));
-        assert_eq!(read(&files, b, "../d"), Err(NotFound::Outside));
-    }
+        // Emacs's lock file is a dangling link, and the folder itself may be a link.
+        symlink("ann@host.1", public.join(".#index.html")).unwrap();
+        symlink("public", project.path().join("current")).unwrap();
+        symlink("../public/index.html", public.join("start.html")).unwrap();
+        let packed = pack_folder(&project.path().join("current")).unwrap();
+        let names: Vec<&str> = artifact::files(&packed).unwrap().into_keys().collect();
+        assert_eq!(names, ["#1", "index.html", "start.html"]);
 
-    #[test]
-    fn files_that_no_folder_can_have_are_refused() {
-        let deep = |folders| "a/".repeat(folders) + "b";
-        assert!(files(&[&deep(MAX_DEPTH)]).is_ok());
-        let too_deep = deep(MAX_DEPTH + 1);
-        let all: [&[&str]; 6] = [&[""], &["/a"], &["a/../b"], &["a/"], &["a", "a/b"], &[&too_deep]];
-        for paths in all {
-            assert!(
-                files(paths).unwrap_err().to_string().contains("is not a valid path"),
-                "{paths:?}"
-            );
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn each_file_that_is_accepted_is_found_by_its_path(
-            paths in proptest::collection::vec("[abc]{1,2}(/[abc.]{1,2}){0,3}", 0..6),
-        ) {
-            let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
-            if let Ok(files) = files(&paths) {
-                for path in paths {
-                    prop_assert_eq!(read(&files, Files::ROOT, path), Ok(path.to_owned()));
-                }
-            }
+        for target in ["../.env", "../key", "..", ".env", "index.html~"] {
+            symlink(target, public.join("link")).unwrap();
+            let why = pack_folder(&public).unwrap_err().to_string();
+            assert!(why.contains("public/link is a symbolic link to"), "{target}: {why}");
+            fs::remove_file(public.join("link")).unwrap();
         }
     }
 }

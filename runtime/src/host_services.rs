@@ -30,10 +30,12 @@ use crate::http_body::HttpBody;
 
 pub use blobs::{BlobAnswer, BlobData};
 pub use http_out::{HttpOutError, HttpTimeouts};
-pub use network::{LookupError, Network, PeerAccess, SocketPermit, SocketRefusal};
+pub use network::{Network, SocketPermit};
 pub use outage::OutageWatch;
 pub use reply::ReplySlot;
 pub use sql::{SqlDatabase, SqlTransaction};
+pub use wattle_runtime_wasi::ClockAndRandom;
+pub use wattle_runtime_wasi::sockets::{LookupError, PeerAccess, SocketRefusal};
 
 /// The context that accompanies a call from its first caller to its last callee.
 #[derive(Debug, Clone)]
@@ -272,21 +274,6 @@ pub trait HostServices: Send + Sync + 'static {
 pub fn sent(id: Option<MessageId>) -> Result<Published, PublishError> {
     let missing = || PublishError::Other("the message was not assigned an id".into());
     id.map(Published::Sent).ok_or_else(missing)
-}
-
-/// Virtual time and randomness for a component.
-pub trait ClockAndRandom: Send + Sync + 'static {
-    /// The monotonic clock, in nanoseconds.
-    fn monotonic(&self) -> u64;
-
-    /// The time since the Unix epoch.
-    fn wall(&self) -> std::time::Duration;
-
-    /// The random seed for the next instance.
-    fn seed(&self) -> u64;
-
-    /// Completes when the monotonic clock reaches `when`.
-    fn sleep_until(&self, when: u64) -> BoxFuture<'_, ()>;
 }
 
 /// The trace span of a call between two local components.

@@ -36,7 +36,7 @@ pub use engine::{
     Allocator, CacheConfig, CompilerProcess, Engine, EngineConfig, EngineError, IsWanted,
     OUT_OF_MEMORY, free_memory, interfaces_of, serve_compiler,
 };
-pub use files::{FilesError, pack_folder};
+pub use files::pack_folder;
 pub use host::{CommandEvents, is_host_contract};
 pub use host_services::{
     BlobAnswer, BlobData, CallContext, ClockAndRandom, Destination, HostServices, HttpOutError,
@@ -48,3 +48,4 @@ pub use http_body::{BodyError, HttpBody};
 pub use interface_names::InterfaceNames;
 pub use limits::Limits;
 pub use wasmtime::component::Val;
+pub use wattle_runtime_wasi::files::FilesError;

@@ -8,17 +8,18 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wasmtime::ResourceLimiter;
 use wasmtime::component::ResourceTable;
-use wasmtime_wasi::clocks::WasiClocksView as _;
 use wasmtime_wasi::{WasiCtx, WasiCtxView, WasiView};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
+use wattle_runtime_wasi::files::Files;
+use wattle_runtime_wasi::{ClockAndRandom, StoreData, WasiHost};
 
 use crate::actor::{Command, Shared};
 use crate::deadline::{Deadline, MovingDeadline};
 use crate::engine::{CORE_INSTANCES_PER_COMPONENT, MEMORIES_PER_COMPONENT, TABLES_PER_COMPONENT};
 use crate::host::sockets::InstanceSockets;
 use crate::host::sql::CallTransactions;
-use crate::host::{CommandOutput, CurrentTrace, InstanceClock};
+use crate::host::{CommandOutput, CurrentTrace};
 use crate::host_services::{CallContext, OutageWatch, ReplySlot};
 
 /// Maximum number of host resources (streams, pollables, headers, buckets …) per instance. They are
@@ -104,7 +105,19 @@ impl ActiveCall {
     }
 }
 
-/// The data of a store. It is created for each call, so it is kept cheap: the WASI context is
+/// The error for a store whose host is not a [`State`]. The runtime creates no such store, but
+/// [`StoreData`] can't name the type.
+#[derive(Debug, thiserror::Error)]
+#[error("the instance does not belong to this runtime")]
+pub(crate) struct ForeignStore;
+
+impl From<ForeignStore> for CallError {
+    fn from(error: ForeignStore) -> Self {
+        Self::new(ErrorKind::Internal, error.to_string())
+    }
+}
+
+/// The host in a store's data. It is created for each call, so it is kept cheap: the WASI context is
 /// created on first use.
 pub(crate) struct State {
     call: ActiveCall,
@@ -142,6 +155,16 @@ impl State {
             http,
             call,
         }
+    }
+
+    /// The state in a store's data.
+    pub(crate) fn of(data: &mut StoreData) -> Result<&mut Self, ForeignStore> {
+        data.host_mut().downcast_mut().ok_or(ForeignStore)
+    }
+
+    /// [`State::of`] for reading.
+    pub(crate) fn of_ref(data: &StoreData) -> Result<&Self, ForeignStore> {
+        data.host().downcast_ref().ok_or(ForeignStore)
     }
 
     /// Starts another call. The instance keeps its resources and its memory.
@@ -259,10 +282,25 @@ impl Drop for State {
     }
 }
 
-impl State {
-    pub(crate) fn clock(&mut self) -> InstanceClock<'_> {
-        let kept = self.actor().host_services.clock_and_random();
-        InstanceClock { machine: self.clocks(), kept }
+impl WasiHost for State {
+    fn table(&mut self) -> &mut ResourceTable {
+        Self::table(self)
+    }
+
+    fn count_host_call(&mut self) {
+        Self::count_host_call(self);
+    }
+
+    fn files(&self) -> Option<&Arc<Files>> {
+        self.actor().files.as_ref()
+    }
+
+    fn files_modified(&self) -> Option<Duration> {
+        self.actor().files_modified
+    }
+
+    fn virtual_clock(&self) -> Option<Arc<dyn ClockAndRandom>> {
+        self.actor().host_services.clock_and_random()
     }
 }
 

@@ -13,7 +13,6 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use super::Actor;
 use crate::host::{CommandEvents, CommandOutput};
 use crate::host_services::CallContext;
-use crate::trap;
 
 /// The input of a command.
 #[derive(Debug, Clone, Default)]
@@ -58,9 +57,9 @@ impl Actor {
         let in_flight = self.shared.enter()?;
         let begun = Instant::now();
         let mut seat = self.instances.seat_for_one(&self.shared, context)?;
-        let deadline = seat.store.data().deadline();
+        let deadline = seat.state()?.deadline();
         let (output, events) = CommandOutput::new();
-        seat.store.data_mut().run_as(command, &output);
+        seat.state_mut()?.run_as(command, &output);
         let (shared, instances) = (Arc::clone(&self.shared), Arc::clone(&self.instances));
         self.component.engine().spawn_background(async move {
             // Drop the instance first, so that a free concurrency slot implies a free instance.
@@ -79,7 +78,7 @@ impl Actor {
                 Ok(Ok((returned,))) => Ok(u8::from(returned.is_err())),
                 Ok(Err(error)) => match error.downcast_ref() {
                     Some(I32Exit(status)) => Ok(u8::try_from(*status).unwrap_or(1)),
-                    None => Err(trap::failure(seat.store.data(), &name, &error)),
+                    None => Err(seat.failure(&name, &error)),
                 },
                 Err(_) => Err(shared.deadline_error()),
             };

@@ -5,19 +5,19 @@ use std::sync::LazyLock;
 use wasmtime::Store;
 use wasmtime::component::{ComponentNamedList, Instance, Lift, Lower};
 use wattle_contracts::id::ContractId;
+use wattle_runtime_wasi::StoreData;
 
 use super::Export;
 use super::exports::Exports;
 use super::messages::Message;
 use crate::adapters::types::{BrokerMessage, cron, redis, redis_1};
-use crate::state::State;
 
 /// The outer error is a trap. The inner one is the text that the handler returned.
 type Handled<E = String> = wasmtime::Result<Result<(), E>>;
 
 /// A handler in an instance.
 pub(super) struct Callee<'a> {
-    pub(super) store: &'a mut Store<State>,
+    pub(super) store: &'a mut Store<StoreData>,
     pub(super) instance: Instance,
     pub(super) export: &'a Export,
 }

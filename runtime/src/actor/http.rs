@@ -1,8 +1,6 @@
 //! HTTP requests into a component, streaming both ways.
 
 mod handler;
-#[cfg(feature = "wasi-0-3")]
-mod service;
 mod spin_headers;
 mod whole;
 
@@ -20,6 +18,7 @@ use tokio::sync::oneshot;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
+use wattle_runtime_wasi::http::Head;
 
 pub(super) use self::handler::Handler;
 pub(super) use self::spin_headers::SpinRoutes;
@@ -29,9 +28,6 @@ use crate::host::REQUEST_HANDLER;
 use crate::host_services::CallContext;
 use crate::http_body::{BodyError, HttpBody};
 use crate::trap;
-
-/// The response that a component has set, with a streaming body.
-type Head = Result<Response<HyperOutgoingBody>, ErrorCode>;
 
 impl Actor {
     /// Passes a request to the component, and returns once it has set the response head. The body
@@ -122,9 +118,9 @@ impl Actor {
         let in_flight = self.shared.enter()?;
         let mut seat = self.instances.seat(&self.shared, context)?;
         let longest = self.shared.limits.streaming;
-        let deadline = seat.store.data().deadline();
+        let deadline = seat.state()?.deadline();
         let deadline = Arc::new(MovingDeadline::new(deadline, longest));
-        seat.store.data_mut().end_by(deadline.clone());
+        seat.state_mut()?.end_by(deadline.clone());
         let mut request = request;
         if !request.body().is_end_stream() {
             let moving = deadline.clone();
@@ -168,7 +164,7 @@ impl Actor {
                     // Its instance is not used again.
                     Err(error) if trap::is_clean_exit(&error) => Ok(()),
                     Err(error) => {
-                        let error = trap::failure(seat.store.data(), interface, &error);
+                        let error = seat.failure(interface, &error);
                         // Set the error before the store is dropped, which closes the body's channel.
                         let _ = broken.set(error.clone());
                         Err(error)

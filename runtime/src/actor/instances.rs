@@ -11,13 +11,15 @@ use tokio::time::Instant;
 use wasmtime::component::{Instance, InstancePre};
 use wasmtime::{Store, UpdateDeadline};
 use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_runtime_wasi::{StoreData, instantiate, new_store};
 
 use super::Shared;
 use crate::engine::{Engine, Ticking};
 use crate::host_services::CallContext;
 #[cfg(feature = "wasi-0-3")]
 use crate::state::MAX_RESOURCES;
-use crate::state::{ActiveCall, State};
+use crate::state::{ActiveCall, ForeignStore, State};
+use crate::trap;
 
 /// Maximum number of idle instances per component. The engine's total is fixed.
 const MAX_IDLE_INSTANCES: usize = 32;
@@ -30,7 +32,7 @@ const FUEL: u64 = u64::MAX;
 
 /// The instances of one component.
 pub(super) struct Instances {
-    pre: InstancePre<State>,
+    pre: InstancePre<StoreData>,
     idle: Arc<Mutex<IdleSeats>>,
     engine: Engine,
 }
@@ -45,7 +47,7 @@ struct IdleSeats {
 
 /// A slot that runs one call at a time: a store, and its instance once it is created.
 pub(super) struct Seat {
-    pub(super) store: Store<State>,
+    pub(super) store: Store<StoreData>,
     instance: Option<Instance>,
     calls_left: u32,
     /// Set while a call is running.
@@ -53,11 +55,11 @@ pub(super) struct Seat {
 }
 
 impl Instances {
-    pub(super) fn new(pre: InstancePre<State>, engine: Engine) -> Self {
+    pub(super) fn new(pre: InstancePre<StoreData>, engine: Engine) -> Self {
         Self { pre, idle: Arc::default(), engine }
     }
 
-    pub(super) fn pre(&self) -> &InstancePre<State> {
+    pub(super) fn pre(&self) -> &InstancePre<StoreData> {
         &self.pre
     }
 
@@ -70,10 +72,10 @@ impl Instances {
         let call = begin(shared, context)?;
         if shared.limits.reuse > 1
             && let Some((_, mut seat)) = { lock(&self.idle).seats.pop() }
-            && !seat.store.data().has_revoked_connection()
+            && !seat.state()?.has_revoked_connection()
         {
             seat.ticking = self.engine.tick_on();
-            seat.store.data_mut().begin(call);
+            seat.state_mut()?.begin(call);
             seat.store.set_epoch_deadline(1);
             return Ok(seat);
         }
@@ -90,8 +92,7 @@ impl Instances {
     }
 
     fn new_seat(&self, shared: &Arc<Shared>, call: ActiveCall) -> Result<Seat, CallError> {
-        let mut store = Store::new(self.pre.engine(), State::new(call));
-        store.limiter(|state| state);
+        let mut store = new_store(self.pre.engine(), Box::new(State::new(call)));
         store.set_hostcall_fuel(shared.limits.output);
         // With asynchronous functions, a stream or future takes three entries: itself and its two ends.
         #[cfg(feature = "wasi-0-3")]
@@ -110,7 +111,7 @@ impl Instances {
         // A CPU-bound component yields on each tick, so that it blocks neither the other tasks of
         // its thread nor their timers and sockets.
         store.epoch_deadline_callback(|store| {
-            let state = store.data();
+            let state = State::of_ref(store.data())?;
             if state.deadline() <= Instant::now() {
                 return Err(state.actor().deadline_error().into());
             }
@@ -132,7 +133,8 @@ impl Instances {
     /// Releases a seat after a successful call.
     pub(super) fn give_back(&self, mut seat: Seat) {
         seat.ticking = None;
-        seat.store.data_mut().end_call();
+        let Ok(state) = seat.state_mut() else { return };
+        state.end_call();
         seat.calls_left = seat.calls_left.saturating_sub(1);
         if seat.calls_left == 0 {
             return;
@@ -150,17 +152,29 @@ impl Instances {
 }
 
 impl Seat {
+    pub(super) fn state(&self) -> Result<&State, ForeignStore> {
+        State::of_ref(self.store.data())
+    }
+
+    pub(super) fn state_mut(&mut self) -> Result<&mut State, ForeignStore> {
+        State::of(self.store.data_mut())
+    }
+
+    /// The error of a call of `function` that failed in this seat.
+    pub(super) fn failure(&self, function: &str, error: &wasmtime::Error) -> CallError {
+        self.state().map_or_else(CallError::from, |state| trap::failure(state, function, error))
+    }
+
     /// The seat's instance, created on the first call.
     pub(super) async fn instance(
         &mut self,
-        pre: &InstancePre<State>,
+        pre: &InstancePre<StoreData>,
     ) -> wasmtime::Result<Instance> {
         if let Some(instance) = self.instance {
             return Ok(instance);
         }
-        // Boxed, because it would be most of the call's future, which is moved several times.
-        let instance = Box::pin(pre.instantiate_async(&mut self.store)).await?;
-        self.store.data().actor().calls.instantiated();
+        let instance = instantiate(pre, &mut self.store).await?;
+        self.state()?.actor().calls.instantiated();
         self.instance = Some(instance);
         Ok(instance)
     }

@@ -122,8 +122,8 @@ impl Actor {
         let _in_flight = self.shared.enter()?;
         let trace = context.trace;
         let mut seat = self.instances.seat(&self.shared, context)?;
-        prepare(seat.store.data_mut());
-        let deadline = seat.store.data().deadline();
+        prepare(seat.state_mut()?);
+        let deadline = seat.state()?.deadline();
         let called = self.in_time(deadline, async {
             let instance = seat.instance(self.instances.pre()).await?;
             arguments.pass_to(Callee { store: &mut seat.store, instance, export }).await

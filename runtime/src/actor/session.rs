@@ -9,12 +9,13 @@ use wasmtime::Store;
 use wasmtime::component::{ComponentNamedList, ComponentType, Instance, Lift, Lower, ResourceAny};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
+use wattle_runtime_wasi::StoreData;
 
 use super::Actor;
 use super::instances::Seat;
 use super::shared::InFlight;
 use crate::host_services::CallContext;
-use crate::state::{ActiveCall, State};
+use crate::state::ActiveCall;
 
 /// A session counts as one call of the component. Dropping it before [`Session::end`] discards the
 /// instance and everything that it has open.
@@ -50,8 +51,8 @@ impl Session {
         let (shared, now) = (&self.actor.shared, Instant::now());
         let deadline = self.context.deadline.min(now + shared.limits.time);
         let context = CallContext { deadline, ..self.context.clone() };
-        if let Some(seat) = &mut self.seat {
-            seat.store.data_mut().begin(ActiveCall::new(Arc::clone(shared), context, now));
+        if let Some(Ok(state)) = self.seat.as_mut().map(Seat::state_mut) {
+            state.begin(ActiveCall::new(Arc::clone(shared), context, now));
         }
     }
 
@@ -100,7 +101,7 @@ impl Session {
     /// Runs `work` on the instance, until the call's deadline. `name` is used in the error.
     pub(super) async fn step<T, W>(&mut self, name: &str, work: W) -> Result<T, CallError>
     where
-        W: for<'s> FnOnce(&'s mut Store<State>, Instance) -> BoxFuture<'s, wasmtime::Result<T>>,
+        W: for<'s> FnOnce(&'s mut Store<StoreData>, Instance) -> BoxFuture<'s, wasmtime::Result<T>>,
     {
         let actor = &self.actor;
         let mut seat = self.seat.take().ok_or_else(|| {
@@ -109,7 +110,7 @@ impl Session {
                 format!("{} had already failed before {name}", actor.id()),
             )
         })?;
-        let deadline = seat.store.data().deadline();
+        let deadline = seat.state()?.deadline();
         let done = actor.in_time(deadline, async {
             let instance = seat.instance(actor.instances.pre()).await?;
             work(&mut seat.store, instance).await

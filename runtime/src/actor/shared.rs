@@ -8,10 +8,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wattle_contracts::artifact::LineTable;
 use wattle_contracts::call::{CallError, ErrorKind, TraceContext};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, Digest};
+use wattle_runtime_wasi::files::Files;
 
 use super::stats::CallCounter;
-use crate::files::Files;
 use crate::host_services::{HostServices, LogLevel};
 use crate::limits::Limits;
 
@@ -50,8 +50,9 @@ impl Shared {
     ) -> Self {
         let lines =
             Lines { since: Instant::now(), second: AtomicU64::new(0), count: AtomicU32::new(0) };
-        let files_modified =
-            files.as_ref().and_then(|files| host_services.files_modified(&id, files.digest()));
+        let files_modified = files.as_ref().and_then(|files| {
+            host_services.files_modified(&id, &Digest::from_bytes(*files.digest()))
+        });
         Self {
             id,
             config,

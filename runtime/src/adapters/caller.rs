@@ -5,11 +5,13 @@ use std::sync::Arc;
 #[cfg(feature = "wasi-0-3")]
 use wasmtime::component::Accessor;
 use wasmtime::component::Resource;
+#[cfg(feature = "wasi-0-3")]
+use wattle_runtime_wasi::StoreData;
 
 use super::error::{AdapterError, Result};
 use crate::actor::Shared;
 use crate::host_services::CallContext;
-use crate::state::State;
+use crate::state::{ForeignStore, State};
 
 /// The calling instance, during one function.
 pub(super) struct Caller<'a> {
@@ -23,7 +25,7 @@ enum Access<'a> {
     Blocked(&'a mut State),
     /// The component keeps running, so its state can't be borrowed across an `await`.
     #[cfg(feature = "wasi-0-3")]
-    Running(&'a Accessor<State>),
+    Running(&'a Accessor<StoreData>),
 }
 
 impl<'a> Caller<'a> {
@@ -32,30 +34,35 @@ impl<'a> Caller<'a> {
     }
 
     #[cfg(feature = "wasi-0-3")]
-    pub(super) fn running(accessor: &'a Accessor<State>) -> Self {
+    pub(super) fn running(accessor: &'a Accessor<StoreData>) -> Self {
         Self { access: Access::Running(accessor), held: 0 }
     }
 
-    pub(super) fn with<T>(&mut self, action: impl FnOnce(&mut State) -> T) -> T {
+    pub(super) fn with<T>(
+        &mut self,
+        action: impl FnOnce(&mut State) -> T,
+    ) -> Result<T, ForeignStore> {
         match &mut self.access {
-            Access::Blocked(state) => action(state),
+            Access::Blocked(state) => Ok(action(state)),
             #[cfg(feature = "wasi-0-3")]
-            Access::Running(accessor) => accessor.with(|mut store| action(store.data_mut())),
+            Access::Running(accessor) => {
+                accessor.with(|mut store| Ok(action(State::of(store.data_mut())?)))
+            }
         }
     }
 
     /// Counts an outbound call.
     pub(super) fn outbound(&mut self) -> Result<(CallContext, Arc<Shared>)> {
-        self.with(|state| Ok((state.outbound()?, Arc::clone(state.actor()))))
+        self.with(|state| Ok((state.outbound()?, Arc::clone(state.actor()))))?
     }
 
     pub(super) fn push<T: Send + 'static>(&mut self, value: T) -> Result<Resource<T>> {
-        Ok(self.with(|state| state.table().push(value))?)
+        Ok(self.with(|state| state.table().push(value))??)
     }
 
     /// Counts a part of a growing result towards the instance's memory.
     pub(super) fn hold(&mut self, bytes: usize) -> Result<()> {
-        if !self.with(|state| state.take_memory(bytes)) {
+        if !self.with(|state| state.take_memory(bytes))? {
             return Err(AdapterError::TooLarge);
         }
         self.held += bytes;
@@ -63,10 +70,11 @@ impl<'a> Caller<'a> {
     }
 
     /// Reverses all calls of [`Caller::hold`].
-    pub(super) fn release(mut self) {
+    pub(super) fn release(mut self) -> wasmtime::Result<()> {
         let held = self.held;
         if held > 0 {
-            self.with(|state| state.return_memory(held));
+            self.with(|state| state.return_memory(held))?;
         }
+        Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Spin's variables and the drafts of `wasi:config`, over the component's configuration and secrets.
 
 use wasmtime::component::Linker;
+use wattle_runtime_wasi::StoreData;
 
 use super::caller::Caller;
 use super::error::{AdapterError, Result};
@@ -8,10 +9,9 @@ use super::functions::Functions;
 use super::secrets;
 use super::types::variables::Error;
 use crate::host::config::wasi::config::store::Host as Config;
-use crate::state::State;
 
 /// Defines a draft's `interface`. The drafts differ from the host's version only in their names.
-pub(super) fn add_draft(linker: &mut Linker<State>, interface: &str) -> wasmtime::Result<()> {
+pub(super) fn add_draft(linker: &mut Linker<StoreData>, interface: &str) -> wasmtime::Result<()> {
     let mut instance = linker.instance(&format!("wasi:config/{interface}"))?;
     instance.func_wrap("get", |mut store, (key,): (String,)| {
         Ok((Config::get(store.data_mut(), key)?,))
@@ -19,12 +19,12 @@ pub(super) fn add_draft(linker: &mut Linker<State>, interface: &str) -> wasmtime
     instance.func_wrap("get-all", |mut store, (): ()| Ok((Config::get_all(store.data_mut())?,)))
 }
 
-pub(super) fn add_variables(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_variables(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     define(Functions::blocking(linker, "fermyon:spin/variables@2.0.0")?)
 }
 
 #[cfg(feature = "wasi-0-3")]
-pub(super) fn add_async_variables(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_async_variables(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     define(Functions::concurrent(linker, "spin:variables/variables@3.0.0")?)
 }
 
@@ -33,7 +33,7 @@ fn define(mut functions: Functions<'_, Error>) -> wasmtime::Result<()> {
 }
 
 async fn variable(caller: &mut Caller<'_>, name: String) -> Result<String> {
-    if let Some(value) = caller.with(|state| state.actor().config.get(&name).cloned()) {
+    if let Some(value) = caller.with(|state| state.actor().config.get(&name).cloned())? {
         return Ok(value);
     }
     let secret = secrets::read(caller, name).await?;

@@ -5,6 +5,7 @@ use wattle_contracts::call::CallError;
 
 use super::redis::CommandError;
 use crate::host_services::{KeyValueError, PublishError};
+use crate::state::ForeignStore;
 
 pub(super) type Result<T, E = AdapterError> = std::result::Result<T, E>;
 
@@ -38,6 +39,12 @@ pub(super) enum AdapterError {
 
 impl From<CallError> for AdapterError {
     fn from(error: CallError) -> Self {
+        Self::Trap(error.into())
+    }
+}
+
+impl From<ForeignStore> for AdapterError {
+    fn from(error: ForeignStore) -> Self {
         Self::Trap(error.into())
     }
 }

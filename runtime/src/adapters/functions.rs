@@ -6,6 +6,7 @@ use futures::future::BoxFuture;
 use wasmtime::component::{
     ComponentNamedList, Lift, Linker, LinkerInstance, Lower, Resource, ResourceType,
 };
+use wattle_runtime_wasi::StoreData;
 
 use super::caller::Caller;
 use super::error::{AdapterError, Result, returned};
@@ -13,7 +14,7 @@ use crate::state::State;
 
 /// An interface in a linker, whose functions fail with `E`.
 pub(super) struct Functions<'a, E> {
-    pub(super) instance: LinkerInstance<'a, State>,
+    pub(super) instance: LinkerInstance<'a, StoreData>,
     #[cfg(feature = "wasi-0-3")]
     are_async: bool,
     error: PhantomData<E>,
@@ -24,7 +25,10 @@ type Body<P, T> = for<'a, 's> fn(&'a mut Caller<'s>, P) -> BoxFuture<'a, Result<
 
 impl<'a, E: From<AdapterError> + Lower + 'static> Functions<'a, E> {
     /// An interface whose functions block the component.
-    pub(super) fn blocking(linker: &'a mut Linker<State>, name: &str) -> wasmtime::Result<Self> {
+    pub(super) fn blocking(
+        linker: &'a mut Linker<StoreData>,
+        name: &str,
+    ) -> wasmtime::Result<Self> {
         Ok(Self {
             instance: linker.instance(name)?,
             #[cfg(feature = "wasi-0-3")]
@@ -35,7 +39,10 @@ impl<'a, E: From<AdapterError> + Lower + 'static> Functions<'a, E> {
 
     /// An interface whose functions are `async` in WIT.
     #[cfg(feature = "wasi-0-3")]
-    pub(super) fn concurrent(linker: &'a mut Linker<State>, name: &str) -> wasmtime::Result<Self> {
+    pub(super) fn concurrent(
+        linker: &'a mut Linker<StoreData>,
+        name: &str,
+    ) -> wasmtime::Result<Self> {
         Ok(Self { are_async: true, ..Self::blocking(linker, name)? })
     }
 
@@ -51,16 +58,16 @@ impl<'a, E: From<AdapterError> + Lower + 'static> Functions<'a, E> {
                 Box::pin(async move {
                     let mut caller = Caller::running(accessor);
                     let result = run_concurrently(&mut caller, arguments, body).await;
-                    caller.release();
+                    caller.release()?;
                     Ok((returned::<T, E>(result)?,))
                 })
             });
         }
         self.instance.func_wrap_async(name, move |mut store, arguments: P| {
             Box::new(async move {
-                let mut caller = Caller::blocked(store.data_mut());
+                let mut caller = Caller::blocked(State::of(store.data_mut())?);
                 let result = body(&mut caller, arguments).await;
-                caller.release();
+                caller.release()?;
                 Ok((returned::<T, E>(result)?,))
             })
         })
@@ -76,13 +83,13 @@ pub(super) async fn run_concurrently<P, T>(
 ) -> Result<T> {
     let _place = caller.with(|state| {
         state.under_way().ok_or(AdapterError::TooConcurrent(state.actor().limits.outstanding))
-    })?;
+    })??;
     crate::event_loop::within(body(caller, arguments)).await
 }
 
 /// Defines a resource whose values are in the instance's table.
 pub(super) fn add_resource<T: 'static>(
-    instance: &mut LinkerInstance<'_, State>,
+    instance: &mut LinkerInstance<'_, StoreData>,
     name: &str,
 ) -> wasmtime::Result<()> {
     instance.resource(name, ResourceType::host::<T>(), |mut store, index| {

@@ -7,6 +7,7 @@ mod store;
 use futures::future::BoxFuture;
 use wasmtime::component::{Linker, Resource};
 use wattle_contracts::provider::KeyValueOperation as Op;
+use wattle_runtime_wasi::StoreData;
 
 pub(super) use self::store::Store;
 use super::caller::Caller;
@@ -15,12 +16,11 @@ use super::functions::{Functions, add_resource};
 use super::types::key_value::Error;
 use crate::host::keyvalue::Bucket;
 use crate::host_services::KeyValueError;
-use crate::state::State;
 
 /// The handle of an open bucket.
 pub(super) type Handle = Resource<Bucket>;
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::blocking(linker, "fermyon:spin/key-value@2.0.0")?;
     add_common(&mut functions)?;
     functions.add("[method]store.get-keys", get_keys)

@@ -2,6 +2,7 @@
 //! chosen a link opens the bucket of that name.
 
 use wasmtime::component::{Linker, LinkerInstance, Resource};
+use wattle_runtime_wasi::StoreData;
 
 use super::functions::add_resource;
 use crate::state::State;
@@ -28,22 +29,24 @@ enum LinkError {
 }
 
 /// This version can't return an error. It traps, so that the component does not continue with the wrong link.
-pub(super) fn add_version_1(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_version_1(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut instance = with_target(linker, "wasmcloud:bus/lattice@1.0.0")?;
-    instance.func_wrap("set-link-name", |mut store, choice| Ok(choose(store.data_mut(), choice)??))
+    instance.func_wrap("set-link-name", |mut store, choice| {
+        Ok(choose(State::of(store.data_mut())?, choice)??)
+    })
 }
 
-pub(super) fn add_version_2(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_version_2(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut instance = with_target(linker, "wasmcloud:bus/lattice@2.0.0")?;
     instance.func_wrap("set-link-name", |mut store, choice| {
-        Ok((choose(store.data_mut(), choice)?.map_err(|error| error.to_string()),))
+        Ok((choose(State::of(store.data_mut())?, choice)?.map_err(|error| error.to_string()),))
     })
 }
 
 fn with_target<'a>(
-    linker: &'a mut Linker<State>,
+    linker: &'a mut Linker<StoreData>,
     interface: &str,
-) -> wasmtime::Result<LinkerInstance<'a, State>> {
+) -> wasmtime::Result<LinkerInstance<'a, StoreData>> {
     let mut instance = linker.instance(interface)?;
     add_resource::<Target>(&mut instance, "call-target-interface")?;
     instance.func_wrap(

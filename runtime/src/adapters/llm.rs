@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use wasmtime::component::{ComponentNamedList, Lift, Linker, LinkerInstance, Lower};
 use wattle_contracts::call::ErrorKind;
+use wattle_runtime_wasi::StoreData;
 
 use super::contracts::MODELS;
 use super::types::llm::{
@@ -12,14 +13,13 @@ use super::types::llm::{
 };
 use crate::bind::ImportedFunction;
 use crate::bind::out::{begin, call_plain};
-use crate::state::State;
 use crate::value::inference::{
     Conversation, Embeddings, Generation, InferenceError, InferenceReturn, Message, MessageRole,
     Texts,
 };
 use crate::value::{FunctionSignature, PlainList};
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut instance = linker.instance("fermyon:spin/llm@2.0.0")?;
     forward(&mut instance, ("infer", "generate"), conversation, inferred)?;
     forward(&mut instance, ("generate-embeddings", "embed"), |texts: Texts| texts, embedded)
@@ -27,7 +27,7 @@ pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
 
 /// Defines the function `name` as a call of `target`, with converted arguments and results.
 fn forward<Given, Sent, Received, Returned>(
-    instance: &mut LinkerInstance<'_, State>,
+    instance: &mut LinkerInstance<'_, StoreData>,
     (name, target): (&str, &str),
     arguments: fn(Given) -> Sent,
     result: fn(Received) -> Returned,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use wasmtime::component::{Linker, Resource};
+use wattle_runtime_wasi::StoreData;
 
 use super::caller::Caller;
 use super::error::{AdapterError, Result};
@@ -21,16 +22,16 @@ struct Connection;
 type Broker = (String, String, String, u64);
 type Publication = (Resource<Connection>, String, Vec<u8>, Qos);
 
-pub(super) fn add_mqtt(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_mqtt(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     define_mqtt(Functions::blocking(linker, "fermyon:spin/mqtt@2.0.0")?)
 }
 
 #[cfg(feature = "wasi-0-3")]
-pub(super) fn add_async_mqtt(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_async_mqtt(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     define_mqtt(Functions::concurrent(linker, "spin:mqtt/mqtt@3.0.0")?)
 }
 
-pub(super) fn add_consumer(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_consumer(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut instance = linker.instance("wasmcloud:messaging/consumer@0.2.0")?;
     instance.func_wrap_async("publish", |mut store, (message,): (BrokerMessage,)| {
         Box::new(async move {
@@ -47,7 +48,8 @@ pub(super) fn add_consumer(linker: &mut Linker<State>) -> wasmtime::Result<()> {
         Box::new(async move {
             let (subject, body, timeout_ms) = request;
             let timeout = Duration::from_millis(timeout_ms.into());
-            let reply = store.data_mut().send_request(subject.clone(), body, timeout).await?;
+            let reply =
+                State::of(store.data_mut())?.send_request(subject.clone(), body, timeout).await?;
             let reply = reply.map(|body| BrokerMessage { subject, body, reply_to: None });
             Ok((reply.map_err(|error| error.to_string()),))
         })
@@ -81,7 +83,7 @@ async fn publish_mqtt(caller: &mut Caller<'_>, (_, topic, body, qos): Publicatio
     if qos == Qos::AtMostOnce {
         return publish_live(caller, &topic, body).await;
     }
-    caller.with(|state| state.start_durable(subject(&topic), body))?.await?;
+    caller.with(|state| state.start_durable(subject(&topic), body))??.await?;
     Ok(())
 }
 

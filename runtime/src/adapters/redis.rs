@@ -6,6 +6,7 @@ mod keys;
 
 use wasmtime::component::Linker;
 use wattle_contracts::provider::KeyValueOperation as Op;
+use wattle_runtime_wasi::StoreData;
 
 pub(super) use self::commands::CommandError;
 use super::error::{AdapterError, Result};
@@ -15,7 +16,6 @@ use super::messaging::publish_live;
 use super::types::redis::{Error, RedisParameter};
 use crate::host::keyvalue::Bucket;
 use crate::host_services::KeyValueError;
-use crate::state::State;
 
 /// The bucket that stands for every server.
 const BUCKET: &str = "redis";
@@ -23,12 +23,12 @@ const BUCKET: &str = "redis";
 /// A connection, a name, and a further argument.
 type Named<T> = (Handle, String, T);
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     define(Functions::blocking(linker, "fermyon:spin/redis@2.0.0")?)
 }
 
 #[cfg(feature = "wasi-0-3")]
-pub(super) fn add_async(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_async(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     define(Functions::concurrent(linker, "spin:redis/redis@3.0.0")?)
 }
 

@@ -1,6 +1,7 @@
 //! `wasmcloud:secrets`, over the component's secrets.
 
 use wasmtime::component::{Linker, Resource, ResourceType};
+use wattle_runtime_wasi::StoreData;
 
 use super::caller::Caller;
 use super::error::{AdapterError, Result};
@@ -11,22 +12,22 @@ use crate::state::State;
 /// A value that the component may reveal. It counts towards the instance's memory.
 struct Secret(Vec<u8>);
 
-pub(super) fn add_store(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_store(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     define_store(Functions::blocking(linker, "wasmcloud:secrets/store@0.1.0-draft")?)
 }
 
 #[cfg(feature = "wasi-0-3")]
-pub(super) fn add_async_store(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_async_store(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     define_store(Functions::concurrent(linker, "wasmcloud:secrets/store@2.1.0")?)
 }
 
-pub(super) fn add_reveal(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_reveal(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut instance = linker.instance("wasmcloud:secrets/reveal@0.1.0-draft")?;
     instance.func_wrap("reveal", |mut store, secret| reveal(store.data_mut(), secret))
 }
 
 #[cfg(feature = "wasi-0-3")]
-pub(super) fn add_async_reveal(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_async_reveal(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut instance = linker.instance("wasmcloud:secrets/reveal@2.1.0")?;
     instance.func_wrap_concurrent("reveal", |accessor, secret: (Resource<Secret>,)| {
         Box::pin(async move { accessor.with(|mut store| reveal(store.data_mut(), secret)) })
@@ -44,7 +45,7 @@ pub(super) async fn read(caller: &mut Caller<'_>, name: String) -> Result<Vec<u8
 fn define_store(mut functions: Functions<'_, SecretsError>) -> wasmtime::Result<()> {
     functions.instance.resource("secret", ResourceType::host::<Secret>(), |mut store, index| {
         let Secret(value) = store.data_mut().table().delete(Resource::<Secret>::new_own(index))?;
-        store.data_mut().return_memory(value.len());
+        State::of(store.data_mut())?.return_memory(value.len());
         Ok(())
     })?;
     functions.add("get", |caller, (name,): (String,)| Box::pin(get(caller, name)))
@@ -52,14 +53,17 @@ fn define_store(mut functions: Functions<'_, SecretsError>) -> wasmtime::Result<
 
 async fn get(caller: &mut Caller<'_>, name: String) -> Result<Resource<Secret>> {
     let value = read(caller, name).await?;
-    if !caller.with(|state| state.take_memory(value.len())) {
+    if !caller.with(|state| state.take_memory(value.len()))? {
         return Err(AdapterError::TooLarge);
     }
     caller.push(Secret(value))
 }
 
-fn reveal(state: &mut State, (secret,): (Resource<Secret>,)) -> wasmtime::Result<(SecretValue,)> {
-    let text = String::from_utf8(state.table().get(&secret)?.0.clone());
+fn reveal(
+    data: &mut StoreData,
+    (secret,): (Resource<Secret>,),
+) -> wasmtime::Result<(SecretValue,)> {
+    let text = String::from_utf8(data.table().get(&secret)?.0.clone());
     Ok((text.map_or_else(|error| SecretValue::Bytes(error.into_bytes()), SecretValue::String),))
 }
 

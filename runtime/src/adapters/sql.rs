@@ -18,8 +18,9 @@ mod streaming;
 mod wasmcloud;
 mod wasmcloud_values;
 
+use wattle_runtime_wasi::{HostInterface, interfaces};
+
 pub(crate) use self::connection::CallState;
-use crate::host::{HostInterface, interfaces};
 
 mod wit {
     wasmtime::component::bindgen!({

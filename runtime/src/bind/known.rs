@@ -10,11 +10,11 @@ use std::sync::{Arc, LazyLock};
 
 use wasmtime::component::LinkerInstance;
 use wattle_contracts::call::CallError;
+use wattle_runtime_wasi::StoreData;
 
 use super::out::{self, ImportedFunction};
 use crate::actor::{Actor, Export};
 use crate::host_services::CallContext;
-use crate::state::State;
 use crate::value::inference::{
     Classification, Conversation, Embeddings, Generation, InferenceReturn, Texts,
 };
@@ -25,7 +25,7 @@ use crate::value::{FunctionSignature, PlainList};
 pub(crate) struct KnownSignature {
     /// Defines an import with this signature.
     pub(super) define:
-        fn(&mut LinkerInstance<'_, State>, Arc<ImportedFunction>) -> wasmtime::Result<()>,
+        fn(&mut LinkerInstance<'_, StoreData>, Arc<ImportedFunction>) -> wasmtime::Result<()>,
     /// Calls an export with encoded arguments, and returns the encoded results.
     pub(crate) call: for<'a> fn(&'a Actor, CallContext, &'a Export, &'a [u8]) -> Encoded<'a>,
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use wasmtime::component::{LinkerInstance, Val};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_runtime_wasi::StoreData;
 
 use crate::actor::Shared;
 use crate::host_services::{CallContext, Destination, ImportRoute};
@@ -58,7 +59,7 @@ impl ImportedFunction {
 
 /// Defines `import` in its interface.
 pub(super) fn define(
-    interface: &mut LinkerInstance<'_, State>,
+    interface: &mut LinkerInstance<'_, StoreData>,
     import: Arc<ImportedFunction>,
 ) -> wasmtime::Result<()> {
     interface.func_new_async(&import.function.clone(), move |mut store, _ty, arguments, results| {
@@ -69,7 +70,7 @@ pub(super) fn define(
 
 /// Defines `import`, whose signature is that of these types, in its interface.
 pub(super) fn define_plain<P: PlainList, R: PlainList>(
-    interface: &mut LinkerInstance<'_, State>,
+    interface: &mut LinkerInstance<'_, StoreData>,
     import: Arc<ImportedFunction>,
 ) -> wasmtime::Result<()> {
     interface.func_wrap_async(&import.function.clone(), move |mut store, arguments: P| {
@@ -81,7 +82,8 @@ pub(super) fn define_plain<P: PlainList, R: PlainList>(
 /// The context of a counted outbound call, and its caller.
 type Begun = (CallContext, Arc<Shared>);
 
-pub(crate) fn begin(state: &mut State) -> Result<Begun, CallError> {
+pub(crate) fn begin(data: &mut StoreData) -> Result<Begun, CallError> {
+    let state = State::of(data)?;
     Ok((state.outbound()?, Arc::clone(state.actor())))
 }
 

@@ -6,9 +6,10 @@ use std::fmt;
 use wasmtime::component::types::{ComponentFunc, ComponentInstance, ComponentItem};
 use wasmtime::component::{LinkerInstance, ResourceType, Type, Val};
 use wattle_contracts::id::ContractId;
+use wattle_runtime_wasi::StoreData;
 
 use crate::adapters::instead_of;
-use crate::host::HostInterface;
+use crate::host::find_interface;
 use crate::host_services::LogLevel;
 use crate::state::State;
 use crate::value::FunctionSignature;
@@ -62,7 +63,7 @@ impl UnsupportedImport {
             };
             Some(format!("`{name}` can't be linked to another component: {why}"))
         });
-        if unlinkable.is_none() && HostInterface::find(contract).is_none() {
+        if unlinkable.is_none() && find_interface(contract).is_none() {
             return None;
         }
         Some(Self { contract: contract.clone(), hint: instead_of(contract).or(unlinkable)? })
@@ -74,7 +75,7 @@ impl UnsupportedImport {
         instance: &ComponentInstance,
         known_resources: &[ResourceType],
         engine: &wasmtime::Engine,
-        mut linker: LinkerInstance<'_, State>,
+        mut linker: LinkerInstance<'_, StoreData>,
     ) -> wasmtime::Result<()> {
         for (name, item) in instance.exports(engine) {
             let message = format!("nodes don't support the function `{name}` of {self}");
@@ -112,11 +113,12 @@ impl fmt::Display for UnsupportedImport {
 
 /// Returns an error value if the function has one, and traps otherwise.
 fn fail(
-    state: &mut State,
+    data: &mut StoreData,
     ty: &ComponentFunc,
     message: &str,
     results: &mut [Val],
 ) -> wasmtime::Result<()> {
+    let state = State::of(data)?;
     state.outbound()?;
     // A function must not return while it has a borrowed handle.
     let borrows = ty.params().any(|(_, ty)| matches!(ty, Type::Borrow(_)));

@@ -7,8 +7,9 @@ mod values;
 
 use std::sync::Arc;
 
-use wasmtime::component::{HasData, Linker, Resource};
+use wasmtime::component::{HasSelf, Linker, Resource};
 use wattle_contracts::provider::{self, BlobOperation as Op, BlobReply, BlobRequest};
+use wattle_runtime_wasi::StoreData;
 
 pub(crate) use self::wasi::blobstore::types::{ContainerMetadata, ObjectId, ObjectMetadata};
 use self::wasi::blobstore::{blobstore, container, types};
@@ -31,22 +32,16 @@ wasmtime::component::bindgen!({
 /// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.2.0-draft";
 
-pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    types::add_to_linker::<_, HasState>(linker, |state| state)
+pub(super) fn add_types(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    types::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-pub(super) fn add_container(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    container::add_to_linker::<_, HasState>(linker, |state| state)
+pub(super) fn add_container(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    container::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-pub(super) fn add_blobstore(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    blobstore::add_to_linker::<_, HasState>(linker, |state| state)
-}
-
-struct HasState;
-
-impl HasData for HasState {
-    type Data<'a> = &'a mut State;
+pub(super) fn add_blobstore(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    blobstore::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
 /// A container that a component has open, by its name.
@@ -124,22 +119,23 @@ impl From<types::ObjectId> for provider::ObjectId {
     }
 }
 
-impl container::Host for State {}
+impl container::Host for StoreData {}
 
-impl container::HostContainer for State {
+impl container::HostContainer for StoreData {
     async fn name(&mut self, container: Resource<Container>) -> Outcome<String> {
-        Ok(Ok(self.name_of(&container)?.to_string()))
+        Ok(Ok(State::of(self)?.name_of(&container)?.to_string()))
     }
 
     async fn info(&mut self, container: Resource<Container>) -> Outcome<types::ContainerMetadata> {
-        let name = self.name_of(&container)?;
+        let state = State::of(self)?;
+        let name = state.name_of(&container)?;
         let info = |reply| match reply {
             BlobReply::Container(created_at) => {
                 Some(types::ContainerMetadata { name: name.to_string(), created_at })
             }
             _ => None,
         };
-        self.ask_blobs_for(&name, Op::ContainerInfo, info).await
+        state.ask_blobs_for(&name, Op::ContainerInfo, info).await
     }
 
     async fn get_data(
@@ -149,12 +145,13 @@ impl container::HostContainer for State {
         start: u64,
         end: u64,
     ) -> Outcome<Resource<incoming::IncomingValue>> {
-        let name = self.name_of(&container)?;
-        let Some(place) = self.under_way() else { return Ok(Err(TOO_MANY.into())) };
-        match self.ask_blobs(&name, Op::GetData { object, start, end }).await? {
+        let state = State::of(self)?;
+        let name = state.name_of(&container)?;
+        let Some(place) = state.under_way() else { return Ok(Err(TOO_MANY.into())) };
+        match state.ask_blobs(&name, Op::GetData { object, start, end }).await? {
             Ok(BlobAnswer { reply: BlobReply::Data(size), data }) => {
                 let value = incoming::IncomingValue::new(size, data, place);
-                Ok(Ok(self.table().push(value)?))
+                Ok(Ok(state.table().push(value)?))
             }
             Ok(_) => Ok(Err(unexpected_reply())),
             Err(why) => Ok(Err(why)),
@@ -167,23 +164,25 @@ impl container::HostContainer for State {
         object: String,
         value: Resource<outgoing::OutgoingValue>,
     ) -> Outcome<()> {
-        let context = self.outbound()?;
-        let container = self.name_of(&container)?.to_string();
+        let state = State::of(self)?;
+        let context = state.outbound()?;
+        let container = state.name_of(&container)?.to_string();
         let request = BlobRequest { container, operation: Op::WriteData(object) };
         if let Err(why) = request.check() {
             return Ok(Err(why.to_string()));
         }
-        let actor = Arc::clone(self.actor());
-        Ok(self.table().get_mut(&value)?.send(actor, context, request))
+        let actor = Arc::clone(state.actor());
+        Ok(state.table().get_mut(&value)?.send(actor, context, request))
     }
 
     async fn list_objects(
         &mut self,
         container: Resource<Container>,
     ) -> Outcome<Resource<names::ObjectNames>> {
-        let mut names = names::ObjectNames::of(self.name_of(&container)?);
-        match names.fetch(self).await? {
-            Ok(()) => Ok(Ok(self.table().push(names)?)),
+        let state = State::of(self)?;
+        let mut names = names::ObjectNames::of(state.name_of(&container)?);
+        match names.fetch(state).await? {
+            Ok(()) => Ok(Ok(state.table().push(names)?)),
             Err(why) => Ok(Err(why)),
         }
     }
@@ -193,8 +192,9 @@ impl container::HostContainer for State {
         container: Resource<Container>,
         object: String,
     ) -> Outcome<()> {
-        let name = self.name_of(&container)?;
-        self.ask_blobs_for(&name, Op::DeleteObject(object), done).await
+        let state = State::of(self)?;
+        let name = state.name_of(&container)?;
+        state.ask_blobs_for(&name, Op::DeleteObject(object), done).await
     }
 
     async fn delete_objects(
@@ -202,10 +202,11 @@ impl container::HostContainer for State {
         container: Resource<Container>,
         objects: Vec<String>,
     ) -> Outcome<()> {
-        let name = self.name_of(&container)?;
+        let state = State::of(self)?;
+        let name = state.name_of(&container)?;
         for some in objects.chunks(BlobRequest::MAX_OBJECTS) {
             let operation = Op::DeleteObjects(some.to_vec());
-            if let Err(why) = self.ask_blobs_for(&name, operation, done).await? {
+            if let Err(why) = state.ask_blobs_for(&name, operation, done).await? {
                 return Ok(Err(why));
             }
         }
@@ -217,8 +218,9 @@ impl container::HostContainer for State {
         container: Resource<Container>,
         object: String,
     ) -> Outcome<bool> {
-        let name = self.name_of(&container)?;
-        self.ask_blobs_for(&name, Op::HasObject(object), exists).await
+        let state = State::of(self)?;
+        let name = state.name_of(&container)?;
+        state.ask_blobs_for(&name, Op::HasObject(object), exists).await
     }
 
     async fn object_info(
@@ -226,7 +228,8 @@ impl container::HostContainer for State {
         container: Resource<Container>,
         object: String,
     ) -> Outcome<types::ObjectMetadata> {
-        let container = self.name_of(&container)?;
+        let state = State::of(self)?;
+        let container = state.name_of(&container)?;
         let operation = Op::ObjectInfo(object.clone());
         let info = |reply| match reply {
             BlobReply::Object(info) => Some(types::ObjectMetadata {
@@ -237,12 +240,13 @@ impl container::HostContainer for State {
             }),
             _ => None,
         };
-        self.ask_blobs_for(&container, operation, info).await
+        state.ask_blobs_for(&container, operation, info).await
     }
 
     async fn clear(&mut self, container: Resource<Container>) -> Outcome<()> {
-        let name = self.name_of(&container)?;
-        self.ask_blobs_for(&name, Op::Clear, done).await
+        let state = State::of(self)?;
+        let name = state.name_of(&container)?;
+        state.ask_blobs_for(&name, Op::Clear, done).await
     }
 
     async fn drop(&mut self, container: Resource<Container>) -> wasmtime::Result<()> {
@@ -251,30 +255,30 @@ impl container::HostContainer for State {
     }
 }
 
-impl blobstore::Host for State {
+impl blobstore::Host for StoreData {
     async fn create_container(&mut self, name: String) -> Outcome<Resource<Container>> {
-        self.open_container(&name, Op::CreateContainer).await
+        State::of(self)?.open_container(&name, Op::CreateContainer).await
     }
 
     async fn get_container(&mut self, name: String) -> Outcome<Resource<Container>> {
-        self.open_container(&name, Op::GetContainer).await
+        State::of(self)?.open_container(&name, Op::GetContainer).await
     }
 
     async fn delete_container(&mut self, name: String) -> Outcome<()> {
-        self.ask_blobs_for(&name, Op::DeleteContainer, done).await
+        State::of(self)?.ask_blobs_for(&name, Op::DeleteContainer, done).await
     }
 
     async fn container_exists(&mut self, name: String) -> Outcome<bool> {
-        self.ask_blobs_for(&name, Op::ContainerExists, exists).await
+        State::of(self)?.ask_blobs_for(&name, Op::ContainerExists, exists).await
     }
 
     async fn copy_object(&mut self, from: types::ObjectId, to: types::ObjectId) -> Outcome<()> {
         let operation = Op::CopyObject { object: from.object, to: to.into() };
-        self.ask_blobs_for(&from.container, operation, done).await
+        State::of(self)?.ask_blobs_for(&from.container, operation, done).await
     }
 
     async fn move_object(&mut self, from: types::ObjectId, to: types::ObjectId) -> Outcome<()> {
         let operation = Op::MoveObject { object: from.object, to: to.into() };
-        self.ask_blobs_for(&from.container, operation, done).await
+        State::of(self)?.ask_blobs_for(&from.container, operation, done).await
     }
 }

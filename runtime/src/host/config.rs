@@ -1,6 +1,7 @@
 //! `wasi:config/store` over the configuration of the component.
 
-use wasmtime::component::{HasData, Linker};
+use wasmtime::component::{HasSelf, Linker};
+use wattle_runtime_wasi::StoreData;
 
 use self::wasi::config::store;
 use crate::state::State;
@@ -14,23 +15,17 @@ wasmtime::component::bindgen!({
 /// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.2.0-rc.1";
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    store::add_to_linker::<_, HasState>(linker, |state| state)
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    store::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-struct HasState;
-
-impl HasData for HasState {
-    type Data<'a> = &'a mut State;
-}
-
-impl store::Host for State {
+impl store::Host for StoreData {
     fn get(&mut self, key: String) -> wasmtime::Result<Result<Option<String>, store::Error>> {
-        Ok(Ok(self.actor().config.get(&key).cloned()))
+        Ok(Ok(State::of(self)?.actor().config.get(&key).cloned()))
     }
 
     fn get_all(&mut self) -> wasmtime::Result<Result<Vec<(String, String)>, store::Error>> {
-        let config = self.actor().config.iter();
+        let config = State::of(self)?.actor().config.iter();
         Ok(Ok(config.map(|(key, value)| (key.clone(), value.clone())).collect()))
     }
 }

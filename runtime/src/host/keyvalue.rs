@@ -5,8 +5,9 @@ pub(super) mod draft2;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use wasmtime::component::{HasData, Linker, Resource};
+use wasmtime::component::{HasSelf, Linker, Resource};
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply};
+use wattle_runtime_wasi::StoreData;
 
 use self::wasi::keyvalue::store::{self, KeyResponse};
 use self::wasi::keyvalue::{atomics, batch};
@@ -24,26 +25,20 @@ wasmtime::component::bindgen!({
 /// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.2.0-draft";
 
-pub(super) fn add_store(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    store::add_to_linker::<_, HasState>(linker, |state| state)
+pub(super) fn add_store(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    store::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-pub(super) fn add_atomics(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    atomics::add_to_linker::<_, HasState>(linker, |state| state)
+pub(super) fn add_atomics(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    atomics::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-pub(super) fn add_batch(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    batch::add_to_linker::<_, HasState>(linker, |state| state)
+pub(super) fn add_batch(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    batch::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
 /// Maximum length of a bucket name, in bytes. Each open bucket keeps its name in host memory.
 const MAX_BUCKET: usize = 256;
-
-struct HasState;
-
-impl HasData for HasState {
-    type Data<'a> = &'a mut State;
-}
 
 /// A bucket that a component has open.
 #[derive(Clone)]
@@ -153,32 +148,33 @@ fn answers(keys: &[String], values: &[Option<(String, Vec<u8>)>]) -> bool {
     keys.len() == values.len() && keys.iter().zip(values).all(fits)
 }
 
-impl store::Host for State {
+impl store::Host for StoreData {
     async fn open(&mut self, identifier: String) -> Outcome<Resource<Bucket>> {
-        let context = self.outbound()?;
-        let name = self.chosen_bucket.clone().unwrap_or(identifier);
-        match Bucket::open(self.actor(), &context, name).await {
-            Ok(bucket) => Ok(Ok(self.table().push(bucket)?)),
+        let state = State::of(self)?;
+        let context = state.outbound()?;
+        let name = state.chosen_bucket.clone().unwrap_or(identifier);
+        match Bucket::open(state.actor(), &context, name).await {
+            Ok(bucket) => Ok(Ok(state.table().push(bucket)?)),
             Err(error) => Ok(Err(error.into())),
         }
     }
 }
 
-impl store::HostBucket for State {
+impl store::HostBucket for StoreData {
     async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> Outcome<Option<Vec<u8>>> {
         let read = |reply| match reply {
             KeyValueReply::Value(value) => Some(value),
             _ => None,
         };
-        self.ask(&bucket, Op::Get(key), read).await
+        State::of(self)?.ask(&bucket, Op::Get(key), read).await
     }
 
     async fn set(&mut self, bucket: Resource<Bucket>, key: String, value: Vec<u8>) -> Outcome<()> {
-        self.ask(&bucket, Op::Set(key, value), done).await
+        State::of(self)?.ask(&bucket, Op::Set(key, value), done).await
     }
 
     async fn delete(&mut self, bucket: Resource<Bucket>, key: String) -> Outcome<()> {
-        self.ask(&bucket, Op::Delete(key), done).await
+        State::of(self)?.ask(&bucket, Op::Delete(key), done).await
     }
 
     async fn exists(&mut self, bucket: Resource<Bucket>, key: String) -> Outcome<bool> {
@@ -186,7 +182,7 @@ impl store::HostBucket for State {
             KeyValueReply::Exists(exists) => Some(exists),
             _ => None,
         };
-        self.ask(&bucket, Op::Exists(key), read).await
+        State::of(self)?.ask(&bucket, Op::Exists(key), read).await
     }
 
     async fn list_keys(
@@ -198,7 +194,7 @@ impl store::HostBucket for State {
             KeyValueReply::Keys(keys, cursor) => Some(KeyResponse { keys, cursor }),
             _ => None,
         };
-        self.ask(&bucket, Op::ListKeys(cursor), read).await
+        State::of(self)?.ask(&bucket, Op::ListKeys(cursor), read).await
     }
 
     async fn drop(&mut self, bucket: Resource<Bucket>) -> wasmtime::Result<()> {
@@ -207,7 +203,7 @@ impl store::HostBucket for State {
     }
 }
 
-impl atomics::Host for State {
+impl atomics::Host for StoreData {
     async fn increment(
         &mut self,
         bucket: Resource<Bucket>,
@@ -219,11 +215,11 @@ impl atomics::Host for State {
             KeyValueReply::Signed(sum) => Some(Err(out_of_range(sum))),
             _ => None,
         };
-        self.ask(&bucket, Op::Increment(key, delta), read).await.map(Result::flatten)
+        State::of(self)?.ask(&bucket, Op::Increment(key, delta), read).await.map(Result::flatten)
     }
 }
 
-impl batch::Host for State {
+impl batch::Host for StoreData {
     async fn get_many(
         &mut self,
         bucket: Resource<Bucket>,
@@ -234,7 +230,7 @@ impl batch::Host for State {
             KeyValueReply::Values(values) if answers(&asked, &values) => Some(values),
             _ => None,
         };
-        self.ask(&bucket, Op::GetMany(keys), read).await
+        State::of(self)?.ask(&bucket, Op::GetMany(keys), read).await
     }
 
     async fn set_many(
@@ -242,11 +238,11 @@ impl batch::Host for State {
         bucket: Resource<Bucket>,
         pairs: Vec<(String, Vec<u8>)>,
     ) -> Outcome<()> {
-        self.ask(&bucket, Op::SetMany(pairs), done).await
+        State::of(self)?.ask(&bucket, Op::SetMany(pairs), done).await
     }
 
     async fn delete_many(&mut self, bucket: Resource<Bucket>, keys: Vec<String>) -> Outcome<()> {
-        self.ask(&bucket, Op::DeleteMany(keys), done).await
+        State::of(self)?.ask(&bucket, Op::DeleteMany(keys), done).await
     }
 }
 

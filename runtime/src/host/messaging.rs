@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use wasmtime::component::{HasData, Linker};
+use wasmtime::component::{HasSelf, Linker};
 use wattle_contracts::call::CallError;
 use wattle_contracts::message::Published;
+use wattle_runtime_wasi::StoreData;
 
 use self::wattle::messaging::producer;
 use self::wattle::messaging::types;
@@ -21,14 +22,8 @@ wasmtime::component::bindgen!({
 /// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.1.0";
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    producer::add_to_linker::<_, HasState>(linker, |state| state)
-}
-
-struct HasState;
-
-impl HasData for HasState {
-    type Data<'a> = &'a mut State;
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    producer::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
 /// The outer error traps the component. The inner one is returned to it.
@@ -107,15 +102,16 @@ impl State {
     }
 }
 
-impl producer::Host for State {
+impl producer::Host for StoreData {
     async fn publish(&mut self, subject: String, body: Vec<u8>) -> Outcome<()> {
-        let context = self.outbound()?;
+        let state = State::of(self)?;
+        let context = state.outbound()?;
         if subject.starts_with(ReplySlot::PREFIX) {
-            return Ok(self.publish_reply(&subject, body).map_err(Into::into));
+            return Ok(state.publish_reply(&subject, body).map_err(Into::into));
         }
-        let actor = self.actor();
+        let actor = state.actor();
         let published = actor.host_services.publish(context, &actor.id, subject, body, false).await;
-        note_refusal(&self.context(), &published);
+        note_refusal(&state.context(), &published);
         Ok(published.map(drop).map_err(Into::into))
     }
 
@@ -124,6 +120,6 @@ impl producer::Host for State {
         subject: String,
         body: Vec<u8>,
     ) -> Outcome<types::MessageId> {
-        Ok(self.start_durable(subject, body)?.await.map_err(Into::into))
+        Ok(State::of(self)?.start_durable(subject, body)?.await.map_err(Into::into))
     }
 }

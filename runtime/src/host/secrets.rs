@@ -1,6 +1,7 @@
 //! `wattle:secrets/store`, backed by the node's secrets.
 
-use wasmtime::component::{HasData, Linker};
+use wasmtime::component::{HasSelf, Linker};
+use wattle_runtime_wasi::StoreData;
 
 use self::wattle::secrets::store;
 use crate::state::State;
@@ -14,26 +15,21 @@ wasmtime::component::bindgen!({
 /// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.1.0";
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    store::add_to_linker::<_, HasState>(linker, |state| state)
-}
-
-struct HasState;
-
-impl HasData for HasState {
-    type Data<'a> = &'a mut State;
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    store::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
 /// The outer error traps the component. The inner one is returned to it.
 type Outcome<T> = wasmtime::Result<Result<T, store::Error>>;
 
-impl store::Host for State {
+impl store::Host for StoreData {
     async fn get(&mut self, name: String) -> Outcome<Option<Vec<u8>>> {
-        let context = self.outbound()?;
-        let actor = self.actor();
+        let state = State::of(self)?;
+        let context = state.outbound()?;
+        let actor = state.actor();
         let secret = actor.host_services.secret(context, &actor.id, &name).await;
         Ok(secret
-            .inspect_err(|why| self.context().note_outage(why))
+            .inspect_err(|why| state.context().note_outage(why))
             .map_err(store::Error::Unavailable))
     }
 }

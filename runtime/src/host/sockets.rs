@@ -1,11 +1,4 @@
-//! `wasi:sockets`: wasmtime's sockets, behind the node's [`Network`].
-//!
-//! wasmtime copies its context's address check into each new socket. Every socket is therefore created with a context of
-//! its own, whose check holds that socket's [`SocketGuard`] for as long as it exists.
-
-pub(super) mod wasi_2;
-#[cfg(feature = "wasi-0-3")]
-pub(super) mod wasi_3;
+//! The sockets of an instance, behind the node's [`Network`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -13,11 +6,9 @@ use std::future::ready;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use futures::future::BoxFuture;
-use wasmtime::component::Resource;
-use wasmtime_wasi::sockets::{SocketAddrUse, WasiSocketsCtx};
-use wasmtime_wasi::{TrappableError, WasiCtx};
+use wasmtime_wasi::sockets::SocketAddrUse;
 use wattle_contracts::record::SocketProtocol;
+use wattle_runtime_wasi::sockets::{Lookup, Permission, SocketGuard, SocketHost};
 
 use crate::host_services::{
     LogLevel, LookupError, Network, PeerAccess, SocketPermit, SocketRefusal,
@@ -29,36 +20,24 @@ const MAX_UDP_PEERS: usize = 256;
 /// Maximum length of a host name, in bytes (RFC 1035).
 const MAX_NAME: usize = 253;
 
-type Lookup = BoxFuture<'static, Result<Vec<IpAddr>, LookupError>>;
-
 /// The sockets of one instance.
 pub(crate) struct InstanceSockets {
     network: Arc<dyn Network>,
     /// The TCP sockets by their index in the resource table.
-    by_handle: BTreeMap<u32, Weak<SocketGuard>>,
+    by_handle: BTreeMap<u32, Weak<dyn SocketGuard>>,
     /// The TCP sockets, including those that only their streams keep open.
-    open: Vec<Weak<SocketGuard>>,
+    open: Vec<Weak<dyn SocketGuard>>,
 }
 
 /// The address check of one socket.
-struct SocketGuard {
+struct NetworkGuard {
     network: Arc<dyn Network>,
     tcp_peer: OnceLock<(SocketAddr, PeerAccess)>,
     udp_peers: Mutex<VecDeque<(IpAddr, u16)>>,
     _permit: SocketPermit,
 }
 
-impl SocketGuard {
-    /// The context with which the socket is created.
-    fn context(self: &Arc<Self>) -> WasiSocketsCtx {
-        let guard = Arc::clone(self);
-        let mut builder = WasiCtx::builder();
-        builder.allow_tcp(true).allow_udp(true);
-        builder
-            .socket_addr_check(move |address, usage| Box::pin(ready(guard.allows(address, usage))));
-        builder.build().sockets().clone()
-    }
-
+impl SocketGuard for NetworkGuard {
     fn allows(&self, address: SocketAddr, usage: SocketAddrUse) -> bool {
         use SocketAddrUse::{
             TcpAccept, TcpBind, TcpConnect, TcpListen, UdpBind, UdpReceive, UdpSend,
@@ -91,6 +70,12 @@ impl SocketGuard {
         }
     }
 
+    fn tcp_peer(&self) -> Option<(SocketAddr, PeerAccess)> {
+        self.tcp_peer.get().copied()
+    }
+}
+
+impl NetworkGuard {
     fn udp_peers(&self) -> MutexGuard<'_, VecDeque<(IpAddr, u16)>> {
         self.udp_peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -100,8 +85,7 @@ impl State {
     /// Whether the instance holds a TCP connection that is no longer granted, and so must not serve another call.
     pub(crate) fn has_revoked_connection(&self) -> bool {
         let Some(sockets) = &self.network else { return false };
-        let mut peers =
-            sockets.open.iter().filter_map(|open| open.upgrade()?.tcp_peer.get().copied());
+        let mut peers = sockets.open.iter().filter_map(|open| open.upgrade()?.tcp_peer());
         peers.any(|(peer, _)| !sockets.network.grants(SocketProtocol::Tcp, peer))
     }
 
@@ -121,41 +105,47 @@ impl State {
         self.network.as_ref().map(|sockets| Arc::clone(&sockets.network))
     }
 
-    /// Permits a new socket, which counts as an outbound call. `E` is the error code of a version of WASI.
-    fn permit_socket<E>(
-        &mut self,
-        protocol: SocketProtocol,
-    ) -> Result<Arc<SocketGuard>, TrappableError<E>>
-    where
-        E: From<SocketRefusal> + std::error::Error + Send + Sync + 'static,
-    {
-        self.outbound().map_err(TrappableError::<E>::trap)?;
-        let network = self.host_network().ok_or_else(|| E::from(SocketRefusal::Denied))?;
-        let _permit = network.open(protocol).map_err(E::from)?;
-        Ok(Arc::new(SocketGuard {
-            network,
-            tcp_peer: OnceLock::new(),
-            udp_peers: Mutex::default(),
-            _permit,
+    /// Permits a new socket, which counts as an outbound call.
+    fn permit_socket(&mut self, protocol: SocketProtocol) -> Permission {
+        self.outbound()?;
+        let Some(network) = self.host_network() else { return Ok(Err(SocketRefusal::Denied)) };
+
+        Ok(network.open(protocol).map(|_permit| -> Arc<dyn SocketGuard> {
+            Arc::new(NetworkGuard {
+                network,
+                tcp_peer: OnceLock::new(),
+                udp_peers: Mutex::default(),
+                _permit,
+            })
         }))
     }
+}
 
-    fn track_tcp<T: 'static>(&mut self, socket: &Resource<T>, guard: &Arc<SocketGuard>) {
+impl SocketHost for State {
+    fn permit_tcp(&mut self) -> Permission {
+        self.permit_socket(SocketProtocol::Tcp)
+    }
+
+    fn permit_udp(&mut self) -> Permission {
+        self.permit_socket(SocketProtocol::Udp)
+    }
+
+    fn track_tcp(&mut self, handle: u32, guard: &Arc<dyn SocketGuard>) {
         if let Some(sockets) = &mut self.network {
             sockets.open.retain(|open| open.strong_count() > 0);
             sockets.open.push(Arc::downgrade(guard));
-            sockets.by_handle.insert(socket.rep(), Arc::downgrade(guard));
+            sockets.by_handle.insert(handle, Arc::downgrade(guard));
         }
     }
 
-    fn tcp_guard(&self, handle: u32) -> Option<Arc<SocketGuard>> {
+    fn tcp_guard(&self, handle: u32) -> Option<Arc<dyn SocketGuard>> {
         self.network.as_ref()?.by_handle.get(&handle)?.upgrade()
     }
 
     /// Reports a failure to connect as an outage, if the app lists that peer.
-    fn note_unreachable(&self, handle: u32, why: impl Display) {
+    fn note_unreachable(&self, handle: u32, why: &dyn Display) {
         if let Some(guard) = self.tcp_guard(handle)
-            && let Some((peer, PeerAccess::Listed)) = guard.tcp_peer.get()
+            && let Some((peer, PeerAccess::Listed)) = guard.tcp_peer()
         {
             self.context().note_outage(format_args!("{peer}: {why}"));
         }

@@ -6,8 +6,9 @@ mod session;
 
 use std::sync::Arc;
 
-use wasmtime::component::{HasData, Linker, Resource};
+use wasmtime::component::{HasSelf, Linker, Resource};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
+use wattle_runtime_wasi::StoreData;
 
 pub(crate) use self::call::{CallTransactions, SqlCall};
 pub(crate) use self::session::Session;
@@ -29,14 +30,8 @@ wasmtime::component::bindgen!({
 /// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.1.0";
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    database::add_to_linker::<_, HasState>(linker, |state| state)
-}
-
-struct HasState;
-
-impl HasData for HasState {
-    type Data<'a> = &'a mut State;
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    database::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
 /// A database that a component has open.
@@ -178,12 +173,13 @@ impl State {
     }
 }
 
-impl database::Host for State {}
+impl database::Host for StoreData {}
 
-impl database::HostConnection for State {
+impl database::HostConnection for StoreData {
     async fn open(&mut self, name: String) -> Outcome<Resource<Connection>> {
-        match self.open_session(&name) {
-            Ok(session) => Ok(Ok(self.table().push(Connection(session))?)),
+        let state = State::of(self)?;
+        match state.open_session(&name) {
+            Ok(session) => Ok(Ok(state.table().push(Connection(session))?)),
             Err(error) => Ok(Err(error.into())),
         }
     }
@@ -194,7 +190,7 @@ impl database::HostConnection for State {
         text: String,
         parameters: Vec<Value>,
     ) -> Outcome<Answer> {
-        let reply = self.run_on(&connection, statement(text, parameters, true)).await?;
+        let reply = State::of(self)?.run_on(&connection, statement(text, parameters, true)).await?;
         Ok(result(reply, answer))
     }
 
@@ -204,17 +200,19 @@ impl database::HostConnection for State {
         text: String,
         parameters: Vec<Value>,
     ) -> Outcome<u64> {
-        let reply = self.run_on(&connection, statement(text, parameters, false)).await?;
+        let reply =
+            State::of(self)?.run_on(&connection, statement(text, parameters, false)).await?;
         Ok(result(reply, changed))
     }
 
     async fn begin(&mut self, connection: Resource<Connection>) -> Outcome<Resource<Transaction>> {
-        let Connection(session) = self.table().get(&connection)?.clone();
-        let call = self.sql_call(session)?;
+        let state = State::of(self)?;
+        let Connection(session) = state.table().get(&connection)?.clone();
+        let call = state.sql_call(session)?;
         match call.begin().await {
             Ok(transaction) => {
-                self.transactions().add(&call, &transaction);
-                Ok(Ok(self.table().push(Transaction(transaction))?))
+                state.transactions().add(&call, &transaction);
+                Ok(Ok(state.table().push(Transaction(transaction))?))
             }
             Err(error) => Ok(Err(error.into())),
         }
@@ -226,14 +224,15 @@ impl database::HostConnection for State {
     }
 }
 
-impl database::HostTransaction for State {
+impl database::HostTransaction for StoreData {
     async fn query(
         &mut self,
         transaction: Resource<Transaction>,
         text: String,
         parameters: Vec<Value>,
     ) -> Outcome<Answer> {
-        let reply = self.run_in(&transaction, statement(text, parameters, true)).await?;
+        let reply =
+            State::of(self)?.run_in(&transaction, statement(text, parameters, true)).await?;
         Ok(result(reply, answer))
     }
 
@@ -243,16 +242,17 @@ impl database::HostTransaction for State {
         text: String,
         parameters: Vec<Value>,
     ) -> Outcome<u64> {
-        let reply = self.run_in(&transaction, statement(text, parameters, false)).await?;
+        let reply =
+            State::of(self)?.run_in(&transaction, statement(text, parameters, false)).await?;
         Ok(result(reply, changed))
     }
 
     async fn commit(&mut self, transaction: Resource<Transaction>) -> Outcome<()> {
-        self.end(transaction, true).await
+        State::of(self)?.end(transaction, true).await
     }
 
     async fn roll_back(&mut self, transaction: Resource<Transaction>) -> Outcome<()> {
-        self.end(transaction, false).await
+        State::of(self)?.end(transaction, false).await
     }
 
     async fn drop(&mut self, transaction: Resource<Transaction>) -> wasmtime::Result<()> {

@@ -4,6 +4,7 @@ use wasmtime::component::{HasSelf, Linker};
 use wattle_contracts::websocket::{
     CloseStatus, WebSocketCommand, WebSocketError, WebSocketMessage,
 };
+use wattle_runtime_wasi::StoreData;
 
 use self::wattle::websocket::connections::{self, Delivery, Error};
 pub(crate) use self::wattle::websocket::types::Message;
@@ -18,14 +19,14 @@ wasmtime::component::bindgen!({
 /// The version of the WIT that the bindings are generated from.
 pub(super) const VERSION: &str = "0.1.0";
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    connections::add_to_linker::<_, HasSelf<State>>(linker, |state| state)
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    connections::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
 /// The outer error traps the component. The inner one is returned to it.
 type Outcome<T> = wasmtime::Result<Result<T, Error>>;
 
-impl connections::Host for State {
+impl connections::Host for StoreData {
     async fn send(&mut self, connection: String, message: Message) -> Outcome<()> {
         Ok(execute(self, WebSocketCommand::Send(connection, message.into())).await?.map(drop))
     }
@@ -48,7 +49,8 @@ impl connections::Host for State {
     }
 }
 
-async fn execute(state: &mut State, command: WebSocketCommand) -> Outcome<Delivery> {
+async fn execute(data: &mut StoreData, command: WebSocketCommand) -> Outcome<Delivery> {
+    let state = State::of(data)?;
     let context = state.outbound()?;
     let actor = state.actor();
     let reply = match command.check() {

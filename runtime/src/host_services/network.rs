@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use wattle_contracts::record::SocketProtocol;
+use wattle_runtime_wasi::sockets::{LookupError, PeerAccess, SocketRefusal};
 
 use super::CallContext;
 
@@ -31,40 +32,4 @@ pub trait Network: Send + Sync + 'static {
 
     /// Reports that the instance was not allowed to listen on `local`.
     fn refused_to_listen(&self, local: SocketAddr);
-}
-
-/// The decision on a remote address.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PeerAccess {
-    /// It is not granted.
-    Denied,
-    /// A wildcard grants it, so it may come from the component's input.
-    Wildcard,
-    /// The app lists it, so a failure to connect is an outage.
-    Listed,
-}
-
-/// The reason that an instance gets no new socket.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum SocketRefusal {
-    /// No link grants the protocol.
-    #[error("no link grants sockets of this protocol")]
-    Denied,
-    /// The instance, its app or the node is at its limit.
-    #[error("too many sockets are open")]
-    Limit,
-}
-
-/// A failed name lookup.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum LookupError {
-    /// The name or its addresses are not granted.
-    #[error("the host is not granted")]
-    Denied,
-    /// The text is no host name.
-    #[error("the host name is invalid")]
-    Invalid,
-    /// The resolver has no address for it.
-    #[error("the host name does not resolve")]
-    Unresolvable,
 }

@@ -9,16 +9,16 @@ use wasmtime_wasi_http::p2::bindings::ProxyIndices;
 use wasmtime_wasi_http::p2::bindings::http::types::{IncomingRequest, ResponseOutparam, Scheme};
 #[cfg(feature = "wasi-0-3")]
 use wasmtime_wasi_http::p3::{self, bindings::ServiceIndices};
-
-use super::Head;
+use wattle_runtime_wasi::StoreData;
+use wattle_runtime_wasi::http::Head;
 #[cfg(feature = "wasi-0-3")]
-use super::service;
+use wattle_runtime_wasi::http::service;
+
 use crate::actor::exports::Exports;
 use crate::host::REQUEST_HANDLER;
 #[cfg(feature = "wasi-0-3")]
 use crate::host::SERVICE;
 use crate::http_body::HttpBody;
-use crate::state::State;
 
 /// A component's HTTP handler.
 pub(in crate::actor) enum Handler {
@@ -40,7 +40,7 @@ impl Handler {
     /// The handler among these exports, if there is one.
     pub(in crate::actor) fn of(
         exports: &Exports,
-        instances: &InstancePre<State>,
+        instances: &InstancePre<StoreData>,
     ) -> wasmtime::Result<Option<Self>> {
         #[cfg(feature = "wasi-0-3")]
         if exports.has(SERVICE) {
@@ -61,10 +61,10 @@ impl Handler {
         }
     }
 
-    /// Prepares a request for the instance that will use `state`. The response head is sent to `set`.
+    /// Prepares a request for the instance that will use `data`. The response head is sent to `set`.
     pub(super) fn accept(
         &self,
-        state: &mut State,
+        data: &mut StoreData,
         request: Request<HttpBody>,
         set: oneshot::Sender<Head>,
     ) -> wasmtime::Result<Accepted> {
@@ -74,14 +74,14 @@ impl Handler {
                     Some("https") => Scheme::Https,
                     _ => Scheme::Http,
                 };
-                let mut view = state.http();
+                let mut view = data.http();
                 let request = view.new_incoming_request(scheme, request)?;
                 let response = view.new_response_outparam(set)?;
                 Ok(Accepted::Incoming(handler.clone(), request, response))
             }
             #[cfg(feature = "wasi-0-3")]
             Self::Service(service) => {
-                let request = Box::new(service::request(state, request));
+                let request = Box::new(service_request(data, request));
                 Ok(Accepted::Service(service.clone(), request, set))
             }
         }
@@ -92,7 +92,7 @@ impl Accepted {
     /// Runs the handler until the component has finished.
     pub(super) async fn handle(
         self,
-        store: &mut Store<State>,
+        store: &mut Store<StoreData>,
         instance: &Instance,
     ) -> wasmtime::Result<()> {
         match self {
@@ -104,9 +104,29 @@ impl Accepted {
             #[cfg(feature = "wasi-0-3")]
             Self::Service(service, request, set) => {
                 let service = service.load(&mut *store, instance)?;
-                // Boxed, so that it does not enlarge the future of the other variant.
-                Box::pin(service::handle(&service, store, *request, set)).await
+                service::handle(&service, store, *request, set).await
             }
         }
     }
+}
+
+/// Converts a request to the WASI 0.3 type.
+#[cfg(feature = "wasi-0-3")]
+fn service_request(data: &mut StoreData, request: Request<HttpBody>) -> p3::Request {
+    let (parts, body) = request.into_parts();
+    let uri = parts.uri.into_parts();
+    let host = || parts.headers.get(http::header::HOST)?.to_str().ok()?.parse().ok();
+    let authority = uri.authority.or_else(host);
+    let scheme = uri.scheme.unwrap_or(http::uri::Scheme::HTTP);
+    let headers = wasmtime_wasi_http::FieldMap::new_immutable(data.http().hooks, parts.headers);
+    let (request, _processed) = p3::Request::new(
+        parts.method,
+        Some(scheme),
+        authority,
+        uri.path_and_query,
+        headers,
+        None,
+        body,
+    );
+    request
 }

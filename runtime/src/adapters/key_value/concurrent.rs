@@ -9,6 +9,7 @@ use wasmtime::StoreContextMut;
 use wasmtime::component::{
     Destination, FutureReader, Linker, StreamProducer, StreamReader, StreamResult, VecBuffer,
 };
+use wattle_runtime_wasi::StoreData;
 
 use super::{Error, Handle, add_common, get_keys};
 use crate::adapters::caller::Caller;
@@ -16,7 +17,7 @@ use crate::adapters::error::returned;
 use crate::adapters::functions::{Functions, run_concurrently};
 use crate::state::State;
 
-pub(in crate::adapters) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(in crate::adapters) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::concurrent(linker, "spin:key-value/key-value@3.0.0")?;
     add_common(&mut functions)?;
     functions.instance.func_wrap_concurrent(
@@ -29,7 +30,7 @@ pub(in crate::adapters) fn add(linker: &mut Linker<State>) -> wasmtime::Result<(
                     Ok(keys) => (KeyStream { keys, held: take(&mut caller.held) }, Ok(())),
                     Err(error) => (KeyStream::default(), Err(error)),
                 };
-                caller.release();
+                caller.release()?;
                 accessor.with(|mut store| {
                     let keys = StreamReader::new(&mut store, keys)?;
                     let end = FutureReader::new(&mut store, ready(Ok::<_, wasmtime::Error>(end)))?;
@@ -47,19 +48,19 @@ struct KeyStream {
     held: usize,
 }
 
-impl StreamProducer<State> for KeyStream {
+impl StreamProducer<StoreData> for KeyStream {
     type Item = String;
     type Buffer = VecBuffer<String>;
 
     fn poll_produce<'a>(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
-        mut store: StoreContextMut<'a, State>,
+        mut store: StoreContextMut<'a, StoreData>,
         mut destination: Destination<'a, String, Self::Buffer>,
         _finish: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {
         if self.keys.is_empty() {
-            store.data_mut().return_memory(take(&mut self.held));
+            State::of(store.data_mut())?.return_memory(take(&mut self.held));
             return Poll::Ready(Ok(StreamResult::Dropped));
         }
         destination.set_buffer(take(&mut self.keys).into());

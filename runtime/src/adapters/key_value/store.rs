@@ -31,7 +31,7 @@ impl<'a, 's> Store<'a, 's> {
     }
 
     pub(in crate::adapters) fn of(caller: &'a mut Caller<'s>, handle: &Handle) -> Result<Self> {
-        let bucket = caller.with(|state| state.table().get(handle).cloned())?;
+        let bucket = caller.with(|state| state.table().get(handle).cloned())??;
         Ok(Self { caller, bucket })
     }
 
@@ -41,7 +41,7 @@ impl<'a, 's> Store<'a, 's> {
         operation: Op,
         read: fn(KeyValueReply) -> Option<T>,
     ) -> Result<T> {
-        let context = self.caller.with(State::outbound)?;
+        let context = self.caller.with(State::outbound)??;
         Ok(self.bucket.execute(&context, operation, read).await?)
     }
 

@@ -5,6 +5,7 @@ use futures::future::BoxFuture;
 use wasmtime::component::{
     ComponentNamedList, Lift, Linker, LinkerInstance, Lower, Resource, ResourceType,
 };
+use wattle_runtime_wasi::StoreData;
 
 use crate::state::State;
 
@@ -30,15 +31,26 @@ pub(super) type Outcome<T, E> = wasmtime::Result<Work<Result<T, E>>>;
 
 pub(super) type Body<P, R> = fn(&mut State, P) -> wasmtime::Result<Work<R>>;
 
+/// Counts a call of a function, and runs its body.
+pub(super) fn begin<P, R>(
+    data: &mut StoreData,
+    body: Body<P, R>,
+    arguments: P,
+) -> wasmtime::Result<Work<R>> {
+    let state = State::of(data)?;
+    state.count_host_call();
+    body(state, arguments)
+}
+
 /// One interface in a linker.
 pub(super) struct Functions<'a> {
-    pub(super) instance: LinkerInstance<'a, State>,
+    pub(super) instance: LinkerInstance<'a, StoreData>,
     #[cfg(feature = "wasi-0-3")]
     pub(super) has_concurrency: bool,
 }
 
 impl<'a> Functions<'a> {
-    pub(super) fn of(linker: &'a mut Linker<State>, interface: &str) -> wasmtime::Result<Self> {
+    pub(super) fn of(linker: &'a mut Linker<StoreData>, interface: &str) -> wasmtime::Result<Self> {
         Ok(Self {
             #[cfg(feature = "wasi-0-3")]
             has_concurrency: linker.engine().get_concurrency_support(),
@@ -59,8 +71,7 @@ impl<'a> Functions<'a> {
         R: Lower + 'static,
     {
         self.instance.func_wrap_async(name, move |mut store, arguments| {
-            store.data_mut().count_host_call();
-            let work = body(store.data_mut(), arguments);
+            let work = begin(store.data_mut(), body, arguments);
             Box::new(async move { Ok((work?.future.await,)) })
         })
     }

@@ -2,6 +2,7 @@
 
 use wasmtime::component::{Lift, Linker, Lower, Resource};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlRequest, SqlRows, SqlValue};
+use wattle_runtime_wasi::StoreData;
 
 use super::connection::{BadParameter, Connection, Handle, Reply};
 use super::functions::{Functions, Outcome, Work};
@@ -24,7 +25,7 @@ pub(super) trait Parameter: Lift + Sized + 'static {
 struct Builder(String);
 
 /// Spin 1, where each statement has an address.
-pub(super) fn add_1(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_1(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::of(linker, "fermyon:spin/postgres")?;
     functions.blocking("query", |state, arguments| {
         Ok(run_at::<SqlRows>(state, arguments)?.map(|found| found.map(v2::RowSet::from)))
@@ -32,18 +33,18 @@ pub(super) fn add_1(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     functions.blocking("execute", run_at::<u64>)
 }
 
-pub(super) fn add_2(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_2(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     add_connection::<v2::ParameterValue>(&mut Functions::of(linker, "fermyon:spin/postgres@2.0.0")?)
 }
 
-pub(super) fn add_3(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_3(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     add_connection::<v3::ParameterValue>(&mut Functions::of(
         linker,
         "spin:postgres/postgres@3.0.0",
     )?)
 }
 
-pub(super) fn add_4(linker: &mut Linker<State>, version: &str) -> wasmtime::Result<()> {
+pub(super) fn add_4(linker: &mut Linker<StoreData>, version: &str) -> wasmtime::Result<()> {
     type P = v4::ParameterValue;
     let mut functions = Functions::of(linker, &format!("spin:postgres/postgres@{version}"))?;
     add_connection::<P>(&mut functions)?;

@@ -2,6 +2,7 @@
 
 use wasmtime::component::Linker;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlRows, SqlStatement, SqlValue};
+use wattle_runtime_wasi::StoreData;
 
 use super::connection::{Connection, Handle};
 use super::functions::{Functions, Outcome, Work};
@@ -11,7 +12,7 @@ use crate::state::State;
 type Arguments<H = Handle> = (H, String, Vec<Value>);
 
 /// Spin 1, where a connection is a number.
-pub(super) fn add_1(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_1(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::of(linker, "fermyon:spin/sqlite")?;
     functions.blocking("open", |state, name| {
         Ok(open(state, name)?.map(|opened| opened.map(|handle| handle.rep())))
@@ -33,14 +34,14 @@ pub(super) fn add_1(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     })
 }
 
-pub(super) fn add_2(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_2(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::of(linker, "fermyon:spin/sqlite@2.0.0")?;
     functions.resource::<Connection>("connection")?;
     functions.blocking("[static]connection.open", open)?;
     functions.blocking("[method]connection.execute", execute)
 }
 
-pub(super) fn add_3(linker: &mut Linker<State>, version: &str) -> wasmtime::Result<()> {
+pub(super) fn add_3(linker: &mut Linker<StoreData>, version: &str) -> wasmtime::Result<()> {
     let mut functions = Functions::of(linker, &format!("spin:sqlite/sqlite@{version}"))?;
     functions.resource::<Connection>("connection")?;
     functions.both("[static]connection.open", open)?;

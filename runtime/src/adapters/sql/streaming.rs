@@ -11,8 +11,9 @@ use wasmtime::component::{
     StreamReader, StreamResult, VecBuffer,
 };
 use wattle_contracts::provider::{SqlRows, SqlValue};
+use wattle_runtime_wasi::StoreData;
 
-use super::functions::{Body, Functions};
+use super::functions::{Body, Functions, begin};
 use crate::state::State;
 
 /// Maximum size of one call's waiting statements and unread rows, in bytes. They are in the host's memory.
@@ -101,17 +102,13 @@ fn size_of_rows<E>(found: &Result<SqlRows, E>) -> usize {
 
 /// Runs a body, and takes the `size` of its result from the budget.
 async fn run<P, R: Send + 'static>(
-    store: &Accessor<State>,
+    store: &Accessor<StoreData>,
     body: Body<P, R>,
     arguments: P,
     size: fn(&R) -> usize,
 ) -> wasmtime::Result<(R, OwnedSemaphorePermit)> {
-    let (work, budget) = store.with(|mut store| {
-        let state = store.data_mut();
-        state.count_host_call();
-        (body(state, arguments), Budget::of(state))
-    });
-    let work = work?;
+    let work = store.with(|mut store| begin(store.data_mut(), body, arguments))?;
+    let budget = store.with(|mut store| State::of(store.data_mut()).map(Budget::of))?;
     let waiting = budget.take(work.bytes)?;
     // In a task, which is aborted with this future. The instance polls nothing during a blocking import, which may wait for
     // this statement, and a component that acts as the provider can't run inside this one's event loop.
@@ -130,14 +127,14 @@ struct RowStream<R> {
     _held: OwnedSemaphorePermit,
 }
 
-impl<R: Send + Sync + 'static> StreamProducer<State> for RowStream<R> {
+impl<R: Send + Sync + 'static> StreamProducer<StoreData> for RowStream<R> {
     type Item = R;
     type Buffer = VecBuffer<R>;
 
     fn poll_produce<'a>(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
-        store: StoreContextMut<'a, State>,
+        store: StoreContextMut<'a, StoreData>,
         mut destination: Destination<'a, R, VecBuffer<R>>,
         _finish: bool,
     ) -> Poll<wasmtime::Result<StreamResult>> {

@@ -7,6 +7,7 @@ use wasmtime::component::Linker;
 use wattle_contracts::provider::{
     SqlControl, SqlDialect, SqlError, SqlErrorKind, SqlRequest, SqlRows, SqlStatement,
 };
+use wattle_runtime_wasi::StoreData;
 
 use super::connection::{BadParameter, Connection, Reply};
 use super::functions::{Functions, Outcome, Work};
@@ -26,7 +27,7 @@ const MAX_REPEATED_NAMES: usize = 64 << 20;
 
 type Arguments = (String, Vec<PgValue>);
 
-pub(super) fn add_query(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_query(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::of(linker, "wasmcloud:postgres/query@0.1.1-draft")?;
     functions.blocking("query", |state, arguments| {
         Ok(run::<SqlRows, QueryError>(state, arguments)?.map(|found| named_rows(found?)))
@@ -34,7 +35,7 @@ pub(super) fn add_query(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     functions.blocking("query-batch", batch::<QueryError>)
 }
 
-pub(super) fn add_prepared(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(super) fn add_prepared(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::of(linker, "wasmcloud:postgres/prepared@0.1.1-draft")?;
     functions.blocking("prepare", prepare::<StatementPrepareError>)?;
     functions.blocking("exec", |state, (token, values): Arguments| {

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use wasmtime::component::{LinkerInstance, Val};
 use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_runtime_wasi::StoreData;
 
 use super::{Begun, ImportedFunction, begin, call};
 use crate::state::State;
 
 /// Defines `import` in its interface.
 pub(in crate::bind) fn define(
-    interface: &mut LinkerInstance<'_, State>,
+    interface: &mut LinkerInstance<'_, StoreData>,
     import: Arc<ImportedFunction>,
 ) -> wasmtime::Result<()> {
     interface.func_new_concurrent(
@@ -20,8 +21,8 @@ pub(in crate::bind) fn define(
             let import = Arc::clone(&import);
             Box::pin(async move {
                 let (begun, place) = accessor.with(|mut store| {
-                    let state = store.data_mut();
-                    Ok::<_, CallError>((begin(state)?, state.under_way()))
+                    let data = store.data_mut();
+                    Ok::<_, CallError>((begin(data)?, State::of(data)?.under_way()))
                 })?;
                 // Limit concurrent calls, because each holds its arguments outside the component's memory.
                 let _place = place.ok_or_else(|| too_many_outstanding(&begun))?;

@@ -6,6 +6,7 @@ use std::vec::IntoIter;
 use futures::StreamExt as _;
 use wasmtime::component::Resource;
 use wattle_contracts::provider::{BlobOperation as Op, BlobReply, BlobRequest};
+use wattle_runtime_wasi::StoreData;
 
 use super::wasi::blobstore::container::HostStreamObjectNames;
 use super::{Outcome, TOO_MANY, unexpected_reply};
@@ -124,13 +125,13 @@ impl State {
     }
 }
 
-impl HostStreamObjectNames for State {
+impl HostStreamObjectNames for StoreData {
     async fn read_stream_object_names(
         &mut self,
         stream: Resource<ObjectNames>,
         count: u64,
     ) -> Outcome<(Vec<String>, bool)> {
-        self.take_names(&stream, count).await
+        State::of(self)?.take_names(&stream, count).await
     }
 
     async fn skip_stream_object_names(
@@ -140,7 +141,7 @@ impl HostStreamObjectNames for State {
     ) -> Outcome<(u64, bool)> {
         let mut skipped = 0;
         loop {
-            match self.take_names(&stream, count - skipped).await? {
+            match State::of(self)?.take_names(&stream, count - skipped).await? {
                 Ok((names, is_at_end)) => {
                     skipped += names.len() as u64;
                     if is_at_end || skipped == count {

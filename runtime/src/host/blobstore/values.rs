@@ -2,6 +2,7 @@
 
 use wasmtime::component::Resource;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream};
+use wattle_runtime_wasi::StoreData;
 
 use super::Outcome;
 use super::incoming::IncomingValue;
@@ -9,9 +10,9 @@ use super::outgoing::OutgoingValue;
 use super::wasi::blobstore::types;
 use crate::state::State;
 
-impl types::Host for State {}
+impl types::Host for StoreData {}
 
-impl types::HostOutgoingValue for State {
+impl types::HostOutgoingValue for StoreData {
     async fn new_outgoing_value(&mut self) -> wasmtime::Result<Resource<OutgoingValue>> {
         Ok(self.table().push(OutgoingValue::new())?)
     }
@@ -20,10 +21,11 @@ impl types::HostOutgoingValue for State {
         &mut self,
         value: Resource<OutgoingValue>,
     ) -> wasmtime::Result<Result<Resource<DynOutputStream>, ()>> {
+        let state = State::of(self)?;
         // The contract's error type can't carry a reason.
-        let Some(place) = self.under_way() else { return Ok(Err(())) };
-        match self.table().get_mut(&value)?.stream(place) {
-            Some(stream) => Ok(Ok(self.table().push(stream)?)),
+        let Some(place) = state.under_way() else { return Ok(Err(())) };
+        match state.table().get_mut(&value)?.stream(place) {
+            Some(stream) => Ok(Ok(state.table().push(stream)?)),
             None => Ok(Err(())),
         }
     }
@@ -39,7 +41,7 @@ impl types::HostOutgoingValue for State {
     }
 }
 
-impl types::HostIncomingValue for State {
+impl types::HostIncomingValue for StoreData {
     async fn incoming_value_consume_sync(
         &mut self,
         value: Resource<IncomingValue>,

@@ -4,9 +4,14 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use http_body_util::Empty;
 use tokio::time::Instant;
-use wasmtime_wasi_http::p2::bindings::http::types::{HostFields, HostOutgoingRequest};
+use wasmtime::component::Resource;
+use wasmtime_wasi_http::WasiHttpView as _;
+use wasmtime_wasi_http::p2::bindings::http::types::{
+    ErrorCode, HostFields, HostOutgoingRequest, IoError,
+};
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId};
+use wattle_runtime_wasi::http::error_code;
 
 use super::*;
 use crate::actor::Shared;
@@ -14,6 +19,7 @@ use crate::host_services::{
     CallContext, HostServices, HttpOutError, ImportRoute, KeyValue, KeyValueError, LogLevel,
 };
 use crate::limits::Limits;
+use crate::state::State;
 
 /// Answers a request for `/ok`, never one for `/never`, and fails all others.
 struct Upstream;

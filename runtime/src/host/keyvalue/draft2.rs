@@ -1,14 +1,15 @@
 //! `wasi:keyvalue@0.2.0-draft2` and `wattle:keyvalue/expiry`, on the same buckets as the first draft.
 
-use wasmtime::component::{Linker, Resource};
+use wasmtime::component::{HasSelf, Linker, Resource};
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply};
+use wattle_runtime_wasi::StoreData;
 
 use self::wasi::keyvalue::atomics::{self, CasError};
 use self::wasi::keyvalue::batch;
 use self::wasi::keyvalue::store::{self, Error, KeyResponse};
 use self::wattle::keyvalue::expiry::{self, Lifetime};
 use super::wasi::keyvalue as first;
-use super::{Bucket, HasState, done, out_of_range};
+use super::{Bucket, done, out_of_range};
 use crate::state::State;
 
 wasmtime::component::bindgen!({
@@ -25,20 +26,20 @@ wasmtime::component::bindgen!({
 pub(in crate::host) const VERSION: &str = "0.2.0-draft2";
 pub(in crate::host) const EXPIRY_VERSION: &str = "0.1.0";
 
-pub(in crate::host) fn add_store(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    store::add_to_linker::<_, HasState>(linker, |state| state)
+pub(in crate::host) fn add_store(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    store::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-pub(in crate::host) fn add_atomics(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    atomics::add_to_linker::<_, HasState>(linker, |state| state)
+pub(in crate::host) fn add_atomics(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    atomics::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-pub(in crate::host) fn add_batch(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    batch::add_to_linker::<_, HasState>(linker, |state| state)
+pub(in crate::host) fn add_batch(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    batch::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-pub(in crate::host) fn add_expiry(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    expiry::add_to_linker::<_, HasState>(linker, |state| state)
+pub(in crate::host) fn add_expiry(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    expiry::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
 /// A key with the value that was read from it. It holds nothing in the store, so it works wherever that moves.
@@ -85,13 +86,13 @@ impl State {
     }
 }
 
-impl store::Host for State {
+impl store::Host for StoreData {
     async fn open(&mut self, identifier: String) -> Outcome<Resource<Bucket>> {
         convert(first::store::Host::open(self, identifier).await)
     }
 }
 
-impl store::HostBucket for State {
+impl store::HostBucket for StoreData {
     async fn get(&mut self, bucket: Resource<Bucket>, key: String) -> Outcome<Option<Vec<u8>>> {
         convert(first::store::HostBucket::get(self, bucket, key).await)
     }
@@ -128,7 +129,7 @@ impl store::HostBucket for State {
     }
 }
 
-impl atomics::Host for State {
+impl atomics::Host for StoreData {
     async fn increment(
         &mut self,
         bucket: Resource<Bucket>,
@@ -144,31 +145,32 @@ impl atomics::Host for State {
             KeyValueReply::Signed(sum) => Some(Ok(sum)),
             _ => None,
         };
-        convert(self.ask(&bucket, operation, read).await.map(Result::flatten))
+        convert(State::of(self)?.ask(&bucket, operation, read).await.map(Result::flatten))
     }
 
     async fn swap(&mut self, cas: Resource<Cas>, value: Vec<u8>) -> Outcome<(), CasError> {
-        let Cas { bucket, key, current } = self.take_cas(cas)?;
+        let state = State::of(self)?;
+        let Cas { bucket, key, current } = state.take_cas(cas)?;
         let operation = Op::Swap { key: key.clone(), expected: current, value };
         let read = |reply| match reply {
             KeyValueReply::Done => Some(None),
             KeyValueReply::Mismatch(current) => Some(Some(current)),
             _ => None,
         };
-        let retry = match convert(self.ask_store(bucket.clone(), operation, read).await)? {
+        let retry = match convert(state.ask_store(bucket.clone(), operation, read).await)? {
             Ok(None) => return Ok(Ok(())),
-            Ok(Some(current)) => self.push_cas(Cas { bucket, key, current })?,
+            Ok(Some(current)) => state.push_cas(Cas { bucket, key, current })?,
             Err(error) => Err(error),
         };
         Ok(Err(retry.map_or_else(CasError::StoreError, CasError::CasFailed)))
     }
 }
 
-impl atomics::HostCas for State {
+impl atomics::HostCas for StoreData {
     async fn new(&mut self, bucket: Resource<Bucket>, key: String) -> Outcome<Resource<Cas>> {
         let opened = self.table().get(&bucket)?.clone();
         match store::HostBucket::get(self, bucket, key.clone()).await? {
-            Ok(current) => self.push_cas(Cas { bucket: opened, key, current }),
+            Ok(current) => State::of(self)?.push_cas(Cas { bucket: opened, key, current }),
             Err(error) => Ok(Err(error)),
         }
     }
@@ -178,12 +180,12 @@ impl atomics::HostCas for State {
     }
 
     async fn drop(&mut self, cas: Resource<Cas>) -> wasmtime::Result<()> {
-        self.take_cas(cas)?;
+        State::of(self)?.take_cas(cas)?;
         Ok(())
     }
 }
 
-impl batch::Host for State {
+impl batch::Host for StoreData {
     async fn get_many(
         &mut self,
         bucket: Resource<Bucket>,
@@ -209,7 +211,7 @@ impl batch::Host for State {
     }
 }
 
-impl expiry::Host for State {
+impl expiry::Host for StoreData {
     async fn set_expiring(
         &mut self,
         bucket: Resource<Bucket>,
@@ -217,7 +219,9 @@ impl expiry::Host for State {
         value: Vec<u8>,
         ttl_millis: u64,
     ) -> Outcome<()> {
-        convert(self.ask(&bucket, Op::SetExpiring { key, value, ttl_millis }, done).await)
+        convert(
+            State::of(self)?.ask(&bucket, Op::SetExpiring { key, value, ttl_millis }, done).await,
+        )
     }
 
     async fn expire(
@@ -230,7 +234,7 @@ impl expiry::Host for State {
             KeyValueReply::Exists(exists) => Some(exists),
             _ => None,
         };
-        convert(self.ask(&bucket, Op::Expire { key, ttl_millis }, read).await)
+        convert(State::of(self)?.ask(&bucket, Op::Expire { key, ttl_millis }, read).await)
     }
 
     async fn time_to_live(&mut self, bucket: Resource<Bucket>, key: String) -> Outcome<Lifetime> {
@@ -240,6 +244,6 @@ impl expiry::Host for State {
             KeyValueReply::TimeToLive(Some(Some(millis))) => Some(Lifetime::Millis(millis)),
             _ => None,
         };
-        convert(self.ask(&bucket, Op::TimeToLive(key), read).await)
+        convert(State::of(self)?.ask(&bucket, Op::TimeToLive(key), read).await)
     }
 }

@@ -2,13 +2,13 @@
 
 use wasmtime::component::Linker;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlRows};
+use wattle_runtime_wasi::StoreData;
 
 use super::{Arguments, BadParameter, Functions, TOKEN, Work, batch, prepare, run, value};
 use crate::adapters::sql::server_error::ServerError;
 use crate::adapters::sql::wit::wasmcloud::postgres0_2_0::types::{DbError, Error};
-use crate::state::State;
 
-pub(crate) fn add_query(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(crate) fn add_query(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::of(linker, "wasmcloud:postgres/query@0.2.0")?;
     functions.streaming(
         "query",
@@ -19,7 +19,7 @@ pub(crate) fn add_query(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     functions.concurrent("query-batch", batch::<Error>)
 }
 
-pub(crate) fn add_prepared(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(crate) fn add_prepared(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = Functions::of(linker, "wasmcloud:postgres/prepared@0.2.0")?;
     functions.concurrent("prepare", prepare::<Error>)?;
     functions.concurrent("exec", |state, (token, values): Arguments| {

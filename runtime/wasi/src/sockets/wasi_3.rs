@@ -19,27 +19,25 @@ use wasmtime_wasi::p3::sockets::SocketResult;
 use wasmtime_wasi::sockets::{
     TcpSocket, UdpSocket, WasiSockets, WasiSocketsCtxView, WasiSocketsView as _,
 };
-use wattle_contracts::record::SocketProtocol;
 
-use super::SocketGuard;
-use crate::host::shadow::{replace, returned};
-use crate::host::wasi_3::WASI;
-use crate::host_services::{LookupError, SocketRefusal};
-use crate::state::State;
+use super::{LookupError, SocketGuard, SocketRefusal, context, permitted};
+use crate::StoreData;
+use crate::shadow::{replace, returned};
+use crate::wasi_3::WASI;
 
-type Store<'a> = StoreContextMut<'a, State>;
+type Store<'a> = StoreContextMut<'a, StoreData>;
 type Outcome = Result<(), ErrorCode>;
 
-pub(crate) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    types::add_to_linker::<_, WasiSockets>(linker, State::sockets)?;
+pub(crate) fn add_types(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    types::add_to_linker::<_, WasiSockets>(linker, StoreData::sockets)?;
     replace(linker, &format!("wasi:sockets/types@{WASI}"), define_guarded)
 }
 
-pub(crate) fn add_lookup(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(crate) fn add_lookup(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = linker.instance(&format!("wasi:sockets/ip-name-lookup@{WASI}"))?;
     functions.func_wrap_concurrent("resolve-addresses", |store, (name,): (String,)| {
         Box::pin(async move {
-            let found = store.with(|mut store| store.data_mut().look_up(&name))?.await;
+            let found = store.with(|mut store| store.data_mut().host.look_up(&name))?.await;
             let found = found.map_err(|error| match error {
                 LookupError::Denied => ip_name_lookup::ErrorCode::AccessDenied,
                 LookupError::Invalid => ip_name_lookup::ErrorCode::InvalidArgument,
@@ -50,7 +48,7 @@ pub(crate) fn add_lookup(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     })
 }
 
-fn define_guarded(functions: &mut LinkerInstance<'_, State>) -> wasmtime::Result<()> {
+fn define_guarded(functions: &mut LinkerInstance<'_, StoreData>) -> wasmtime::Result<()> {
     functions.func_wrap("[static]tcp-socket.create", |mut store: Store<'_>, (family,)| {
         returned(create_tcp(store.data_mut(), family))
     })?;
@@ -63,8 +61,9 @@ fn define_guarded(functions: &mut LinkerInstance<'_, State>) -> wasmtime::Result
     functions.func_wrap(
         "[method]tcp-socket.send",
         |mut store: Store<'_>, (socket, data): (Resource<TcpSocket>, StreamReader<u8>)| {
-            let guard = store.data().tcp_guard(socket.rep());
-            let access = Access::<State, WasiSockets>::new(store.as_context_mut(), State::sockets);
+            let guard = store.data().host.tcp_guard(socket.rep());
+            let access =
+                Access::<StoreData, WasiSockets>::new(store.as_context_mut(), StoreData::sockets);
             let ended = WasiSockets::send(access, socket, data)?;
             Ok((hold_until(store, ended, guard)?,))
         },
@@ -72,41 +71,42 @@ fn define_guarded(functions: &mut LinkerInstance<'_, State>) -> wasmtime::Result
     functions.func_wrap(
         "[method]tcp-socket.receive",
         |mut store: Store<'_>, (socket,): (Resource<TcpSocket>,)| {
-            let guard = store.data().tcp_guard(socket.rep());
-            let access = Access::<State, WasiSockets>::new(store.as_context_mut(), State::sockets);
+            let guard = store.data().host.tcp_guard(socket.rep());
+            let access =
+                Access::<StoreData, WasiSockets>::new(store.as_context_mut(), StoreData::sockets);
             let (data, ended) = WasiSockets::receive(access, socket)?;
             Ok(((data, hold_until(store, ended, guard)?),))
         },
     )
 }
 
-fn create_tcp(state: &mut State, family: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
-    let guard = state.permit_socket::<ErrorCode>(SocketProtocol::Tcp)?;
-    let mut view = WasiSocketsCtxView { ctx: &mut guard.context(), table: state.table() };
+fn create_tcp(data: &mut StoreData, family: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
+    let guard = permitted::<ErrorCode>(data.host.permit_tcp())?;
+    let mut view = WasiSocketsCtxView { ctx: &mut context(&guard), table: data.table() };
     let socket = HostTcpSocket::create(&mut view, family)?;
-    state.track_tcp(&socket, &guard);
+    data.host.track_tcp(socket.rep(), &guard);
     Ok(socket)
 }
 
 async fn create_udp(
-    state: &mut State,
+    data: &mut StoreData,
     family: IpAddressFamily,
 ) -> SocketResult<Resource<UdpSocket>> {
-    let mut context = state.permit_socket::<ErrorCode>(SocketProtocol::Udp)?.context();
-    let mut view = WasiSocketsCtxView { ctx: &mut context, table: state.table() };
+    let guard = permitted::<ErrorCode>(data.host.permit_udp())?;
+    let mut view = WasiSocketsCtxView { ctx: &mut context(&guard), table: data.table() };
     HostUdpSocket::create(&mut view, family).await
 }
 
 async fn connect(
-    store: &Accessor<State>,
+    store: &Accessor<StoreData>,
     socket: Resource<TcpSocket>,
     peer: IpSocketAddress,
 ) -> wasmtime::Result<(Outcome,)> {
     use ErrorCode::{ConnectionRefused, RemoteUnreachable, Timeout};
-    let (handle, sockets) = (socket.rep(), store.with_getter::<WasiSockets>(State::sockets));
+    let (handle, sockets) = (socket.rep(), store.with_getter::<WasiSockets>(StoreData::sockets));
     let result = returned(WasiSockets::connect(&sockets, socket, peer).await)?;
     if let Err(code @ (ConnectionRefused | RemoteUnreachable | Timeout)) = &result.0 {
-        store.with(|mut store| store.data_mut().note_unreachable(handle, code));
+        store.with(|mut store| store.data_mut().host.note_unreachable(handle, code));
     }
     Ok(result)
 }
@@ -115,7 +115,7 @@ async fn connect(
 fn hold_until(
     mut store: Store<'_>,
     ended: FutureReader<Outcome>,
-    guard: Option<Arc<SocketGuard>>,
+    guard: Option<Arc<dyn SocketGuard>>,
 ) -> wasmtime::Result<FutureReader<Outcome>> {
     let (sender, receiver) = oneshot::channel();
     ended.pipe(&mut store, StreamEnd { sender: Some(sender), guard })?;
@@ -125,10 +125,10 @@ fn hold_until(
 /// Releases a socket's guard at the end of a stream, and passes the stream's outcome on to the component.
 struct StreamEnd {
     sender: Option<oneshot::Sender<Outcome>>,
-    guard: Option<Arc<SocketGuard>>,
+    guard: Option<Arc<dyn SocketGuard>>,
 }
 
-impl FutureConsumer<State> for StreamEnd {
+impl FutureConsumer<StoreData> for StreamEnd {
     type Item = Outcome;
 
     fn poll_consume(

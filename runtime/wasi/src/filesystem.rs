@@ -4,9 +4,10 @@
 //! file descriptors, and each read another thread, which rehearsals can't drive.
 
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use wasmtime::component::{HasData, Linker, Resource};
+use wasmtime::component::{HasSelf, Linker, Resource};
 use wasmtime_wasi::p2::bindings::clocks::wall_clock::Datetime;
 use wasmtime_wasi::p2::bindings::filesystem::preopens;
 use wasmtime_wasi::p2::bindings::filesystem::types::{
@@ -16,8 +17,8 @@ use wasmtime_wasi::p2::bindings::filesystem::types::{
 use wasmtime_wasi::p2::pipe::MemoryInputPipe;
 use wasmtime_wasi::p2::{DynInputStream, DynOutputStream, FsError, FsResult};
 
+use crate::StoreData;
 use crate::files::{EntryId, FileEntry, Files, NotFound};
-use crate::state::State;
 
 /// Maximum size of one `read`, in bytes. The caller reads again for the rest.
 const MAX_READ_BYTES: usize = 1 << 20;
@@ -28,18 +29,12 @@ type Open = Resource<Descriptor>;
 /// A folder that is being listed, and the last name returned.
 struct Listing(EntryId, Option<String>);
 
-pub(super) fn add_types(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    types::add_to_linker::<_, HasState>(linker, |state| state)
+pub(super) fn add_types(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    types::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
-pub(super) fn add_preopens(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    preopens::add_to_linker::<_, HasState>(linker, |state| state)
-}
-
-struct HasState;
-
-impl HasData for HasState {
-    type Data<'a> = &'a mut State;
+pub(super) fn add_preopens(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    preopens::add_to_linker::<_, HasSelf<_>>(linker, |data| data)
 }
 
 impl From<NotFound> for FsError {
@@ -63,9 +58,9 @@ fn kind(entry: &FileEntry) -> DescriptorType {
     }
 }
 
-impl State {
+impl StoreData {
     fn files(&self) -> Result<&Files, NotFound> {
-        self.actor().files.as_deref().ok_or(NotFound::Missing)
+        self.host.files().map(Arc::as_ref).ok_or(NotFound::Missing)
     }
 
     fn opened(&mut self, open: &Open) -> FsResult<EntryId> {
@@ -88,7 +83,7 @@ impl State {
 
     fn described(&self, id: EntryId) -> FsResult<DescriptorStat> {
         let entry = self.files()?.entry(id)?;
-        let modified = self.actor().files_modified;
+        let modified = self.host.files_modified();
         let modified = modified
             .map(|time| Datetime { seconds: time.as_secs(), nanoseconds: time.subsec_nanos() });
         Ok(DescriptorStat {
@@ -106,15 +101,15 @@ impl State {
 
     /// C libraries use the lower half as the inode number, for which 0 is invalid.
     fn hashed(&self, id: EntryId) -> FsResult<MetadataHashValue> {
-        let version = self.files()?.digest().as_bytes().first_chunk().copied().unwrap_or_default();
+        let version = self.files()?.digest().first_chunk().copied().unwrap_or_default();
         Ok(MetadataHashValue { lower: id.0 as u64 + 1, upper: u64::from_le_bytes(version) })
     }
 }
 
-impl preopens::Host for State {
+impl preopens::Host for StoreData {
     fn get_directories(&mut self) -> wasmtime::Result<Vec<(Open, String)>> {
         if self.files().is_err() {
-            self.count_host_call();
+            self.host.count_host_call();
             return Ok(Vec::new());
         }
         let root = self.table().push(Files::ROOT)?;
@@ -122,9 +117,9 @@ impl preopens::Host for State {
     }
 }
 
-impl types::Host for State {
+impl types::Host for StoreData {
     fn convert_error_code(&mut self, error: FsError) -> wasmtime::Result<ErrorCode> {
-        self.count_host_call();
+        self.host.count_host_call();
         error.downcast()
     }
 
@@ -133,12 +128,12 @@ impl types::Host for State {
         &mut self,
         _: Resource<wasmtime::Error>,
     ) -> wasmtime::Result<Option<ErrorCode>> {
-        self.count_host_call();
+        self.host.count_host_call();
         Ok(None)
     }
 }
 
-impl types::HostDescriptor for State {
+impl types::HostDescriptor for StoreData {
     async fn open_at(
         &mut self,
         folder: Open,
@@ -300,12 +295,12 @@ impl types::HostDescriptor for State {
     }
 }
 
-impl types::HostDirectoryEntryStream for State {
+impl types::HostDirectoryEntryStream for StoreData {
     async fn read_directory_entry(
         &mut self,
         listing: Resource<DirectoryEntryStream>,
     ) -> FsResult<Option<DirectoryEntry>> {
-        let files = self.actor().files.clone().ok_or(NotFound::Missing)?;
+        let files = self.host.files().cloned().ok_or(NotFound::Missing)?;
         let Listing(folder, last) =
             self.table().get_mut(&Resource::<Listing>::new_borrow(listing.rep()))?;
         let after = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);

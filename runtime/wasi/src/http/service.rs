@@ -6,9 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use http::Request;
-use http::header::HOST;
-use http::uri::Scheme;
+use futures::future::BoxFuture;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tokio::sync::oneshot;
@@ -16,40 +14,19 @@ use wasmtime::Store;
 use wasmtime::component::Accessor;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p3::{self, bindings::Service};
-use wasmtime_wasi_http::{Error, FieldMap, WasiBody, WasiHttpView as _};
+use wasmtime_wasi_http::{Error, WasiBody};
 
 use super::Head;
-use crate::http_body::HttpBody;
-use crate::state::State;
-
-/// Converts a request to the WASI 0.3 type.
-pub(super) fn request(state: &mut State, request: Request<HttpBody>) -> p3::Request {
-    let (parts, body) = request.into_parts();
-    let uri = parts.uri.into_parts();
-    let host = || parts.headers.get(HOST)?.to_str().ok()?.parse().ok();
-    let authority = uri.authority.or_else(host);
-    let scheme = uri.scheme.unwrap_or(Scheme::HTTP);
-    let headers = FieldMap::new_immutable(state.http().hooks, parts.headers);
-    let (request, _processed) = p3::Request::new(
-        parts.method,
-        Some(scheme),
-        authority,
-        uri.path_and_query,
-        headers,
-        None,
-        body,
-    );
-    request
-}
+use crate::StoreData;
 
 /// Runs `service` until its response is delivered and all its tasks have finished.
-pub(super) async fn handle(
-    service: &Service,
-    store: &mut Store<State>,
+pub fn handle<'a>(
+    service: &'a Service,
+    store: &'a mut Store<StoreData>,
     request: p3::Request,
     set: oneshot::Sender<Head>,
-) -> wasmtime::Result<()> {
-    let work = async move |component: &Accessor<State>| -> wasmtime::Result<()> {
+) -> BoxFuture<'a, wasmtime::Result<()>> {
+    let work = async move |component: &Accessor<StoreData>| -> wasmtime::Result<()> {
         match service.handle(component, request).await? {
             Err(code) => {
                 let why = match code {
@@ -75,7 +52,7 @@ pub(super) async fn handle(
         poll_fn(|context| component.poll_no_interesting_tasks(context)).await;
         Ok(())
     };
-    store.run_concurrent(work).await?
+    Box::pin(async move { store.run_concurrent(work).await? })
 }
 
 /// A response body in transit. `end` is signalled once the body is fully consumed, and dropped if

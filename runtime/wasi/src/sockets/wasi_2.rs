@@ -12,28 +12,26 @@ use wasmtime_wasi::p2::bindings::sockets::udp_create_socket::Host as _;
 use wasmtime_wasi::p2::bindings::sockets::{instance_network, tcp, udp};
 use wasmtime_wasi::p2::{Network, Pollable, SocketResult, TcpSocket, UdpSocket, subscribe};
 use wasmtime_wasi::sockets::{WasiSockets, WasiSocketsCtxView, WasiSocketsView as _};
-use wattle_contracts::record::SocketProtocol;
 
-use super::Lookup;
-use crate::host::WASI;
-use crate::host::shadow::{replace, returned};
-use crate::host_services::{LookupError, SocketRefusal};
-use crate::state::State;
+use super::{Lookup, LookupError, SocketRefusal, context, permitted};
+use crate::StoreData;
+use crate::shadow::{replace, returned};
+use crate::wasi_2::WASI;
 
-type Store<'a> = StoreContextMut<'a, State>;
+type Store<'a> = StoreContextMut<'a, StoreData>;
 
-pub(crate) fn add_network(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(crate) fn add_network(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let options = LinkOptions::default();
-    network::add_to_linker::<_, WasiSockets>(linker, &(&options).into(), State::sockets)
+    network::add_to_linker::<_, WasiSockets>(linker, &(&options).into(), StoreData::sockets)
 }
 
-pub(crate) fn add_instance_network(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    instance_network::add_to_linker::<_, WasiSockets>(linker, State::sockets)
+pub(crate) fn add_instance_network(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    instance_network::add_to_linker::<_, WasiSockets>(linker, StoreData::sockets)
 }
 
-pub(crate) fn add_tcp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(crate) fn add_tcp(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     use ErrorCode::{ConnectionRefused, RemoteUnreachable, Timeout};
-    tcp::add_to_linker::<_, WasiSockets>(linker, State::sockets)?;
+    tcp::add_to_linker::<_, WasiSockets>(linker, StoreData::sockets)?;
     replace(linker, &format!("wasi:sockets/tcp@{WASI}"), |functions| {
         functions.func_wrap(
             "[method]tcp-socket.finish-connect",
@@ -41,7 +39,7 @@ pub(crate) fn add_tcp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
                 let handle = socket.rep();
                 let result = returned(store.data_mut().sockets().finish_connect(socket))?;
                 if let Err(code @ (ConnectionRefused | RemoteUnreachable | Timeout)) = &result.0 {
-                    store.data().note_unreachable(handle, code.name());
+                    store.data().host.note_unreachable(handle, &code.name());
                 }
                 Ok(result)
             },
@@ -49,11 +47,11 @@ pub(crate) fn add_tcp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     })
 }
 
-pub(crate) fn add_udp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    udp::add_to_linker::<_, WasiSockets>(linker, State::sockets)
+pub(crate) fn add_udp(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    udp::add_to_linker::<_, WasiSockets>(linker, StoreData::sockets)
 }
 
-pub(crate) fn add_create_tcp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(crate) fn add_create_tcp(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     linker.instance(&format!("wasi:sockets/tcp-create-socket@{WASI}"))?.func_wrap(
         "create-tcp-socket",
         |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
@@ -62,7 +60,7 @@ pub(crate) fn add_create_tcp(linker: &mut Linker<State>) -> wasmtime::Result<()>
     )
 }
 
-pub(crate) fn add_create_udp(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(crate) fn add_create_udp(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     linker.instance(&format!("wasi:sockets/udp-create-socket@{WASI}"))?.func_wrap_async(
         "create-udp-socket",
         |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
@@ -71,7 +69,7 @@ pub(crate) fn add_create_udp(linker: &mut Linker<State>) -> wasmtime::Result<()>
     )
 }
 
-pub(crate) fn add_lookup(linker: &mut Linker<State>) -> wasmtime::Result<()> {
+pub(crate) fn add_lookup(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
     let mut functions = linker.instance(&format!("wasi:sockets/ip-name-lookup@{WASI}"))?;
     functions.resource(
         "resolve-address-stream",
@@ -84,8 +82,10 @@ pub(crate) fn add_lookup(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     functions.func_wrap(
         "resolve-addresses",
         |mut store: Store<'_>, (_, name): (Resource<Network>, String)| {
-            let stream =
-                AddressStream { lookup: maybe_done(store.data_mut().look_up(&name)?), taken: 0 };
+            let stream = AddressStream {
+                lookup: maybe_done(store.data_mut().host.look_up(&name)?),
+                taken: 0,
+            };
             Ok((Ok::<_, ErrorCode>(store.data_mut().table().push(stream)?),))
         },
     )?;
@@ -103,20 +103,21 @@ pub(crate) fn add_lookup(linker: &mut Linker<State>) -> wasmtime::Result<()> {
     )
 }
 
-fn create_tcp(state: &mut State, family: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
-    let guard = state.permit_socket::<ErrorCode>(SocketProtocol::Tcp)?;
-    let socket = WasiSocketsCtxView { ctx: &mut guard.context(), table: state.table() }
+fn create_tcp(data: &mut StoreData, family: IpAddressFamily) -> SocketResult<Resource<TcpSocket>> {
+    let guard = permitted::<ErrorCode>(data.host.permit_tcp())?;
+    let socket = WasiSocketsCtxView { ctx: &mut context(&guard), table: data.table() }
         .create_tcp_socket(family)?;
-    state.track_tcp(&socket, &guard);
+    data.host.track_tcp(socket.rep(), &guard);
     Ok(socket)
 }
 
 async fn create_udp(
-    state: &mut State,
+    data: &mut StoreData,
     family: IpAddressFamily,
 ) -> SocketResult<Resource<UdpSocket>> {
-    let mut context = state.permit_socket::<ErrorCode>(SocketProtocol::Udp)?.context();
-    WasiSocketsCtxView { ctx: &mut context, table: state.table() }.create_udp_socket(family).await
+    let guard = permitted::<ErrorCode>(data.host.permit_udp())?;
+    let mut view = WasiSocketsCtxView { ctx: &mut context(&guard), table: data.table() };
+    view.create_udp_socket(family).await
 }
 
 /// `resolve-address-stream`.

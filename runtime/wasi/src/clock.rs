@@ -2,17 +2,37 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use wasmtime::component::{HasData, Linker, Resource};
 use wasmtime_wasi::async_trait;
-use wasmtime_wasi::clocks::WasiClocksCtxView;
+use wasmtime_wasi::clocks::{WasiClocksCtxView, WasiClocksView as _};
 use wasmtime_wasi::p2::bindings::clocks::monotonic_clock::{self, Duration, Host, Instant};
 use wasmtime_wasi::p2::{DynPollable, Pollable, subscribe};
 
-use crate::host_services::ClockAndRandom;
-use crate::state::State;
+use crate::StoreData;
 
-pub(super) fn add(linker: &mut Linker<State>) -> wasmtime::Result<()> {
-    monotonic_clock::add_to_linker::<_, HasClock>(linker, State::clock)
+/// Virtual time and randomness for a component.
+pub trait ClockAndRandom: Send + Sync + 'static {
+    /// The monotonic clock, in nanoseconds.
+    fn monotonic(&self) -> u64;
+
+    /// The time since the Unix epoch.
+    fn wall(&self) -> std::time::Duration;
+
+    /// The random seed for the next instance.
+    fn seed(&self) -> u64;
+
+    /// Completes when the monotonic clock reaches `when`.
+    fn sleep_until(&self, when: u64) -> BoxFuture<'_, ()>;
+}
+
+pub(super) fn add(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    monotonic_clock::add_to_linker::<_, HasClock>(linker, instance_clock)
+}
+
+fn instance_clock(data: &mut StoreData) -> InstanceClock<'_> {
+    let kept = data.host.virtual_clock();
+    InstanceClock { machine: data.clocks(), kept }
 }
 
 struct HasClock;
@@ -22,9 +42,9 @@ impl HasData for HasClock {
 }
 
 /// The clock of one instance.
-pub(crate) struct InstanceClock<'a> {
-    pub(crate) machine: WasiClocksCtxView<'a>,
-    pub(crate) kept: Option<Arc<dyn ClockAndRandom>>,
+struct InstanceClock<'a> {
+    machine: WasiClocksCtxView<'a>,
+    kept: Option<Arc<dyn ClockAndRandom>>,
 }
 
 impl Host for InstanceClock<'_> {

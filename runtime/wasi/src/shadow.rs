@@ -3,7 +3,7 @@
 use wasmtime::component::{Linker, LinkerInstance};
 use wasmtime_wasi::TrappableError;
 
-use crate::state::State;
+use crate::StoreData;
 
 /// Splits the error of a host function into a trap, and an error code that the component receives.
 pub(super) fn returned<T, E>(
@@ -20,9 +20,9 @@ where
 
 /// Replaces functions of an `interface` that `linker` already has.
 pub(super) fn replace(
-    linker: &mut Linker<State>,
+    linker: &mut Linker<StoreData>,
     interface: &str,
-    define: fn(&mut LinkerInstance<'_, State>) -> wasmtime::Result<()>,
+    define: fn(&mut LinkerInstance<'_, StoreData>) -> wasmtime::Result<()>,
 ) -> wasmtime::Result<()> {
     linker.allow_shadowing(true);
     let replaced = linker.instance(interface).and_then(|mut functions| define(&mut functions));

@@ -1,0 +1,92 @@
+//! `wasi:http` 0.2, and the rules that it shares with 0.3.
+
+#[cfg(feature = "wasi-0-3")]
+pub mod service;
+
+use http::Response;
+use wasmtime::StoreContextMut;
+use wasmtime::component::{Linker, LinkerInstance, Resource};
+use wasmtime_wasi_http::p2::bindings::LinkOptions;
+use wasmtime_wasi_http::p2::bindings::http::outgoing_handler;
+use wasmtime_wasi_http::p2::bindings::http::types::{
+    self, ErrorCode, HostOutgoingRequest as _, IoError, Method, OutgoingRequest,
+};
+use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
+use wasmtime_wasi_http::{Error, WasiHttp, WasiHttpView as _};
+
+use crate::StoreData;
+use crate::shadow::replace;
+use crate::wasi_2::WASI;
+
+/// The response that a component has set, with a streaming body.
+pub type Head = Result<Response<HyperOutgoingBody>, ErrorCode>;
+
+/// Maximum length of an HTTP method, in bytes. The target and the scheme have their own limits.
+pub(super) const MAX_METHOD: usize = 64;
+
+/// The authority of an outgoing request that has none, and is for the component's own app.
+pub(super) const NO_HOST: &str = ":80";
+
+/// Adds `wasi:http/types`, with a length limit on methods and with error codes for failed bodies.
+pub(super) fn add_types(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    let options = LinkOptions::default();
+    types::add_to_linker::<_, WasiHttp>(linker, &(&options).into(), StoreData::http)?;
+    replace(linker, &format!("wasi:http/types@{WASI}"), replace_functions)
+}
+
+/// Adds `wasi:http/outgoing-handler`. Unlike the library's, it accepts a request without an authority.
+pub(super) fn add_outgoing_handler(linker: &mut Linker<StoreData>) -> wasmtime::Result<()> {
+    linker.instance(&format!("wasi:http/outgoing-handler@{WASI}"))?.func_wrap(
+        "handle",
+        |mut store: StoreContextMut<'_, StoreData>,
+         (request, options): (
+            Resource<OutgoingRequest>,
+            Option<Resource<types::RequestOptions>>,
+        )| {
+            let mut http = store.data_mut().http();
+            http.table.get_mut(&request)?.authority.get_or_insert_with(|| NO_HOST.into());
+            match outgoing_handler::Host::handle(&mut http, request, options) {
+                Ok(response) => Ok((Ok(response),)),
+                Err(error) => Ok((Err(error.downcast()?),)),
+            }
+        },
+    )
+}
+
+fn replace_functions(types: &mut LinkerInstance<'_, StoreData>) -> wasmtime::Result<()> {
+    // Otherwise each request could hold a method as long as the component's output limit.
+    types.func_wrap(
+        "[method]outgoing-request.set-method",
+        |mut store: StoreContextMut<'_, StoreData>,
+         (request, method): (Resource<OutgoingRequest>, Method)| {
+            let mut http = store.data_mut().http();
+            match &method {
+                Method::Other(name) if name.len() > MAX_METHOD => Ok((Err(()),)),
+                _ => Ok((http.set_method(request, method)?,)),
+            }
+        },
+    )?;
+    // The library's implementation only recognizes errors of outgoing bodies.
+    types.func_wrap(
+        "http-error-code",
+        |mut store: StoreContextMut<'_, StoreData>, (error,): (Resource<IoError>,)| {
+            Ok((error_code(store.data_mut().table().get(&error)?),))
+        },
+    )
+}
+
+/// The HTTP error code of a stream error, if it has one.
+pub fn error_code(error: &IoError) -> Option<ErrorCode> {
+    let Some(error) = error.downcast_ref::<Error>() else {
+        return error.downcast_ref::<ErrorCode>().cloned();
+    };
+    Some(match error {
+        Error::ConnectionReadTimeout => ErrorCode::ConnectionReadTimeout,
+        Error::ConnectionTerminated => ErrorCode::ConnectionTerminated,
+        Error::HttpProtocolError => ErrorCode::HttpProtocolError,
+        Error::HttpResponseIncomplete => ErrorCode::HttpResponseIncomplete,
+        Error::HttpResponseTimeout => ErrorCode::HttpResponseTimeout,
+        Error::InternalError(why) => ErrorCode::InternalError(why.clone()),
+        error => ErrorCode::InternalError(Some(error.to_string())),
+    })
+}
