@@ -1,4 +1,7 @@
 //! A component with an identity, a configuration and limits, ready to be called.
+//!
+//! The body of an `async fn` is compiled in each crate that awaits it. Public functions therefore
+//! keep their calls into wasmtime behind a [`BoxFuture`], which is compiled here.
 
 mod blobs;
 mod command;
@@ -21,6 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::future::BoxFuture;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 use wasmtime::component::{ComponentNamedList, Lift, Lower, Val};
@@ -41,6 +45,7 @@ use crate::bind::{self, BindError, ImportedFunction, UnsupportedImport};
 use crate::component::Component;
 use crate::host_services::{CallContext, HostServices, LocalSpan};
 use crate::limits::Limits;
+use crate::state::State;
 use crate::trap;
 use crate::value::PlainList;
 
@@ -173,8 +178,7 @@ impl Actor {
             .map_err(|error| export.undecodable(self.id(), error))?;
         let mut slots = [Val::Bool(false)];
         let results = slots.get_mut(..signature.results().len()).unwrap_or_default();
-        // Boxed, because the node handles HTTP requests in the same future, which is moved several times.
-        Box::pin(self.run(context, export, &arguments, results)).await?;
+        self.run_boxed(context, export, &arguments, results).await?;
         signature.encode_results(results).map_err(|error| {
             let message = format!(
                 "{} returned an invalid result from {contract}#{function}: {error}",
@@ -213,8 +217,7 @@ impl Actor {
         let mut slots = [Val::Bool(false)];
         let count = export.signature(self.id())?.results().len();
         let results = slots.get_mut(..count).unwrap_or_default();
-        // Boxed, as above.
-        Box::pin(self.run(context, export, &arguments, results)).await?;
+        self.run_boxed(context, export, &arguments, results).await?;
         let texts: Result<Vec<String>, _> = results.iter().map(Val::to_wave).collect();
         texts.map(|texts| texts.join(", ")).map_err(|error| {
             let message = format!("{function}'s result can't be written as WAVE text: {error:#}");
@@ -224,16 +227,18 @@ impl Actor {
 
     /// Creates an instance and drops it. This detects a component that fails at startup or exceeds
     /// its limits, without calling it.
-    pub async fn instantiate(&self, context: CallContext) -> Result<(), CallError> {
-        let mut seat = self.instances.seat_for_one(&self.shared, context)?;
-        let deadline = seat.state()?.deadline();
-        let made = self.in_time(deadline, seat.instance(self.instances.pre())).await;
-        self.count_fuel(&seat);
-        match made {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(seat.failure("its initialization", &error)),
-            Err(_) => Err(self.shared.deadline_error()),
-        }
+    pub fn instantiate(&self, context: CallContext) -> BoxFuture<'_, Result<(), CallError>> {
+        Box::pin(async move {
+            let mut seat = self.instances.seat_for_one(&self.shared, context)?;
+            let deadline = seat.state()?.deadline();
+            let made = self.in_time(deadline, seat.instance(self.instances.pre())).await;
+            self.count_fuel(&seat);
+            match made {
+                Ok(Ok(_)) => Ok(()),
+                Ok(Err(error)) => Err(seat.failure("its initialization", &error)),
+                Err(_) => Err(self.shared.deadline_error()),
+            }
+        })
     }
 
     /// Counts a call that timed out for the caller that polls it, and returns its error. On a
@@ -360,6 +365,18 @@ impl Actor {
         self.outcome(seat, export, called)
     }
 
+    /// [`Actor::run`] behind a pointer. The node handles HTTP requests in the same future, which is
+    /// moved several times.
+    fn run_boxed<'a>(
+        &'a self,
+        context: CallContext,
+        export: &'a Export,
+        arguments: &'a [Val],
+        results: &'a mut [Val],
+    ) -> BoxFuture<'a, Result<(), CallError>> {
+        Box::pin(self.run(context, export, arguments, results))
+    }
+
     /// [`Actor::run`] for a statically known signature.
     async fn run_plain<P, R>(
         &self,
@@ -422,13 +439,23 @@ impl Actor {
         function: &str,
         called: Result<wasmtime::Result<T>, Elapsed>,
     ) -> Result<T, CallError> {
-        let error = match called {
-            Ok(Ok(results)) => return Ok(results),
-            Ok(Err(error)) => seat.failure(function, &error),
-            Err(_) => self.shared.deadline_error(),
+        match called {
+            Ok(Ok(results)) => Ok(results),
+            Ok(Err(error)) => Err(self.failed(seat, function, Some(error))),
+            Err(_) => Err(self.failed(seat, function, None)),
+        }
+    }
+
+    /// Counts and logs a call that failed with `error`, or else timed out.
+    fn failed(&self, seat: &Seat, function: &str, error: Option<wasmtime::Error>) -> CallError {
+        let error = match error {
+            Some(error) => seat.failure(function, &error),
+            None => self.shared.deadline_error(),
         };
         self.count_fuel(seat);
-        Err(self.shared.failed(seat.state()?.trace(), "wattle", error))
+
+        let trace = seat.state().map(State::trace).unwrap_or_default();
+        self.shared.failed(trace, "wattle", error)
     }
 
     /// Releases a seat after a successful call.

@@ -9,6 +9,7 @@ mod streams;
 use std::sync::{Arc, LazyLock};
 
 use futures::TryStreamExt as _;
+use futures::future::BoxFuture;
 use wasmtime::component::{ComponentNamedList, ComponentType, Lift, Lower, ResourceAny};
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ContractId;
@@ -57,21 +58,25 @@ type Begun = (BlobReply, Option<Flow>);
 
 impl Actor {
     /// Executes `request` on the component's containers. `data` is the request's body.
-    pub async fn blobs(
+    pub fn blobs(
         self: &Arc<Self>,
         context: CallContext,
         request: BlobRequest,
         data: Option<BlobData>,
-    ) -> Result<BlobAnswer, CallError> {
-        let mut guest = Guest { session: Session::begin(self, context)?, handles: Vec::new() };
-        let reply = match guest.operate(request, data).await {
-            Ok((reply, Some(flow))) => return Ok(BlobAnswer { reply, data: Some(flow.of(guest)) }),
-            Ok((reply, None)) => reply,
-            Err(Failure::Reported(why)) => BlobReply::Failed(CallError::truncate(why)),
-            Err(Failure::Call(error)) => return Err(error),
-        };
-        guest.close().await;
-        Ok(reply.into())
+    ) -> BoxFuture<'_, Result<BlobAnswer, CallError>> {
+        Box::pin(async move {
+            let mut guest = Guest { session: Session::begin(self, context)?, handles: Vec::new() };
+            let reply = match guest.operate(request, data).await {
+                Ok((reply, Some(flow))) => {
+                    return Ok(BlobAnswer { reply, data: Some(flow.of(guest)) });
+                }
+                Ok((reply, None)) => reply,
+                Err(Failure::Reported(why)) => BlobReply::Failed(CallError::truncate(why)),
+                Err(Failure::Call(error)) => return Err(error),
+            };
+            guest.close().await;
+            Ok(reply.into())
+        })
     }
 }
 

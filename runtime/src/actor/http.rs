@@ -93,20 +93,30 @@ impl Actor {
             },
             Ok(Event::Head(Ok(head))) => {
                 let response = self.shared.response(head)?;
-                let shared = self.shared.clone();
-                let (told, moving) = (broken.clone(), deadline.clone());
-                self.component.engine().spawn_background(async move {
-                    let error = match deadline.limit(&mut guest).await {
-                        Ok(Ok(())) => return,
-                        Ok(Err(error)) => error,
-                        Err(_) => shared.deadline_error(),
-                    };
-                    // Only the body's reader and the log still need the outcome.
-                    let _ = told.set(shared.failed(trace, "http", error));
-                });
-                Ok(response.map(|body| HttpBody::new(Streaming { body, broken, moving })))
+                self.finish_in_background(guest, trace, broken.clone(), deadline.clone());
+                Ok(response.map(|body| HttpBody::new(Streaming { body, broken, moving: deadline })))
             }
         }
+    }
+
+    /// Keeps the component running after its response has begun.
+    fn finish_in_background(
+        &self,
+        mut guest: Guest,
+        trace: TraceContext,
+        broken: Arc<OnceLock<CallError>>,
+        deadline: Arc<MovingDeadline>,
+    ) {
+        let shared = self.shared.clone();
+        self.component.engine().spawn_background(async move {
+            let error = match deadline.limit(&mut guest).await {
+                Ok(Ok(())) => return,
+                Ok(Err(error)) => error,
+                Err(_) => shared.deadline_error(),
+            };
+            // Only the body's reader and the log still need the outcome.
+            let _ = broken.set(shared.failed(trace, "http", error));
+        });
     }
 
     /// Prepares the component's handling of a request. Nothing runs until it is polled.

@@ -8,6 +8,7 @@ mod draft2;
 
 use std::sync::{Arc, LazyLock};
 
+use futures::future::BoxFuture;
 use wasmtime::component::{ComponentNamedList, ComponentType, Lift, Lower, ResourceAny};
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ContractId;
@@ -74,9 +75,15 @@ impl Actor {
         context: CallContext,
         request: KeyValueRequest,
     ) -> Result<KeyValueReply, CallError> {
-        let actor = Arc::clone(self);
-        event_loop::outside(Box::pin(async move { actor.serve_store(context, request).await }))
-            .await
+        event_loop::outside(Arc::clone(self).start_serving(context, request)).await
+    }
+
+    fn start_serving(
+        self: Arc<Self>,
+        context: CallContext,
+        request: KeyValueRequest,
+    ) -> BoxFuture<'static, Result<KeyValueReply, CallError>> {
+        Box::pin(async move { self.serve_store(context, request).await })
     }
 
     async fn serve_store(

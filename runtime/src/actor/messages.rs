@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use futures::future::BoxFuture;
 use wasmtime::PoolConcurrencyLimitError;
 use wasmtime::component::{ComponentType, Lower};
 use wattle_contracts::call::{CallError, ErrorKind, Source};
@@ -42,34 +43,37 @@ impl Actor {
     /// component. Any kind other than that and [`ErrorKind::Unreachable`] means that the component
     /// received the message and failed, even if the cause was an overloaded callee. If a
     /// dependency was unavailable, the error says so ([`OutageWatch::explain`]).
-    pub async fn handle_message(
+    pub fn handle_message(
         &self,
         mut context: CallContext,
         message: IncomingMessage,
-    ) -> Result<(), CallError> {
-        let (interface, export) = self.message_handler()?;
-        let IncomingMessage { subject, body, id, inbox, reply } = message;
-        let id =
-            id.map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
-        let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
-        let message = Delivery { interface, message: Message { subject, body, id }, reply_to };
-        let watch = OutageWatch::begin(&mut context);
-        let handled = match inbox {
-            None => {
-                let prepare = |state: &mut State| *state.reply_slot() = reply.map(Box::new);
-                self.call_handler(context, export, message, "the message", prepare).await
-            }
-            // Boxed, to keep each message's future small.
-            Some(entry) => Box::pin(self.handle_once(context, export, message, entry)).await,
-        };
-        let outage = watch.end();
-        handled.map_err(|error| {
-            // A failed call of another component traps the handler with that call's error.
-            let trapped = || OutageWatch::is_outage(&error.message).then(|| error.message.clone());
-            match outage.or_else(trapped) {
-                Some(outage) => OutageWatch::explain(&outage, error),
-                None => error,
-            }
+    ) -> BoxFuture<'_, Result<(), CallError>> {
+        Box::pin(async move {
+            let (interface, export) = self.message_handler()?;
+            let IncomingMessage { subject, body, id, inbox, reply } = message;
+            let id = id
+                .map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
+            let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
+            let message = Delivery { interface, message: Message { subject, body, id }, reply_to };
+            let watch = OutageWatch::begin(&mut context);
+            let handled = match inbox {
+                None => {
+                    let prepare = |state: &mut State| *state.reply_slot() = reply.map(Box::new);
+                    self.call_handler(context, export, message, "the message", prepare).await
+                }
+                // Boxed, to keep each message's future small.
+                Some(entry) => Box::pin(self.handle_once(context, export, message, entry)).await,
+            };
+            let outage = watch.end();
+            handled.map_err(|error| {
+                // A failed call of another component traps the handler with that call's error.
+                let trapped =
+                    || OutageWatch::is_outage(&error.message).then(|| error.message.clone());
+                match outage.or_else(trapped) {
+                    Some(outage) => OutageWatch::explain(&outage, error),
+                    None => error,
+                }
+            })
         })
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use futures::future::BoxFuture;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ContractId;
 use wattle_contracts::provider::{PublishError, PublishRequest};
@@ -15,6 +16,9 @@ use crate::host_services::CallContext;
 static PRODUCER: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wattle", "messaging", "producer"));
 
+/// The outer error is a failure of the component. The inner one is an error that it returns.
+type Outcome = Result<Result<Option<(String, u64)>, PublishError>, CallError>;
+
 impl Actor {
     /// Publishes a message through the component. For a durable message, returns the publisher and
     /// sequence number that it reports.
@@ -22,10 +26,17 @@ impl Actor {
         self: &Arc<Self>,
         context: CallContext,
         request: PublishRequest,
-    ) -> Result<Result<Option<(String, u64)>, PublishError>, CallError> {
-        let actor = Arc::clone(self);
-        event_loop::outside(Box::pin(async move {
-            let mut session = Session::begin(&actor, context)?;
+    ) -> Outcome {
+        event_loop::outside(Arc::clone(self).start_publishing(context, request)).await
+    }
+
+    fn start_publishing(
+        self: Arc<Self>,
+        context: CallContext,
+        request: PublishRequest,
+    ) -> BoxFuture<'static, Outcome> {
+        Box::pin(async move {
+            let mut session = Session::begin(&self, context)?;
             let function = (&*PRODUCER, request.function());
             let arguments = (request.subject.to_string(), request.body);
             let published = if request.durable {
@@ -37,7 +48,6 @@ impl Actor {
             };
             session.end();
             Ok(published.map_err(PublishError::from))
-        }))
-        .await
+        })
     }
 }

@@ -103,6 +103,17 @@ impl Session {
     where
         W: for<'s> FnOnce(&'s mut Store<StoreData>, Instance) -> BoxFuture<'s, wasmtime::Result<T>>,
     {
+        let (mut seat, instance) = self.take_seat(name).await?;
+        let deadline = seat.state()?.deadline();
+        let done = self.actor.in_time(deadline, work(&mut seat.store, instance)).await;
+        let outcome = self.actor.or_failure(&seat, name, done)?;
+        self.seat = Some(seat);
+        Ok(outcome)
+    }
+
+    /// Takes the seat for a step, and creates its instance if this is the first. Not generic, because
+    /// [`Session::step`] is compiled for every signature.
+    async fn take_seat(&mut self, name: &str) -> Result<(Seat, Instance), CallError> {
         let actor = &self.actor;
         let mut seat = self.seat.take().ok_or_else(|| {
             CallError::new(
@@ -110,15 +121,11 @@ impl Session {
                 format!("{} had already failed before {name}", actor.id()),
             )
         })?;
+
         let deadline = seat.state()?.deadline();
-        let done = actor.in_time(deadline, async {
-            let instance = seat.instance(actor.instances.pre()).await?;
-            work(&mut seat.store, instance).await
-        });
-        let done = done.await;
-        let outcome = actor.or_failure(&seat, name, done)?;
-        self.seat = Some(seat);
-        Ok(outcome)
+        let made = actor.in_time(deadline, seat.instance(actor.instances.pre())).await;
+        let instance = actor.or_failure(&seat, name, made)?;
+        Ok((seat, instance))
     }
 
     /// Ends the session after all handles are dropped, so that the instance can be reused.

@@ -5,6 +5,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use futures::future::BoxFuture;
 use wasmtime::component::ResourceAny;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ContractId;
@@ -30,41 +31,47 @@ pub struct ComponentTransaction {
 
 impl Actor {
     /// Runs a standalone statement in a database that the component exports.
-    pub async fn sql(
-        self: &Arc<Self>,
+    pub fn sql<'a>(
+        self: &'a Arc<Self>,
         context: CallContext,
-        database: &str,
+        database: &'a str,
         statement: SqlStatement,
-    ) -> Outcome<SqlReply> {
-        let (mut session, connection) = match self.connect(context, database).await? {
-            Ok(open) => open,
-            Err(error) => return Ok(Err(error)),
-        };
-        let functions = ["[method]connection.query", "[method]connection.execute"];
-        let reply = run(&mut session, connection, functions, statement).await?;
-        close(session, connection).await;
-        Ok(reply)
+    ) -> BoxFuture<'a, Outcome<SqlReply>> {
+        Box::pin(async move {
+            let (mut session, connection) = match self.connect(context, database).await? {
+                Ok(open) => open,
+                Err(error) => return Ok(Err(error)),
+            };
+            let functions = ["[method]connection.query", "[method]connection.execute"];
+            let reply = run(&mut session, connection, functions, statement).await?;
+            close(session, connection).await;
+            Ok(reply)
+        })
     }
 
     /// Begins a transaction, which must end by the deadline of `context`.
-    pub async fn begin_transaction(
-        self: &Arc<Self>,
+    pub fn begin_transaction<'a>(
+        self: &'a Arc<Self>,
         context: CallContext,
-        database: &str,
-    ) -> Outcome<ComponentTransaction> {
-        let (mut session, connection) = match self.connect(context, database).await? {
-            Ok(open) => open,
-            Err(error) => return Ok(Err(error)),
-        };
-        let begun: Result<ResourceAny, Error> =
-            session.call((&DATABASE, "[method]connection.begin"), (connection,)).await?;
-        match begun {
-            Ok(transaction) => Ok(Ok(ComponentTransaction { session, connection, transaction })),
-            Err(error) => {
-                close(session, connection).await;
-                Ok(Err(error.into()))
+        database: &'a str,
+    ) -> BoxFuture<'a, Outcome<ComponentTransaction>> {
+        Box::pin(async move {
+            let (mut session, connection) = match self.connect(context, database).await? {
+                Ok(open) => open,
+                Err(error) => return Ok(Err(error)),
+            };
+            let begun: Result<ResourceAny, Error> =
+                session.call((&DATABASE, "[method]connection.begin"), (connection,)).await?;
+            match begun {
+                Ok(transaction) => {
+                    Ok(Ok(ComponentTransaction { session, connection, transaction }))
+                }
+                Err(error) => {
+                    close(session, connection).await;
+                    Ok(Err(error.into()))
+                }
             }
-        }
+        })
     }
 
     async fn connect(
@@ -87,21 +94,26 @@ impl Actor {
 
 impl ComponentTransaction {
     /// Runs a statement in it.
-    pub async fn run(&mut self, statement: SqlStatement) -> Outcome<SqlReply> {
-        self.session.renew();
-        let functions = ["[method]transaction.query", "[method]transaction.execute"];
-        run(&mut self.session, self.transaction, functions, statement).await
+    pub fn run(&mut self, statement: SqlStatement) -> BoxFuture<'_, Outcome<SqlReply>> {
+        Box::pin(async move {
+            self.session.renew();
+            let functions = ["[method]transaction.query", "[method]transaction.execute"];
+            run(&mut self.session, self.transaction, functions, statement).await
+        })
     }
 
     /// Commits or rolls back the transaction.
-    pub async fn end(self, commit: bool) -> Outcome<()> {
-        let Self { mut session, connection, transaction } = self;
-        session.renew();
-        let function =
-            if commit { "[static]transaction.commit" } else { "[static]transaction.roll-back" };
-        let ended: Result<(), Error> = session.call((&DATABASE, function), (transaction,)).await?;
-        close(session, connection).await;
-        Ok(ended.map_err(Into::into))
+    pub fn end(self, commit: bool) -> BoxFuture<'static, Outcome<()>> {
+        Box::pin(async move {
+            let Self { mut session, connection, transaction } = self;
+            session.renew();
+            let function =
+                if commit { "[static]transaction.commit" } else { "[static]transaction.roll-back" };
+            let ended: Result<(), Error> =
+                session.call((&DATABASE, function), (transaction,)).await?;
+            close(session, connection).await;
+            Ok(ended.map_err(Into::into))
+        })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Timers into a component: `wattle:timers/handler`.
 
+use futures::future::BoxFuture;
 use wasmtime::component::{ComponentType, Lower};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
@@ -23,24 +24,26 @@ struct Firing {
 
 impl Actor {
     /// Calls the component because a timer of its app is due.
-    pub async fn handle_timer(
+    pub fn handle_timer(
         &self,
         context: CallContext,
         firing: TimerFiring,
-    ) -> Result<(), CallError> {
-        let contract: ContractId = HANDLER
-            .parse()
-            .map_err(|error| CallError::new(ErrorKind::Internal, format!("{error}")))?;
-        let export = match self.export(Some(&contract), "handle") {
-            Ok(export) => export,
-            Err(missing) => {
-                let export = self.exports.find(None, CRON_HANDLER).ok_or(missing)?;
-                let event = CronEvent { planned: firing.planned };
-                return self.call_handler(context, export, event, "the timer", |_| ()).await;
-            }
-        };
-        let TimerFiring { timer, planned, attempt } = firing;
-        let firing = Firing { timer, planned, attempt };
-        self.call_handler(context, export, (firing,), "the timer", |_| {}).await
+    ) -> BoxFuture<'_, Result<(), CallError>> {
+        Box::pin(async move {
+            let contract: ContractId = HANDLER
+                .parse()
+                .map_err(|error| CallError::new(ErrorKind::Internal, format!("{error}")))?;
+            let export = match self.export(Some(&contract), "handle") {
+                Ok(export) => export,
+                Err(missing) => {
+                    let export = self.exports.find(None, CRON_HANDLER).ok_or(missing)?;
+                    let event = CronEvent { planned: firing.planned };
+                    return self.call_handler(context, export, event, "the timer", |_| ()).await;
+                }
+            };
+            let TimerFiring { timer, planned, attempt } = firing;
+            let firing = Firing { timer, planned, attempt };
+            self.call_handler(context, export, (firing,), "the timer", |_| {}).await
+        })
     }
 }

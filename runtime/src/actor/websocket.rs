@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use futures::future::BoxFuture;
 use wasmtime::component::{ComponentType, Lift, Lower};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
@@ -46,28 +47,33 @@ struct Refusal {
 impl Actor {
     /// Passes an event to the component, and returns its decision if the event opens a connection. For the other events,
     /// the error kind shows whether the handler started, as in [`Actor::handle_message`].
-    pub async fn handle_websocket(
+    pub fn handle_websocket(
         &self,
         context: CallContext,
         event: WebSocketEvent,
-    ) -> Result<Option<OpenDecision>, CallError> {
-        let export = self.export(HANDLER.as_ref(), event.function())?;
-        let WebSocketEvent { connection, state, kind } = event;
-        match kind {
-            WebSocketEventKind::Open { path_with_query, headers, protocols } => {
-                let request = Request { path_with_query, headers, protocols };
-                return self.open_websocket(context, export, connection, request).await.map(Some);
+    ) -> BoxFuture<'_, Result<Option<OpenDecision>, CallError>> {
+        Box::pin(async move {
+            let export = self.export(HANDLER.as_ref(), event.function())?;
+            let WebSocketEvent { connection, state, kind } = event;
+            match kind {
+                WebSocketEventKind::Open { path_with_query, headers, protocols } => {
+                    let request = Request { path_with_query, headers, protocols };
+                    return self
+                        .open_websocket(context, export, connection, request)
+                        .await
+                        .map(Some);
+                }
+                WebSocketEventKind::Message(message) => {
+                    let arguments = (connection, state, Message::from(message));
+                    self.call_handler(context, export, arguments, "the message", |_| {}).await?;
+                }
+                WebSocketEventKind::Close(CloseStatus { code, reason }) => {
+                    let arguments = (connection, state, code, reason);
+                    self.call_handler(context, export, arguments, "the close", |_| {}).await?;
+                }
             }
-            WebSocketEventKind::Message(message) => {
-                let arguments = (connection, state, Message::from(message));
-                self.call_handler(context, export, arguments, "the message", |_| {}).await?;
-            }
-            WebSocketEventKind::Close(CloseStatus { code, reason }) => {
-                let arguments = (connection, state, code, reason);
-                self.call_handler(context, export, arguments, "the close", |_| {}).await?;
-            }
-        }
-        Ok(None)
+            Ok(None)
+        })
     }
 
     async fn open_websocket(
