@@ -1,12 +1,15 @@
 //! WASI 0.3, with the same backends and limits as 0.2.
 
+mod filesystem;
+
 use http::uri::Authority;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Accessor, Linker, LinkerInstance, Resource};
 use wasmtime_wasi::cli::{WasiCli, WasiCliView as _};
 use wasmtime_wasi::clocks::{WasiClocks, WasiClocksView as _};
 use wasmtime_wasi::filesystem::{WasiFilesystem, WasiFilesystemView as _};
-use wasmtime_wasi::p3::bindings::{cli, clocks, filesystem, random};
+use wasmtime_wasi::p3::bindings::filesystem::preopens;
+use wasmtime_wasi::p3::bindings::{cli, clocks, random};
 use wasmtime_wasi::random::{WasiRandom, WasiRandomView as _};
 use wasmtime_wasi_http::p3::bindings::http::types::{HostRequest as _, Method, Request};
 use wasmtime_wasi_http::p3::bindings::http::{client, types as http_types};
@@ -43,10 +46,9 @@ pub static INTERFACES: &[HostInterface] = interfaces! {
         |l| clocks::monotonic_clock::add_to_linker::<_, WasiClocks>(l, StoreData::clocks);
     "wasi:clocks/system-clock" WASI =>
         |l| clocks::system_clock::add_to_linker::<_, WasiClocks>(l, StoreData::clocks);
-    "wasi:filesystem/types" WASI =>
-        |l| filesystem::types::add_to_linker::<_, WasiFilesystem>(l, StoreData::filesystem);
+    "wasi:filesystem/types" WASI => filesystem::add_types;
     "wasi:filesystem/preopens" WASI =>
-        |l| filesystem::preopens::add_to_linker::<_, WasiFilesystem>(l, StoreData::filesystem);
+        |l| preopens::add_to_linker::<_, WasiFilesystem>(l, StoreData::filesystem);
     "wasi:random/random" WASI =>
         |l| random::random::add_to_linker::<_, WasiRandom>(l, StoreData::random);
     "wasi:random/insecure" WASI =>
