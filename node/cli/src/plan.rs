@@ -20,8 +20,8 @@ use wattle_mesh_core::placement::Candidate;
 use wattle_node_api::{
     AppsReply, Client, HistoryReply, MemberStatus, Names, NodesReply, UpdateState,
 };
+use wattle_node_backends::{can_share_data, kind_named, kind_of, shared_data_warnings};
 use wattle_node_local::data_dir;
-use wattle_node_providers::backends::{Kind, can_share_data, shared_data_warnings};
 use wattle_project::{MANIFEST, Project};
 
 use self::placement::{Step, Unplaced};
@@ -267,8 +267,8 @@ async fn shared_data(
 fn invalid_settings(manifest: &Manifest) -> Vec<String> {
     let invalid = manifest.providers.iter().filter_map(|(name, declared)| {
         let ProviderKind::Backend(backend) = &declared.kind else { return None };
-        Kind::named(backend)?;
-        Some(format!("provider `{name}`: {}", Kind::of(backend).err()?))
+        kind_named(backend)?;
+        Some(format!("provider `{name}`: {}", kind_of(backend).err()?))
     });
     invalid.collect()
 }

@@ -1,39 +1,18 @@
-//! The registry of backends, and the code that backends of several contracts share: clients, TLS and the process
-//! supervisor.
+//! The description of a backend, the table of open backends, and the code that is shared by the embedded backends and by
+//! the processes of all contracts.
 //!
-//! A new backend is a file in its contract's folder, and two lines in the [`ContractEntry`] there.
+//! The list of a build's backends is in `node/backends`, with the clients of external servers.
 
 pub mod authorities;
-#[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
-pub(crate) mod broker_settings;
-pub(crate) mod catalog;
 pub(crate) mod embedded;
 mod file_sender;
-#[cfg(any(feature = "openai", feature = "s3"))]
-pub(crate) mod http_pool;
-#[cfg(feature = "nats")]
-pub(crate) mod nats;
-#[cfg(feature = "postgres")]
-pub(crate) mod postgres;
 pub mod processes;
-pub(crate) mod shared_data;
-#[cfg(any(
-    feature = "amqp",
-    feature = "mqtt",
-    feature = "nats",
-    feature = "openai",
-    feature = "postgres",
-    feature = "redis",
-    feature = "s3"
-))]
-pub(crate) mod tls;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::manifest::ProcessContract;
@@ -41,89 +20,33 @@ use wattle_contracts::record::{Backend, Version};
 use wattle_mesh_net::RecordSnapshot;
 use wattle_runtime::{Actor, CallContext};
 
-use self::catalog::CatalogEntry;
-pub use self::catalog::is_known_to_0_2;
-use self::embedded::FileFormat;
 pub use self::embedded::{
     DatabaseFormat, FileSnapshot, StoreFile, check_files, count_entries, repair_files,
 };
 pub use self::file_sender::FileSender;
 use self::processes::client::Client;
-pub use self::shared_data::{can_share_data, shared_data_warnings};
-use super::blobstore::{self, Containers};
-use super::inference::{self, Models};
-use super::keyvalue::{self, Store};
-use super::messaging::{self, Broker};
-use super::sql::{self, Databases, Transactions};
+use super::blobstore::Containers;
+use super::blobstore::process::ProcessContainers;
+use super::inference::Models;
+use super::keyvalue::Store;
+use super::messaging::Broker;
+use super::sql::{Databases, Transactions};
 use crate::error::{BackendError, InvalidValue, SettingsError};
-
-/// The contracts that backends serve.
-const CONTRACTS: [&ContractEntry; 5] =
-    [&blobstore::ENTRY, &inference::ENTRY, &keyvalue::ENTRY, &messaging::ENTRY, &sql::ENTRY];
-
-/// The description of a contract for the shared code. Each contract's module has one.
-pub(crate) struct ContractEntry {
-    /// The contract as a manifest names it.
-    pub(crate) name: &'static str,
-    /// Its backends in this build.
-    pub(crate) kinds: &'static [Kind],
-    /// Its backends in any build.
-    pub(crate) catalog: &'static [CatalogEntry],
-    /// Creates the service of a backend that is a process.
-    pub(crate) process: fn(Arc<Client>) -> Service,
-    /// The files that its embedded backend keeps in a provider's folder.
-    pub(crate) files: Option<FileFormat>,
-}
-
-impl ContractEntry {
-    fn of(backend: &Backend) -> Option<&'static Self> {
-        CONTRACTS.into_iter().find(|contract| contract.name == backend.contract)
-    }
-
-    fn of_process(contract: ProcessContract) -> &'static Self {
-        match contract {
-            ProcessContract::Blobs => &blobstore::ENTRY,
-            ProcessContract::Inference => &inference::ENTRY,
-            ProcessContract::KeyValue => &keyvalue::ENTRY,
-            ProcessContract::Messaging => &messaging::ENTRY,
-            ProcessContract::Sql => &sql::ENTRY,
-        }
-    }
-}
-
-/// Fails only if a backend can never work with these settings, not if its server is unreachable.
-pub(crate) type Preflight = fn(&Settings) -> BoxFuture<'_, Result<(), SettingsError>>;
-
-/// The contract of key-value stores.
-pub(crate) const KEY_VALUE: &str = "wasi:keyvalue";
-/// The contract of models.
-pub(crate) const INFERENCE: &str = "wattle:inference";
-/// The contract of messages.
-pub(crate) const MESSAGING: &str = "wattle:messaging";
-
-/// The error for a password in a manifest.
-#[cfg(any(
-    feature = "amqp",
-    feature = "mqtt",
-    feature = "nats",
-    feature = "postgres",
-    feature = "redis"
-))]
-pub(crate) const NOT_PUBLIC: InvalidValue =
-    InvalidValue::NotPublic { noun: "the password", name: "password" };
 
 /// A kind of backend that a manifest can name.
 pub struct Kind {
-    pub(crate) name: &'static str,
+    /// Its name in a manifest.
+    pub name: &'static str,
     /// The contract that it serves.
-    pub(crate) contract: &'static str,
-    pub(crate) settings: &'static [Setting],
+    pub contract: &'static str,
+    /// The settings that it accepts.
+    pub settings: &'static [Setting],
     /// Opens the backend for a provider. It connects on first use.
-    pub(crate) open: OpenBackend,
+    pub open: OpenBackend,
 }
 
 /// Opens a backend. The path is the folder for the provider's files, which may not exist yet.
-pub(crate) type OpenBackend = fn(&ComponentId, &Path, &Settings) -> Result<Service, SettingsError>;
+pub type OpenBackend = fn(&ComponentId, &Path, &Settings) -> Result<Service, SettingsError>;
 
 /// An open backend, as the trait of the contract that it serves.
 #[derive(Clone)]
@@ -141,6 +64,17 @@ pub enum Service {
 }
 
 impl Service {
+    /// The service of a backend that is a process.
+    fn of_process(contract: ProcessContract, client: Arc<Client>) -> Self {
+        match contract {
+            ProcessContract::Blobs => Self::Blobs(Arc::new(ProcessContainers(client))),
+            ProcessContract::Inference => Self::Inference(client),
+            ProcessContract::KeyValue => Self::KeyValue(client),
+            ProcessContract::Messaging => Self::Messaging(client),
+            ProcessContract::Sql => Self::Sql(client),
+        }
+    }
+
     /// Runs the health check. The error is meant for an operator.
     pub async fn check(&self) -> Result<(), BackendError> {
         match self {
@@ -190,56 +124,17 @@ pub async fn in_time(
 }
 
 /// A setting of a backend, given in the manifest or as a secret of the provider.
-pub(crate) struct Setting {
-    pub(crate) name: &'static str,
+pub struct Setting {
+    /// Its key in a manifest, or the name of the secret.
+    pub name: &'static str,
     /// Validates a value.
-    pub(crate) check: fn(&str) -> Result<(), InvalidValue>,
+    pub check: fn(&str) -> Result<(), InvalidValue>,
 }
 
 /// Settings by name, including secrets.
 pub type Settings = BTreeMap<String, String>;
 
 impl Kind {
-    /// The kinds in this build that serve the contract of `backend`.
-    fn serving(backend: &Backend) -> &'static [Self] {
-        ContractEntry::of(backend).map_or(&[], |contract| contract.kinds)
-    }
-
-    /// The kind that `backend` names, if this build has it. Its settings are not checked.
-    pub fn named(backend: &Backend) -> Option<&'static Self> {
-        catalog::find(Self::serving(backend), backend).ok()
-    }
-
-    /// Looks up the kind that `backend` names, and validates its settings.
-    pub fn of(backend: &Backend) -> Result<&'static Self, SettingsError> {
-        let kind = catalog::find(Self::serving(backend), backend)
-            .map_err(|missing| SettingsError::NoBackend(missing.into()))?;
-        let setting = |name: &str| {
-            let setting = kind.settings.iter().find(|setting| setting.name == name);
-            setting.ok_or_else(|| {
-                let names = kind.settings.iter().map(|setting| setting.name);
-                SettingsError::Unknown {
-                    backend: kind.name,
-                    name: name.into(),
-                    known: listed(names),
-                }
-            })
-        };
-        backend.secrets.keys().try_for_each(|name| setting(name.as_str()).map(drop))?;
-        for (name, value) in &backend.settings {
-            (setting(name)?.check)(value).map_err(|why| SettingsError::invalid(name, why))?;
-        }
-        Ok(kind)
-    }
-
-    /// The check of its server before an app is declared, if it has one.
-    pub fn preflight(&self) -> Option<Preflight> {
-        keyvalue::PREFLIGHTS
-            .iter()
-            .find(|(name, _)| *name == self.name)
-            .map(|(_, preflight)| *preflight)
-    }
-
     /// The names of its settings.
     pub fn settings(&self) -> impl Iterator<Item = &'static str> {
         self.settings.iter().map(|setting| setting.name)
@@ -254,16 +149,6 @@ impl Kind {
     ) -> Result<Service, SettingsError> {
         (self.open)(provider, files, settings)
     }
-}
-
-/// Whether `backend` reads an escape in `pattern`, which Wattle 0.2 takes literally.
-#[cfg_attr(not(feature = "mqtt"), allow(unused_variables, reason = "only MQTT has escapes"))]
-pub fn has_escape(backend: &Backend, pattern: &wattle_contracts::id::SubjectPattern) -> bool {
-    #[cfg(feature = "mqtt")]
-    if backend.name == crate::messaging::mqtt::KIND.name {
-        return crate::messaging::mqtt::has_escape(pattern);
-    }
-    false
 }
 
 /// Names in backticks, separated by commas.
@@ -364,8 +249,8 @@ impl Backends {
 }
 
 #[cfg(test)]
-#[cfg(feature = "redis")]
 mod tests {
+    use futures::future::BoxFuture;
     use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 
     use super::*;
@@ -412,32 +297,5 @@ mod tests {
         // An unrelated record has changed.
         assert!(backends.get(&provider, &of, &next).is_some());
         assert!(unchanged(&of.backend, &next) && !unchanged(&of.backend, &first));
-    }
-
-    #[test]
-    fn an_unknown_backend_is_reported_with_the_available_ones() {
-        let backend = |name: &str, settings: &[(&str, &str)]| Backend {
-            contract: "wasi:keyvalue".into(),
-            name: name.into(),
-            settings: settings
-                .iter()
-                .map(|(name, value)| ((*name).into(), (*value).into()))
-                .collect(),
-            secrets: BTreeMap::new(),
-        };
-        Kind::of(&backend("redis", &[("url", "redis://cache.example:6380/2")])).unwrap();
-        for (other, part) in [
-            (backend("rediss", &[]), "no backend `rediss`; this build has `"),
-            (backend("redis", &[("uri", "x")]), "no setting `uri`; it has `url`"),
-            (backend("redis", &[("url", "cache.example")]), "the setting `url`: expected"),
-            (backend("redis", &[("url", "redis://:secret@cache.example")]), "wattle secret put"),
-            (
-                Backend { contract: "wasi:blobstore".into(), ..backend("redis", &[]) },
-                "`wasi:blobstore` has no",
-            ),
-        ] {
-            let why = Kind::of(&other).err().unwrap().to_string();
-            assert!(why.contains(part), "{why}");
-        }
     }
 }

@@ -1,11 +1,9 @@
 //! `wasi:blobstore` on the node that serves a provider: the backend trait, and the streaming of data.
 
 #[cfg(feature = "files")]
-pub(crate) mod files;
+mod files;
 mod memory;
 pub(crate) mod process;
-#[cfg(feature = "s3")]
-pub(crate) mod s3;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -24,48 +22,27 @@ use wattle_node_storage::state::PLAIN_FILES;
 use wattle_runtime::{BlobAnswer, BlobData};
 
 pub use self::memory::MemoryContainers;
-use self::process::ProcessContainers;
-use crate::backends::catalog::CatalogEntry;
 use crate::backends::embedded::{FileFormat, StoreFile};
-use crate::backends::{BackendSource, ContractEntry, LocalProvider, Service};
-use crate::error::BackendError;
+use crate::backends::{BackendSource, LocalProvider, Service};
+use crate::error::{BackendError, SettingsError};
 use crate::replication::Machine;
 
-pub(crate) const ENTRY: ContractEntry = ContractEntry {
-    name: "wasi:blobstore",
-    kinds: &[
-        #[cfg(feature = "files")]
-        files::KIND,
-        #[cfg(feature = "s3")]
-        s3::KIND,
-    ],
-    catalog: &[
-        CatalogEntry::embedded("files"),
-        CatalogEntry::new("s3", "endpoint region bucket style access_key secret_key").located_by(
-            |declared| {
-                let bucket = declared.setting("bucket").unwrap_or_default().to_owned();
-                let consequence = "share all containers of the same name in S3";
-                Some(declared.at("endpoint", bucket, consequence, "give each its own `bucket`"))
-            },
-        ),
-    ],
-    process: |client| Service::Blobs(Arc::new(ProcessContainers(client))),
-    files: Some(FileFormat {
-        classify: |names| match *names {
-            [PLAIN_FILES] => Some(BLOB),
-            [_, name] if format!("sha256:{name}").parse::<Digest>().is_ok() => Some(BLOB),
-            _ => None,
-        },
-        #[cfg(feature = "files")]
-        reader: Some(crate::backends::embedded::FolderReader {
-            is_format_of: |folder| folder.join(PLAIN_FILES).is_file(),
-            check: files::check,
-            repair: |_, folder, is_cancelled| files::repair(folder, is_cancelled),
-            count: files::count_objects,
-        }),
-        #[cfg(not(feature = "files"))]
-        reader: None,
+/// The files that the embedded backend keeps in a provider's folder.
+pub(crate) const FORMAT: FileFormat = FileFormat {
+    classify: |names| match *names {
+        [PLAIN_FILES] => Some(BLOB),
+        [_, name] if format!("sha256:{name}").parse::<Digest>().is_ok() => Some(BLOB),
+        _ => None,
+    },
+    #[cfg(feature = "files")]
+    reader: Some(crate::backends::embedded::FolderReader {
+        is_format_of: |folder| folder.join(PLAIN_FILES).is_file(),
+        check: files::check,
+        repair: |_, folder, is_cancelled| files::repair(folder, is_cancelled),
+        count: files::count_objects,
     }),
+    #[cfg(not(feature = "files"))]
+    reader: None,
 };
 
 /// An object, or the description of a container.
@@ -76,10 +53,10 @@ const BLOB: StoreFile = StoreFile::Immutable(files::check_file);
 const BLOB: StoreFile = StoreFile::Immutable(|_, _| Ok(()));
 
 /// The number of names on one page of a listing. This many names of maximum length fit into one message.
-pub(crate) const PAGE: usize = 1_000;
+pub const PAGE: usize = 1_000;
 
 /// A page of object names, and the backend's cursor for the next page.
-pub(crate) type ObjectPage = (Vec<String>, Option<String>);
+pub type ObjectPage = (Vec<String>, Option<String>);
 
 /// The containers of one provider. Names are within the contract's limits. Errors are meant for a component and its
 /// operator.
@@ -156,6 +133,18 @@ pub trait Containers: Send + Sync {
     }
 }
 
+/// The embedded containers in a provider's `folder`, which may not exist yet. Fails in a build without that backend.
+pub fn embedded(folder: &Path) -> Result<Arc<dyn Containers>, SettingsError> {
+    #[cfg(feature = "files")]
+    return Ok(Arc::new(files::Files::new(folder)));
+    #[cfg(not(feature = "files"))]
+    {
+        _ = folder;
+        let name = wattle_contracts::record::Backend::EMBEDDED;
+        Err(SettingsError::NotBuiltIn { contract: "wasi:blobstore", name, feature: "files" })
+    }
+}
+
 /// The replica of a store in `majority` mode, in the provider's `folder`. `None` in a build without the embedded backend.
 pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
     #[cfg(feature = "files")]
@@ -167,15 +156,18 @@ pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
     }
 }
 
-pub(crate) fn no_container(container: &str) -> BackendError {
+/// The error for a container that does not exist.
+pub fn no_container(container: &str) -> BackendError {
     BackendError::NotFound(format!("there is no container `{container}`: create it first").into())
 }
 
-pub(crate) fn no_object(container: &str, object: &str) -> BackendError {
+/// The error for an object that does not exist.
+pub fn no_object(container: &str, object: &str) -> BackendError {
     BackendError::NotFound(format!("the container `{container}` has no object `{object}`").into())
 }
 
-pub(crate) fn no_bytes(object: &str, size: u64, start: u64) -> BackendError {
+/// The error for a read that starts beyond the end of an object.
+pub fn no_bytes(object: &str, size: u64, start: u64) -> BackendError {
     BackendError::Rejected(
         format!("`{object}` has {size} bytes: the offset {start} is beyond its end").into(),
     )

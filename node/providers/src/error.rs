@@ -13,7 +13,7 @@ use wattle_contracts::id::ComponentId;
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// The constructor of a variant of [`BackendError`].
-pub(crate) type Variant = fn(Cause) -> BackendError;
+pub type Variant = fn(Cause) -> BackendError;
 
 /// A failed operation, health check or session of an open backend.
 #[derive(Debug, thiserror::Error)]
@@ -66,7 +66,7 @@ impl BackendError {
     }
 
     /// The text for a contract whose error is a string. An outage begins with `unreachable: `, as in the mesh.
-    pub(crate) fn for_component(&self) -> String {
+    pub fn for_component(&self) -> String {
         match self {
             Self::Unreachable(why) => format!("{}: {why}", ErrorKind::Unreachable),
             other => other.to_string(),
@@ -74,7 +74,7 @@ impl BackendError {
     }
 
     /// The constructor of this error's variant.
-    pub(crate) fn variant(&self) -> Variant {
+    pub fn variant(&self) -> Variant {
         match self {
             Self::Unreachable(_) => Self::Unreachable,
             Self::Moved(_) => Self::Moved,
@@ -101,9 +101,29 @@ struct Context {
 /// A provider's declaration or secrets can't work. Retrying does not help until they are changed.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
-    /// This build has no backend of that name for the contract.
-    #[error("{0}")]
-    NoBackend(Cause),
+    /// Only a build with another cargo feature has the backend.
+    #[error(
+        "this build of wattle does not include the backend `{name}` of `{contract}`; build one that does for this \
+         node and for those that serve the provider: cargo build --profile dist --features {feature}"
+    )]
+    NotBuiltIn {
+        /// The contract that the backend serves.
+        contract: &'static str,
+        /// The name of the backend.
+        name: &'static str,
+        /// The cargo feature that builds it.
+        feature: &'static str,
+    },
+    /// No build has a backend of that name for the contract.
+    #[error("`{contract}` has no backend `{name}`; this build has {available}")]
+    NoBackend {
+        /// The contract, as the manifest names it.
+        contract: String,
+        /// The backend, as the manifest names it.
+        name: String,
+        /// The list of the contract's backends in this build.
+        available: String,
+    },
     /// The backend has no setting of that name.
     #[error("`{backend}` has no setting `{name}`; it has {known}")]
     Unknown {
@@ -197,13 +217,6 @@ impl InvalidValue {
     pub fn malformed(error: impl Into<Cause>) -> Self {
         Self::Malformed(error.into())
     }
-}
-
-/// Parses the value of a setting that is a number in `range`.
-#[cfg(any(feature = "nats", feature = "onnx", feature = "postgres"))]
-pub(crate) fn number_in(text: &str, range: RangeInclusive<usize>) -> Result<usize, InvalidValue> {
-    let number = text.parse().ok().filter(|number| range.contains(number));
-    number.ok_or(InvalidValue::OutOfRange(range))
 }
 
 #[cfg(test)]

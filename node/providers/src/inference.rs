@@ -1,9 +1,5 @@
 //! `wattle:inference` on the node that serves a provider: the backend trait, and the execution of calls.
 
-#[cfg(feature = "onnx")]
-pub(crate) mod onnx;
-#[cfg(feature = "openai")]
-pub(crate) mod openai;
 mod process;
 
 use futures::future::BoxFuture;
@@ -14,32 +10,11 @@ use wattle_contracts::record::Backend;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_runtime::value::inference::{InferenceError, InferenceReply, InferenceRequest};
 
-use crate::backends::catalog::CatalogEntry;
-use crate::backends::{BackendSource, ContractEntry, INFERENCE, Service};
+use crate::backends::{BackendSource, Service};
 use crate::error::BackendError;
-
-pub(crate) const ENTRY: ContractEntry = ContractEntry {
-    name: INFERENCE,
-    kinds: &[
-        #[cfg(feature = "onnx")]
-        onnx::KIND,
-        #[cfg(feature = "openai")]
-        openai::KIND,
-    ],
-    catalog: &[
-        CatalogEntry::new("onnx", "model name file pooling threads truncate"),
-        CatalogEntry::new("openai", "url api_key model embedding_model"),
-    ],
-    process: |client| Service::Inference(client),
-    files: None,
-};
 
 /// The contract by which components call it.
 pub const CONTRACT: &str = "wattle:inference/models";
-
-/// The name that selects the provider's default model.
-#[cfg(any(feature = "onnx", feature = "openai"))]
-const DEFAULT: &str = "default";
 
 /// The models of one provider. Dropping a pending future cancels its work.
 pub trait Models: Send + Sync {
@@ -106,21 +81,8 @@ pub fn failed(error: CallError) -> InferenceError {
     }
 }
 
-/// Finds the model `name` among `models`. `default` is the first one.
-#[cfg(any(feature = "onnx", feature = "openai"))]
-pub(crate) fn named<'m>(models: &'m [String], name: &str) -> Result<&'m str, InferenceError> {
-    let called = models.iter().find(|model| model.eq_ignore_ascii_case(name));
-    let called = called.or_else(|| models.first().filter(|_| name == DEFAULT));
-    called.map(String::as_str).ok_or_else(|| {
-        let names: Vec<String> = models.iter().map(|model| format!("`{model}`")).collect();
-        let name: String = name.chars().take(80).collect();
-        let there = names.join(", ");
-        InferenceError::NoSuchModel(format!("the provider has no model `{name}`; it has {there}"))
-    })
-}
-
 /// Scales a vector to length 1, so that vectors can be compared by their dot product.
-pub(crate) fn normalize(vector: &mut [f32]) {
+pub fn normalize(vector: &mut [f32]) {
     let length = vector.iter().map(|part| part * part).sum::<f32>().sqrt();
     if length > 0.0 {
         vector.iter_mut().for_each(|part| *part /= length);

@@ -1,19 +1,9 @@
 //! `wasi:keyvalue`: the trait of its backends, and the encoding of its operations between nodes.
 
 mod embedded;
-#[cfg(feature = "nats")]
-pub(crate) mod nats;
-#[cfg(feature = "postgres")]
-pub(crate) mod postgres;
 mod process;
-#[cfg(feature = "redis")]
-pub(crate) mod redis;
 mod replica;
 mod serving;
-#[cfg(any(feature = "postgres", feature = "redis"))]
-pub(crate) mod stand_by;
-#[cfg(any(feature = "nats", feature = "postgres"))]
-mod sweep;
 
 use std::sync::LazyLock;
 
@@ -31,51 +21,7 @@ use wattle_mesh_net::BodyStream;
 pub use self::embedded::EmbeddedStore;
 pub use self::replica::replica;
 pub use self::serving::{ServedStores, StoreBackend, StoreHost, StoreOutcome};
-use crate::backends::catalog::CatalogEntry;
-use crate::backends::{ContractEntry, KEY_VALUE, Preflight, Service};
 use crate::error::BackendError;
-
-pub(crate) const ENTRY: ContractEntry = ContractEntry {
-    name: KEY_VALUE,
-    kinds: &[
-        #[cfg(feature = "nats")]
-        nats::KEY_VALUE,
-        #[cfg(feature = "postgres")]
-        postgres::KIND,
-        #[cfg(feature = "redis")]
-        redis::KIND,
-    ],
-    catalog: &[
-        CatalogEntry::new(
-            "nats",
-            "url username password token authority certificate key bucket replicas",
-        )
-        .located_by(|declared| {
-            let domain = declared.setting("domain").unwrap_or_default();
-            let bucket = format!("{domain}/{}", declared.setting("bucket")?);
-            let consequence = "share their keys in NATS";
-            Some(declared.at("url", bucket, consequence, "give each its own `bucket`"))
-        }),
-        // Each row contains the app.
-        CatalogEntry::new("postgres", "url password table connections stand_by stand_by_age"),
-        CatalogEntry::new("redis", "url username password prefix stand_by stand_by_age")
-            .located_by(|declared| {
-                let prefix = format!("prefix {}", declared.expand(declared.setting("prefix")?));
-                let consequence = "share their keys in Redis";
-                Some(declared.at("url", prefix, consequence, "give each its own `prefix`"))
-            }),
-    ],
-    process: |client| Service::KeyValue(client),
-    files: None,
-};
-
-/// The kinds, by name, whose servers `apply` examines before it declares an app.
-pub(crate) const PREFLIGHTS: &[(&str, Preflight)] = &[
-    #[cfg(feature = "postgres")]
-    (postgres::KIND.name, stand_by::preflight),
-    #[cfg(feature = "redis")]
-    (redis::KIND.name, redis::preflight),
-];
 
 /// The contract under which operations are sent between nodes.
 pub static CONTRACT: LazyLock<ContractId> =
@@ -143,27 +89,6 @@ pub struct KeyPage {
     pub keys: Vec<(String, String)>,
     /// The store's cursor for the next page; `None` after the last.
     pub next: Option<String>,
-}
-
-/// A key that another program has written into a bucket, and that no component can name. It fails a listing, which would
-/// otherwise be incomplete.
-#[cfg(any(feature = "nats", feature = "redis"))]
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "bucket `{bucket}` can't be listed completely, because its key \"{key}\" is not valid UTF-8 or not encoded as Wattle \
-     does: rename or delete that key on the server"
-)]
-pub(crate) struct UnnamableKey {
-    bucket: String,
-    key: String,
-}
-
-#[cfg(any(feature = "nats", feature = "redis"))]
-impl UnnamableKey {
-    pub(crate) fn new(bucket: &str, key: &[u8]) -> Self {
-        let key = key.get(..KeyValueRequest::MAX_KEY).unwrap_or(key);
-        Self { bucket: bucket.into(), key: key.escape_ascii().to_string() }
-    }
 }
 
 /// Reassembles a received request or reply. One that is too long for a frame arrives as a body.

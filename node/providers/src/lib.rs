@@ -1,7 +1,7 @@
-//! The capability providers that are built into every node.
+//! The contracts of capability providers, and the backends that a node runs itself: embedded stores and processes.
 //!
-//! Each contract is one module, with its trait, backends, adapters and serving code. [`backends`] has the shared code.
-//! The conformance suites are in `tests/providers`.
+//! Each contract is one module, with its trait, adapters and serving code. [`backends`] has the shared code. The clients
+//! of external servers are in `node/backends`, which depends on this crate. The conformance suites are in `tests/providers`.
 
 pub mod backends;
 pub mod blobstore;

@@ -1,11 +1,5 @@
 //! The interface between a node and an external message broker, whatever its protocol.
 
-#[cfg(feature = "amqp")]
-pub(crate) mod amqp;
-#[cfg(feature = "mqtt")]
-pub(crate) mod mqtt;
-#[cfg(feature = "nats")]
-pub(crate) mod nats;
 pub mod patterns;
 mod process;
 mod report;
@@ -19,40 +13,8 @@ use tokio::sync::mpsc;
 use wattle_contracts::id::{Subject, SubjectPattern};
 use wattle_contracts::message::{MessageId, MessageRequestError, RequestFailure};
 
-use crate::backends::catalog::CatalogEntry;
-use crate::backends::{ContractEntry, MESSAGING, Service};
-use crate::error::BackendError;
-
-pub(crate) const ENTRY: ContractEntry = ContractEntry {
-    name: MESSAGING,
-    kinds: &[
-        #[cfg(feature = "amqp")]
-        amqp::KIND,
-        #[cfg(feature = "mqtt")]
-        mqtt::KIND,
-        #[cfg(feature = "nats")]
-        nats::KIND,
-    ],
-    catalog: &[
-        CatalogEntry::new("amqp", "url username password authority certificate key vhost exchange"),
-        CatalogEntry::new("mqtt", "url username password authority certificate key").located_by(
-            |declared| {
-                let client = declared.setting("client_id")?.to_owned();
-                let consequence = "disconnect each other from the MQTT broker";
-                Some(declared.at("url", client, consequence, "give each its own `client_id`"))
-            },
-        ),
-        CatalogEntry::new("nats", "url username password token authority certificate key stream"),
-    ],
-    process: |client| Service::Messaging(client),
-    files: None,
-};
-
 pub use self::report::{DropReason, SessionReporter};
-
-/// The header or property by which a mesh recognises messages that its own bridges published.
-#[cfg(any(feature = "amqp", feature = "mqtt", feature = "nats"))]
-pub(crate) const MARK: &str = "Wattle-Mesh";
+use crate::error::BackendError;
 
 /// Capacity of [`Session::incoming`]. A backend asks its broker for at most half as many unacknowledged messages.
 pub const MAX_INCOMING: usize = 256;

@@ -2,17 +2,15 @@
 
 mod answer;
 mod component;
-mod files;
+pub(crate) mod files;
 mod managed;
 mod migrator;
-#[cfg(feature = "postgres")]
-pub(crate) mod postgres;
 mod process;
 mod routed;
 mod script;
 mod serving;
 #[cfg(feature = "sqlite")]
-pub(crate) mod sqlite;
+mod sqlite;
 mod transactions;
 
 use std::path::{Path, PathBuf};
@@ -22,9 +20,7 @@ use futures::future::BoxFuture;
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
-use crate::backends::catalog::CatalogEntry;
-use crate::backends::{ContractEntry, Service};
-use crate::error::{BackendError, Variant};
+use crate::error::{BackendError, SettingsError, Variant};
 use crate::replication::Machine;
 
 pub use self::answer::RowCollector;
@@ -42,31 +38,17 @@ pub use self::transactions::{Owner, Transactions, is_over};
 pub static CONTRACT: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wattle", "sql", "database"));
 
-pub(crate) const ENTRY: ContractEntry = ContractEntry {
-    name: "wattle:sql",
-    kinds: &[
-        #[cfg(feature = "postgres")]
-        postgres::SQL,
-        #[cfg(feature = "sqlite")]
-        sqlite::KIND,
-    ],
-    catalog: &[
-        CatalogEntry::embedded("sqlite"),
-        CatalogEntry::new("postgres", "url password connections prepared_statements").located_by(
-            |declared| {
-                let consequence = "share a database in PostgreSQL";
-                Some(declared.at(
-                    "url",
-                    String::new(),
-                    consequence,
-                    "name another database in `url`",
-                ))
-            },
-        ),
-    ],
-    process: |client| Service::Sql(client),
-    files: Some(files::FORMAT),
-};
+/// The embedded databases in a provider's `folder`, which may not exist yet. Fails in a build without SQLite.
+pub fn embedded(folder: &Path) -> Result<Arc<dyn Databases>, SettingsError> {
+    #[cfg(feature = "sqlite")]
+    return Ok(Arc::new(sqlite::SqliteDatabases::new(folder)));
+    #[cfg(not(feature = "sqlite"))]
+    {
+        _ = folder;
+        let name = wattle_contracts::record::Backend::EMBEDDED;
+        Err(SettingsError::NotBuiltIn { contract: "wattle:sql", name, feature: "sqlite" })
+    }
+}
 
 /// A replica of the embedded databases in a provider's `folder`; `None` in a build without SQLite. It opens nothing yet.
 pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {

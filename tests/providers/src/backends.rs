@@ -38,7 +38,7 @@ impl NamedBackend {
     pub(crate) fn kind(&self) -> &'static Kind {
         let (contract, name) = (self.contract.into(), self.name.into());
         let (settings, secrets) = Default::default();
-        Kind::named(&Backend { contract, name, settings, secrets }).unwrap()
+        wattle_node_backends::kind_named(&Backend { contract, name, settings, secrets }).unwrap()
     }
 
     pub(crate) fn open(

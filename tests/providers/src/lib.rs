@@ -1,5 +1,5 @@
 //! The conformance suite of each contract and the fault suite, run on every backend through the public interface of
-//! `node/providers`. Each test starts its own servers on this machine.
+//! `node/providers` and `node/backends`. Each test starts its own servers on this machine.
 
 #[cfg(test)]
 mod backends;

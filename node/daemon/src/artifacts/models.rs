@@ -6,7 +6,7 @@ use wattle_contracts::artifact;
 use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
 use wattle_contracts::manifest::ModelFolder;
 use wattle_contracts::record::Backend;
-use wattle_node_providers::backends::Kind;
+use wattle_node_backends::kind_of;
 
 use super::ArtifactLoader;
 use super::policy::PublisherPolicy;
@@ -32,7 +32,7 @@ pub(crate) fn model_file_of(
 ) -> Option<(Digest, Vec<PublisherKey>)> {
     let digest = ModelFolder::digest(backend)?;
     // Not every build includes this backend.
-    Kind::of(backend).is_ok().then(|| (digest, policy.publishers()))
+    kind_of(backend).is_ok().then(|| (digest, policy.publishers()))
 }
 
 impl ArtifactLoader {

@@ -5,7 +5,7 @@ use wattle_contracts::id::{ComponentId, ContractId, Digest, PublisherKey};
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{Backend, SignedComponent};
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_node_providers::backends::Kind;
+use wattle_node_backends::kind_of;
 use wattle_node_providers::backends::processes::Processes;
 
 use super::policy::PublisherPolicy;
@@ -20,7 +20,7 @@ pub(crate) async fn check_provider_file(
     backend: &Backend,
 ) -> Result<(), ProviderFileError> {
     let Some(process) = Process::of(backend) else {
-        Kind::of(backend).map_err(ProviderFileError::failed)?;
+        kind_of(backend).map_err(ProviderFileError::failed)?;
         return models::check(loader, id, backend).await;
     };
     let digest = digest_of(&process?)?;

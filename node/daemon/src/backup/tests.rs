@@ -16,7 +16,7 @@ use wattle_contracts::provider::{
 };
 use wattle_contracts::record::Backend;
 use wattle_node_local::data_dir::{BACKUP, DataDir};
-use wattle_node_providers::backends::{self, Service, Settings, StoreFile};
+use wattle_node_providers::backends::{Service, Settings, StoreFile};
 use wattle_node_providers::blobstore::Containers;
 use wattle_node_providers::sql::Databases;
 use wattle_node_storage::state::{Database, KeyValueTables, ProviderFiles};
@@ -44,7 +44,9 @@ impl Stores {
         let open = |contract: &str, provider: &str| {
             let (contract, name) = (contract.into(), Backend::EMBEDDED.into());
             let (settings, secrets) = Default::default();
-            let kind = backends::Kind::of(&Backend { contract, name, settings, secrets }).unwrap();
+            let kind =
+                wattle_node_backends::kind_of(&Backend { contract, name, settings, secrets })
+                    .unwrap();
             let files = data_dir.providers().join(provider);
             kind.open(&provider.parse().unwrap(), &files, &Settings::new()).unwrap()
         };

@@ -17,7 +17,7 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::Links;
 use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
-use wattle_node_providers::backends::shared_data_warnings;
+use wattle_node_backends::shared_data_warnings;
 use wattle_runtime::{Actor, ActorConfig, Component, Interface, is_host_contract};
 
 use super::downgrade::VERSION_NOT_KEPT;

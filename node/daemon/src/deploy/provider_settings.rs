@@ -5,7 +5,8 @@ use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{App, ConfigKey, ProviderKind};
 use wattle_contracts::wire;
 use wattle_mesh_net::WallClock;
-use wattle_node_providers::backends::{self, Kind, is_known_to_0_2};
+use wattle_node_backends::{has_escape, is_known_to_0_2, kind_named};
+use wattle_node_providers::backends;
 
 use super::apply::listed;
 use super::{Deployer, counts_versions};
@@ -101,7 +102,7 @@ impl Deployer {
         let subscribed = subscriptions.flat_map(|spec| &spec.subjects);
         let patterns: Vec<_> = subscribed.chain(bridges.flat_map(|spec| &spec.subjects)).collect();
         let Some(pattern) =
-            patterns.into_iter().find(|pattern| backends::has_escape(backend, pattern)).cloned()
+            patterns.into_iter().find(|pattern| has_escape(backend, pattern)).cloned()
         else {
             return Ok(());
         };
@@ -150,7 +151,7 @@ fn check_is_read(kind: &ProviderKind, secret: &ConfigKey) -> Result<(), SettingE
         _ => return Err(SettingError::Embedded(secret.clone())),
     };
     // A process gets all its secrets, and the settings of a backend that this build lacks are unknown.
-    let Some(kind) = Kind::named(backend) else { return Ok(()) };
+    let Some(kind) = kind_named(backend) else { return Ok(()) };
     if kind.settings().any(|name| name == secret.name.as_str()) {
         return Ok(());
     }

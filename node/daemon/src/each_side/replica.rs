@@ -10,7 +10,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::MergeStatus;
 use wattle_contracts::record::{ProviderKind, ProviderSpec, StoreInstance};
 use wattle_mesh_core::merge::{Peers, Summary};
-use wattle_node_providers::backends::{Kind, Service, Settings};
+use wattle_node_providers::backends::{Service, Settings};
 use wattle_node_providers::each_side::{MergingBlobs, MergingStore, Stored};
 use wattle_node_storage::state::{KeyValueTables, MergeSnapshot};
 
@@ -57,7 +57,7 @@ impl LocalReplica {
         let (store, blobs) = match &spec.kind {
             ProviderKind::Backend(backend) => {
                 let Service::Blobs(files) =
-                    Kind::of(backend)?.open(id, &folder, &Settings::new())?
+                    wattle_node_backends::kind_of(backend)?.open(id, &folder, &Settings::new())?
                 else {
                     bail!("only key-value and blob stores can be merged");
                 };

@@ -13,6 +13,7 @@ use wattle_contracts::record::{App, Backend, ProviderKind, ProviderSpec, Version
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::routing::ProviderCall;
 use wattle_mesh_net::RecordSnapshot;
+use wattle_node_backends::{kind_of, preflight};
 use wattle_node_providers::backends::processes::{Log, Program};
 use wattle_node_providers::backends::{BackendSource, Kind, MadeOf, Service, Settings, in_time};
 use wattle_node_providers::error::{BackendError, SettingsError};
@@ -76,7 +77,7 @@ impl ProviderHost {
         let secrets: BTreeMap<String, Version> = if is_process {
             self.secrets.secret_versions(provider)
         } else {
-            self.setting_versions(provider, Kind::of(backend)?)
+            self.setting_versions(provider, kind_of(backend)?)
         };
         let from_node = match self.values_for(provider, backend, &secrets).await {
             Ok(values) => values,
@@ -110,7 +111,7 @@ impl ProviderHost {
             self.open_process(provider, backend, settings).await.map_err(BackendError::other)?
         } else {
             let files = self.provider_files.of(provider);
-            Kind::of(backend)?.open(provider, &files, &settings)?
+            kind_of(backend)?.open(provider, &files, &settings)?
         };
         self.backends.insert(provider.clone(), of, &records, service.clone());
         Ok(service)
@@ -153,8 +154,8 @@ impl ProviderHost {
         spec: &ProviderSpec,
     ) -> Result<(), SettingsError> {
         let Ok(backend) = self.served_backend(provider, spec) else { return Ok(()) };
-        let Ok(kind) = Kind::of(backend) else { return Ok(()) };
-        let Some(preflight) = kind.preflight() else { return Ok(()) };
+        let Ok(kind) = kind_of(backend) else { return Ok(()) };
+        let Some(preflight) = preflight(kind) else { return Ok(()) };
         let put = self.setting_versions(provider, kind);
         // A secret that is missing now is reported once the app is declared.
         let from_node = self.values_for(provider, backend, &put).await.unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The stores that a node keeps in files. Checks, repairs, counts and backups find each format in the table of contracts.
+//! The stores that a node keeps in files. Checks, repairs, counts and backups work on every format.
 //!
 //! Everything here blocks.
 
@@ -10,7 +10,7 @@ use anyhow::{Result, anyhow, bail};
 use wattle_node_local::store_report::Damage;
 use wattle_node_storage::state::IsCancelled;
 
-use super::CONTRACTS;
+use crate::{blobstore, sql};
 
 /// The files of an embedded backend. A store has a folder for each database or container.
 pub(crate) struct FileFormat {
@@ -75,7 +75,7 @@ impl StoreFile {
 }
 
 fn formats() -> impl Iterator<Item = &'static FileFormat> {
-    CONTRACTS.into_iter().filter_map(|contract| contract.files.as_ref())
+    [&blobstore::FORMAT, &sql::files::FORMAT].into_iter()
 }
 
 /// The databases and containers of a store.

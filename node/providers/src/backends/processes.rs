@@ -22,7 +22,7 @@ use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
 use wattle_contracts::manifest::Process;
 
 use self::client::Client;
-use super::{ContractEntry, Service, Settings};
+use super::{Service, Settings};
 
 /// Writes a line to the provider's log. The arguments are the level, the context and the line.
 pub type Log = Arc<dyn Fn(&str, &str, &str) + Send + Sync>;
@@ -96,13 +96,13 @@ impl Processes {
             known.signed = Some((program.digest, program.publisher));
             Arc::clone(&known.turn)
         };
-        let service = ContractEntry::of_process(program.process.contract).process;
+        let contract = program.process.contract;
         let (client, supervisor) = Client::new(program, self.root.clone());
         self.tasks.spawn(async move {
             let _turn = turn.lock_owned().await;
             supervisor.run().await;
         });
-        service(Arc::new(client))
+        Service::of_process(contract, Arc::new(client))
     }
 
     /// The digest and publisher of the program that was last started here for `provider`.

@@ -24,7 +24,6 @@ use tokio::io::{AsyncWriteExt as _, BufWriter};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use wattle_contracts::provider::{ObjectId, ObjectInfo};
-use wattle_contracts::record::Backend;
 use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::{Reserve, StoreGate};
 use wattle_runtime::BlobData;
@@ -35,16 +34,8 @@ use self::container::Container;
 pub(crate) use self::container::check_file;
 use self::draft::Draft;
 pub(crate) use self::replica::Replica;
-use crate::backends::{Kind, Service};
 use crate::blobstore::{Containers, ObjectPage, no_bytes, no_object};
 use crate::error::BackendError;
-
-pub(crate) const KIND: Kind = Kind {
-    name: Backend::EMBEDDED,
-    contract: "wasi:blobstore",
-    settings: &[],
-    open: |_, files, _| Ok(Service::Blobs(Arc::new(Files::new(files)))),
-};
 
 /// The folder for incomplete files and for data that is being deleted. A node's backup omits it.
 const DRAFTS: &str = ".tmp";
@@ -57,14 +48,14 @@ const PART: usize = 256 << 10;
 const SYNC_INTERVAL: usize = 64 << 20;
 
 /// The containers of one provider.
-struct Files {
+pub(super) struct Files {
     root: PathBuf,
     reserve: Arc<Reserve>,
     gate: Arc<StoreGate>,
 }
 
 impl Files {
-    fn new(root: &Path) -> Self {
+    pub(super) fn new(root: &Path) -> Self {
         let drafts = root.join(DRAFTS);
         // List leftover drafts before anything is written. There may be many, so delete them in the background.
         if let (Ok(left), Ok(runtime)) = (names_in(&drafts), Handle::try_current()) {

@@ -21,9 +21,9 @@ use hyper_util::rt::TokioExecutor;
 use wattle_contracts::record::{Denial, ResolvesToLocalHost, Rule, hosts_allow};
 use wattle_runtime::{HttpBody, HttpOutError, HttpTimeouts};
 
+pub use self::ssrf_guard::Resolver;
 use super::grpc::is_grpc;
 use crate::backends::authorities;
-use ssrf_guard::Resolver;
 
 /// Timeout for connecting, unless the component sets a shorter one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,8 +83,7 @@ impl HttpClient {
     }
 
     /// A client with a backend's own TLS settings, and the TCP options that `configure` sets.
-    #[cfg(feature = "openai")]
-    pub(crate) fn for_backend(
+    pub fn for_backend(
         configure: fn(&mut HttpConnector<Resolver>),
         tls: rustls::ClientConfig,
         idle_timeout: Duration,

@@ -9,7 +9,7 @@ use wattle_contracts::id::SubjectPattern;
 
 /// The number of tokens that a broker's final wildcard matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Tail {
+pub enum Tail {
     /// As `>` does in the mesh and on NATS.
     OneOrMore,
     /// As `#` does in MQTT and AMQP, where `a/#` also matches `a`.
@@ -18,10 +18,7 @@ pub(crate) enum Tail {
 
 /// Patterns that match every subject of `patterns` exactly once on the broker. A pattern that overlaps no other is
 /// unchanged, one that another covers is left out, and partial overlaps are widened: `a.*` and `*.b` become `*.*`.
-pub(crate) fn disjoint(
-    patterns: &BTreeSet<SubjectPattern>,
-    tail: Tail,
-) -> BTreeSet<SubjectPattern> {
+pub fn disjoint(patterns: &BTreeSet<SubjectPattern>, tail: Tail) -> BTreeSet<SubjectPattern> {
     let mut result = BTreeSet::new();
     for pattern in patterns {
         let mut pattern = pattern.clone();

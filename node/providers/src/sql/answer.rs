@@ -26,18 +26,17 @@ impl RowCollector {
     }
 
     /// Sets the columns: the name of each, and the database's name for its type.
-    pub(crate) fn describe(&mut self, columns: impl Iterator<Item = (String, String)>) {
+    pub fn describe(&mut self, columns: impl Iterator<Item = (String, String)>) {
         (self.rows.columns, self.rows.types) = columns.unzip();
     }
 
     /// Whether it has a row.
-    #[cfg(feature = "postgres")]
-    pub(crate) fn has_rows(&self) -> bool {
+    pub fn has_rows(&self) -> bool {
         !self.rows.rows.is_empty()
     }
 
     /// Adds a row.
-    pub(crate) fn push(&mut self, row: Vec<SqlValue>) -> Result<(), SqlError> {
+    pub fn push(&mut self, row: Vec<SqlValue>) -> Result<(), SqlError> {
         self.bytes += row.iter().map(SqlValue::size).sum::<usize>();
         let too_large = |what: String| {
             let why = format!("the result has more than {what}: select less, with LIMIT");

@@ -10,7 +10,7 @@ pub(super) const FILE: &str = "data.sqlite";
 /// The file beside a database with the checksums of its pages.
 pub(super) const CHECKSUMS: &str = "checksums";
 
-pub(super) const FORMAT: FileFormat = FileFormat {
+pub(crate) const FORMAT: FileFormat = FileFormat {
     classify: |names| match *names {
         [FILE] => Some(StoreFile::Database(&DATABASE)),
         [CHECKSUMS] => Some(StoreFile::Side(Some(&DATABASE))),

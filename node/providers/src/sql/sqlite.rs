@@ -29,7 +29,6 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
-use wattle_contracts::record::Backend;
 use wattle_node_storage::state::StoreGate;
 
 pub(super) use self::check::{check, count_rows, is_database, repair};
@@ -40,17 +39,9 @@ use self::pool::{InUse, Pool};
 pub(super) use self::read_only::ReadOnlyFile;
 use self::replica::Lead;
 pub(super) use self::replica::SqliteReplica;
-use crate::backends::{Kind, Service};
 use crate::error::BackendError;
 use crate::sql::files::{CHECKSUMS, FILE};
 use crate::sql::{Databases, Transaction};
-
-pub(crate) const KIND: Kind = Kind {
-    name: Backend::EMBEDDED,
-    contract: "wattle:sql",
-    settings: &[],
-    open: |_, files, _| Ok(Service::Sql(Arc::new(SqliteDatabases::new(files)))),
-};
 
 /// Maximum number of databases of a provider. A component creates one by opening it.
 const MAX_DATABASES: usize = 100;
@@ -61,7 +52,7 @@ fn too_many_databases() -> SqlError {
 }
 
 /// The databases of one provider.
-struct SqliteDatabases {
+pub(super) struct SqliteDatabases {
     files: PathBuf,
     gate: Arc<StoreGate>,
     /// The databases that were used since the node started, by name.
@@ -71,7 +62,7 @@ struct SqliteDatabases {
 }
 
 impl SqliteDatabases {
-    fn new(files: &Path) -> Self {
+    pub(super) fn new(files: &Path) -> Self {
         Self {
             files: files.to_owned(),
             gate: StoreGate::of(files),

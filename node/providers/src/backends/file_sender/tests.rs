@@ -8,7 +8,8 @@ use wattle_contracts::provider::{SqlErrorKind, SqlReply, SqlStatement, SqlValue}
 use wattle_node_storage::state::{IsCancelled, ProviderFiles, StoreGate};
 
 use super::*;
-use crate::backends::{Kind, Service, Settings, check_files};
+use crate::backends::check_files;
+use crate::{blobstore, sql};
 
 /// The folders of two nodes.
 struct Ends {
@@ -24,10 +25,6 @@ impl Ends {
         let [from, to] =
             ["a", "b"].map(|node| ProviderFiles::new(root.path().join(node).join("providers")));
         Self { from: from.of(&store), _root: root, store, to }
-    }
-
-    fn open(&self, kind: &Kind, folder: &Path) -> Service {
-        kind.open(&self.store, folder, &Settings::new()).unwrap()
     }
 
     /// Runs a round, applies its batches in reverse order, and returns the bytes that it has sent.
@@ -67,8 +64,8 @@ fn flip_a_bit(path: &Path, offset: u64) {
 #[tokio::test]
 async fn a_database_arrives_with_its_last_commit_and_its_checksums_and_a_round_sends_only_changes()
 {
-    let (ends, kind) = (Ends::new(), &crate::sql::sqlite::KIND);
-    let Service::Sql(source) = ends.open(kind, &ends.from) else { panic!("it is SQL") };
+    let ends = Ends::new();
+    let source = sql::embedded(&ends.from).unwrap();
     let statement =
         |text: &str| SqlStatement { text: text.into(), parameters: Vec::new(), returns_rows: true };
     let run = async |database, text| source.run(database, statement(text)).await;
@@ -95,7 +92,7 @@ async fn a_database_arrives_with_its_last_commit_and_its_checksums_and_a_round_s
         fs::read(ends.from.join("default/checksums")).unwrap()
     );
     assert_eq!(damage(&copy), 0);
-    let Service::Sql(target) = ends.open(kind, &copy) else { panic!("it is SQL") };
+    let target = sql::embedded(&copy).unwrap();
     for (database, text, count) in
         [("default", "SELECT count(*) FROM t", 990), ("later", "SELECT count(*) FROM u", 0)]
     {
@@ -108,8 +105,8 @@ async fn a_database_arrives_with_its_last_commit_and_its_checksums_and_a_round_s
 
 #[tokio::test]
 async fn blobs_arrive_as_they_are_after_the_last_change_and_damage_stays_detectable() {
-    let (ends, kind) = (Ends::new(), &crate::blobstore::files::KIND);
-    let Service::Blobs(source) = ends.open(kind, &ends.from) else { panic!("it has blobs") };
+    let ends = Ends::new();
+    let source = blobstore::embedded(&ends.from).unwrap();
     let write = async |container, name, size: usize| {
         source.create(container).await.unwrap();
         let data = stream::iter([Ok(Bytes::from(vec![size as u8; size]))]).boxed();
@@ -130,7 +127,7 @@ async fn blobs_arrive_as_they_are_after_the_last_change_and_damage_stays_detecta
 
     let copy = ends.complete();
     assert_eq!(ends.to.size(&ends.store).unwrap().entries, 2);
-    let Service::Blobs(target) = ends.open(kind, &copy) else { panic!("it has blobs") };
+    let target = blobstore::embedded(&copy).unwrap();
     for (container, name, size) in [
         ("a", "kept", Some(700_001)),
         ("a", "replaced", Some(7)),

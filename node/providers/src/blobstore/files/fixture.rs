@@ -7,16 +7,12 @@ use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use wattle_runtime::BlobData;
 
-use super::KIND;
-use crate::backends::{Service, Settings};
+use super::Files;
 use crate::blobstore::Containers;
 use crate::error::BackendError;
 
 pub(super) fn containers(files: &Path) -> Arc<dyn Containers> {
-    match KIND.open(&"shop/photos".parse().unwrap(), files, &Settings::new()).unwrap() {
-        Service::Blobs(containers) => containers,
-        _ => panic!("it serves another contract"),
-    }
+    Arc::new(Files::new(files))
 }
 
 /// A stream of several parts in which byte number `i` is `i % 251`.

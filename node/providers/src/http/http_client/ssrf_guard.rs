@@ -16,7 +16,7 @@ use wattle_contracts::record::allowed_addresses;
 
 /// The system's resolver, with local addresses filtered out.
 #[derive(Debug, Clone)]
-pub(crate) struct Resolver(GaiResolver);
+pub struct Resolver(GaiResolver);
 
 impl Resolver {
     pub(super) fn new() -> Self {

@@ -89,7 +89,7 @@ async fn a_private_authority_and_a_client_certificate_are_used() {
 }
 
 async fn preflight(settings: &Settings) -> Result<(), SettingsError> {
-    REDIS.kind().preflight().unwrap()(settings).await
+    wattle_node_backends::preflight(REDIS.kind()).unwrap()(settings).await
 }
 
 /// Asserts that everything fails with an error that names the `topology`.

@@ -1,0 +1,270 @@
+//! Decodes packets from the broker.
+//!
+//! `rumqttc` decodes those with properties. Frames and reason codes are read here, because an oversized message or an
+//! unlisted reason code would otherwise end every connection on which the broker repeats it.
+
+use bytes::{Buf as _, BytesMut};
+use rumqttc::mqttbytes::v5;
+use rumqttc_v4::mqttbytes::v4;
+use wattle_contracts::message::MAX_BODY;
+use wattle_node_providers::messaging::DropReason;
+
+use super::error::{Error, Reason};
+use super::packet::{Inbound, Limits, Message, Receipt, Version};
+use crate::messaging::MARK;
+
+/// The largest packet that is read into memory, in bytes. A larger message is skipped.
+const MAX_PACKET: usize = MAX_BODY + 128 * 1024;
+
+const CONNACK: u8 = 2;
+const PUBLISH: u8 = 3;
+const PUBACK: u8 = 4;
+const PUBREL: u8 = 6;
+const SUBACK: u8 = 9;
+const UNSUBACK: u8 = 11;
+const PINGRESP: u8 = 13;
+const DISCONNECT: u8 = 14;
+
+/// Splits the bytes from a broker into packets.
+pub(super) struct Decoder {
+    version: Version,
+    /// Received bytes that are not decoded yet.
+    pub(super) buffer: BytesMut,
+    /// The number of bytes of an oversized message that are still to be discarded.
+    to_skip: usize,
+}
+
+impl Decoder {
+    pub(super) fn new(version: Version) -> Self {
+        Self { version, buffer: BytesMut::new(), to_skip: 0 }
+    }
+
+    /// The next packet, or `None` until more bytes arrive.
+    pub(super) fn next_packet(&mut self) -> Result<Option<Inbound>, Error> {
+        let skipped = self.to_skip.min(self.buffer.len());
+        self.buffer.advance(skipped);
+        self.to_skip -= skipped;
+        let Some((first, header, length)) = fixed_header(&self.buffer)? else { return Ok(None) };
+        if length > MAX_PACKET {
+            if first >> 4 != PUBLISH {
+                return Err(Error::Packet(format!("a control packet of {length} bytes")));
+            }
+            let start = self.buffer.get(header..).unwrap_or_default();
+            let skipped = skip(first, start, DropReason::TooLarge);
+            if skipped.is_some() {
+                self.to_skip = header + length;
+            }
+            return Ok(skipped);
+        }
+        if self.buffer.len() < header + length {
+            return Ok(None);
+        }
+        let frame = self.buffer.split_to(header + length);
+        self.decode(first, &frame, frame.get(header..).unwrap_or_default()).map(Some)
+    }
+
+    fn decode(&self, first: u8, frame: &[u8], rest: &[u8]) -> Result<Inbound, Error> {
+        let unexpected = || Error::Packet(format!("type {}, {} bytes", first >> 4, frame.len()));
+        let response =
+            |high, low, code| Inbound::Response(u16::from_be_bytes([high, low]), Reason(code));
+        Ok(match (first >> 4, rest) {
+            // A broker of 3.1.1 refuses version 5 in its own format.
+            (CONNACK, &[_, code @ 1..=5, ..]) => Inbound::Refused(match code {
+                1 => Reason::UNSUPPORTED_VERSION,
+                2 => Reason::BAD_CLIENT_ID,
+                3 => Reason::UNAVAILABLE,
+                4 => Reason::BAD_LOGIN,
+                _ => Reason::NOT_AUTHORIZED,
+            }),
+            (CONNACK, &[_, 0]) if self.version == Version::V311 => {
+                Inbound::Accepted(Limits::default())
+            }
+            (CONNACK, &[_, 0]) => Inbound::Refused(Reason::UNSUPPORTED_VERSION),
+            (CONNACK, &[_, 0, ..]) => Inbound::Accepted(limits(frame)?),
+            (CONNACK, &[_, code, ..]) => Inbound::Refused(Reason(code)),
+            (PUBLISH, _) => {
+                let packet = match self.message(frame) {
+                    Some(message) => {
+                        head(first, rest).map(|(_, receipt)| Inbound::Message(message, receipt))
+                    }
+                    None => skip(first, rest, DropReason::InvalidSubject),
+                };
+                packet.ok_or_else(unexpected)?
+            }
+            (PUBACK | UNSUBACK, &[high, low]) => response(high, low, Reason::SUCCESS.0),
+            (PUBACK, &[high, low, code, ..]) => response(high, low, code),
+            // Each request has one filter, so the last byte is the only reason code.
+            (SUBACK | UNSUBACK, &[high, low, .., code]) => response(high, low, code),
+            (PUBREL, &[high, low, ..]) => Inbound::Release(u16::from_be_bytes([high, low])),
+            (PINGRESP, _) => Inbound::Pong,
+            (DISCONNECT, _) => {
+                Inbound::Disconnect(rest.first().map_or(Reason::SUCCESS, |code| Reason(*code)))
+            }
+            _ => return Err(unexpected()),
+        })
+    }
+
+    /// Decodes a copy of the frame, so that a waiting message does not keep the whole read buffer alive.
+    fn message(&self, frame: &[u8]) -> Option<Message> {
+        let mut frame = BytesMut::from(frame);
+        let (topic, body, is_retained, mark) = match self.version {
+            Version::V311 => {
+                let v4::Packet::Publish(publish) = v4::Packet::read(&mut frame, usize::MAX).ok()?
+                else {
+                    return None;
+                };
+                (publish.topic, publish.payload, publish.retain, None)
+            }
+            Version::V5 => {
+                let v5::Packet::Publish(publish) = v5::Packet::read(&mut frame, None).ok()? else {
+                    return None;
+                };
+                let mut properties =
+                    publish.properties.into_iter().flat_map(|all| all.user_properties);
+                let mark = properties.find(|(name, _)| name == MARK).map(|(_, mark)| mark);
+                (publish.topic, publish.payload, publish.retain, mark)
+            }
+        };
+        Some(Message { topic: String::from_utf8(topic.to_vec()).ok()?, body, is_retained, mark })
+    }
+}
+
+/// The first byte of a packet, the size of its fixed header and the size of the rest. `None` if it is incomplete.
+fn fixed_header(bytes: &[u8]) -> Result<Option<(u8, usize, usize)>, Error> {
+    const MAX_DIGITS: usize = 4;
+    let Some((&first, digits)) = bytes.split_first() else { return Ok(None) };
+    let mut length = 0;
+    for (index, digit) in digits.iter().take(MAX_DIGITS).enumerate() {
+        length |= usize::from(digit & 0x7F) << (7 * index);
+        if digit & 0x80 == 0 {
+            return Ok(Some((first, index + 2, length)));
+        }
+    }
+    if digits.len() < MAX_DIGITS { Ok(None) } else { Err(Error::Packet("malformed length".into())) }
+}
+
+/// The topic and the receipt at the start of a PUBLISH packet, which is the same in both versions.
+fn head(first: u8, start: &[u8]) -> Option<(&[u8], Option<Receipt>)> {
+    let (length, rest) = start.split_first_chunk()?;
+    let (topic, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
+    let id = rest.first_chunk().map(|id| u16::from_be_bytes(*id));
+    let receipt = match (first >> 1) & 3 {
+        0 => None,
+        1 => Some(Receipt::AtLeastOnce(id?)),
+        _ => Some(Receipt::ExactlyOnce(id?)),
+    };
+    Some((topic, receipt))
+}
+
+fn skip(first: u8, start: &[u8], reason: DropReason) -> Option<Inbound> {
+    let (topic, receipt) = head(first, start)?;
+    Some(Inbound::Skipped(String::from_utf8_lossy(topic).into_owned(), reason, receipt))
+}
+
+fn limits(frame: &[u8]) -> Result<Limits, Error> {
+    let v5::Packet::ConnAck(v5::ConnAck { properties: Some(all), .. }) =
+        v5::Packet::read(&mut BytesMut::from(frame), None)?
+    else {
+        return Ok(Limits::default());
+    };
+    Ok(Limits {
+        max_packet: all.max_packet_size,
+        max_in_flight: all.receive_max,
+        keep_alive_seconds: all.server_keep_alive,
+        lacks_qos_1: all.max_qos == Some(0),
+        lacks_retain: all.retain_available == Some(0),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::super::encode::encode;
+    use super::super::packet::Outbound;
+    use super::*;
+
+    fn decoded(version: Version, bytes: &[u8], chunk: usize) -> Result<Vec<Inbound>, Error> {
+        let (mut decoder, mut packets) = (Decoder::new(version), Vec::new());
+        for chunk in bytes.chunks(chunk) {
+            decoder.buffer.extend_from_slice(chunk);
+            while let Some(packet) = decoder.next_packet()? {
+                packets.push(packet);
+            }
+        }
+        Ok(packets)
+    }
+
+    fn message(body: Vec<u8>) -> Message {
+        Message { topic: "a b/ü".into(), body: body.into(), is_retained: true, mark: None }
+    }
+
+    fn versions() -> impl Strategy<Value = Version> {
+        prop::sample::select(vec![Version::V311, Version::V5])
+    }
+
+    #[test]
+    fn an_oversized_message_is_skipped_and_the_next_one_is_read() {
+        for version in [Version::V311, Version::V5] {
+            let mut bytes = BytesMut::new();
+            encode(
+                version,
+                Outbound::Publish(Some(7), message(vec![0xFF; MAX_PACKET])),
+                &mut bytes,
+            )
+            .unwrap();
+            encode(version, Outbound::Publish(None, message(vec![1])), &mut bytes).unwrap();
+            let expected = [
+                Inbound::Skipped(
+                    "a b/ü".into(),
+                    DropReason::TooLarge,
+                    Some(Receipt::AtLeastOnce(7)),
+                ),
+                Inbound::Message(message(vec![1]), None),
+            ];
+            for chunk in [5, 4096, bytes.len()] {
+                assert_eq!(decoded(version, &bytes, chunk).unwrap(), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn responses_that_version_5_does_not_list_are_understood() {
+        for (bytes, expected) in [
+            (&[0x20, 2, 0, 1][..], Inbound::Refused(Reason::UNSUPPORTED_VERSION)),
+            // Mosquitto's response to a message beyond `message_size_limit`.
+            (&[0x40, 3, 0, 9, 0x95], Inbound::Response(9, Reason(0x95))),
+        ] {
+            assert_eq!(decoded(Version::V5, bytes, 1).unwrap(), [expected]);
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn messages_are_decoded_however_the_stream_is_split(
+            version in versions(),
+            sent in prop::collection::vec((prop::option::of(1..=u16::MAX), 0..300usize, any::<bool>()), 1..5),
+            chunk in 1..50usize,
+        ) {
+            let (mut bytes, mut expected) = (BytesMut::new(), Vec::new());
+            for (id, size, is_marked) in sent {
+                let mark = (is_marked && version == Version::V5).then(|| "mesh".to_owned());
+                let message = Message { mark, ..message(vec![0x80; size]) };
+                encode(version, Outbound::Publish(id, message.clone()), &mut bytes).unwrap();
+                expected.push(Inbound::Message(message, id.map(Receipt::AtLeastOnce)));
+            }
+            prop_assert_eq!(decoded(version, &bytes, chunk).unwrap(), expected);
+        }
+
+        #[test]
+        fn arbitrary_bytes_decode_the_same_in_any_chunks_without_a_panic(
+            version in versions(),
+            first: u8,
+            rest in prop::collection::vec(prop_oneof![0..4u8, any::<u8>()], 0..40),
+            trailer: Vec<u8>,
+        ) {
+            let bytes = [vec![first, u8::try_from(rest.len()).unwrap()], rest, trailer].concat();
+            prop_assert_eq!(decoded(version, &bytes, 1).ok(), decoded(version, &bytes, bytes.len()).ok());
+        }
+    }
+}
