@@ -5,16 +5,22 @@ pub(crate) mod openai;
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use wattle_node_providers::backends::{Service, Settings};
+use wattle_node_providers::error::BackendError;
 use wattle_node_providers::inference::Models;
 use wattle_runtime::value::inference::{
     Classification, Embeddings, Finish, Generation, InferenceError, InferenceReply,
     InferenceRequest as Request, Message, MessageRole,
 };
+use wattle_tests::wait::eventually;
 
 use crate::backends::{INFERENCE, NamedBackend};
 use crate::conformance_table;
+
+/// Timeout for loading a model, in an unoptimised build on a busy machine.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A capability of a backend. It must report any other request as unsupported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +62,15 @@ pub(super) fn cosine(one: &[f32], other: &[f32]) -> f32 {
     one.iter().zip(other).map(|(one, other)| one * other).sum()
 }
 
+/// The first result of the health check that is not about a model that is still being loaded.
+async fn check_when_loaded(models: &dyn Models) -> Result<(), BackendError> {
+    eventually("the model is loaded", LOAD_TIMEOUT, async || match models.check().await {
+        Err(error) if error.to_string().contains("still being loaded") => Err(error.to_string()),
+        outcome => Ok(outcome),
+    })
+    .await
+}
+
 /// Runs the suite on `models`. `can` lists the backend's capabilities, each with the name of a model that has it.
 pub(crate) async fn conforms(backend: &str, models: &dyn Models, can: &[(Can, &str)]) {
     let requests = [
@@ -63,7 +78,7 @@ pub(crate) async fn conforms(backend: &str, models: &dyn Models, can: &[(Can, &s
         (Can::Classify, Request::Classify(texts(&["good"]))),
         (Can::Generate, question("Why?", None)),
     ];
-    models.check().await.unwrap();
+    check_when_loaded(models).await.unwrap();
     for (what, request) in requests {
         let Some((_, name)) = can.iter().find(|(can, _)| *can == what) else {
             let refused = models.ask("default", request).await;

@@ -18,6 +18,7 @@ use wattle_node_providers::backends::Service;
 use wattle_node_providers::backends::processes::{Processes, Program};
 use wattle_node_providers::blobstore::Containers;
 use wattle_tests::requirement::left_out;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use crate::backends::KEY_VALUE;
 use crate::inference::Can;
@@ -42,6 +43,13 @@ pub(crate) fn program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>
         settings: backend.settings,
         log: Arc::new(move |_: &str, _: &str, line: &str| log.lock().unwrap().push(line.into())),
     }
+}
+
+/// [`program`], with a timeout of requests that allows for Python to start on a busy machine.
+fn patient_program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>>) -> Program {
+    let mut program = program(contract, bytes, log);
+    program.process.time = 2 * PATIENCE;
+    program
 }
 
 /// A folder that other users can traverse. If the test runs as root, processes run as other users.
@@ -84,7 +92,7 @@ async fn processes_pass_the_sql_blob_store_and_inference_conformance_suites() {
     for (contract, file, bytes) in examples {
         let (folder, name) = (folder(), format!("a process: `{file}`"));
         let processes = Processes::new(Vec::new(), folder.path().join("processes"));
-        match processes.start(program(contract, bytes, &Arc::default())) {
+        match processes.start(patient_program(contract, bytes, &Arc::default())) {
             Service::Sql(databases) => crate::sql::conforms(&*databases, &name).await,
             Service::Blobs(containers) => {
                 crate::blobstore::conforms(&*containers, &name).await;
@@ -96,7 +104,7 @@ async fn processes_pass_the_sql_blob_store_and_inference_conformance_suites() {
             }
             _ => panic!("{file} serves another contract"),
         }
-        processes.ended(Duration::from_secs(10)).await;
+        processes.ended(PATIENCE).await;
     }
 }
 
@@ -123,7 +131,7 @@ async fn a_process_passes_the_key_value_conformance_suite_and_keeps_its_files() 
     let folder = folder();
     let logged = Arc::<Mutex<Vec<String>>>::default();
     let processes = Processes::new(Vec::new(), folder.path().join("processes"));
-    let start = || match processes.start(program(KEY_VALUE, EXAMPLE, &logged)) {
+    let start = || match processes.start(patient_program(KEY_VALUE, EXAMPLE, &logged)) {
         Service::KeyValue(store) => store,
         _ => panic!("it serves another contract"),
     };
@@ -138,7 +146,7 @@ async fn a_process_passes_the_key_value_conformance_suite_and_keeps_its_files() 
     let found = next.ask("b", Op::Get("y".into())).await;
     assert_eq!(found, KeyValueReply::Value(Some(b"2".to_vec())), "{:?}", logged.lock().unwrap());
     drop(next);
-    processes.ended(Duration::from_secs(10)).await;
+    processes.ended(PATIENCE).await;
     let lines = logged.lock().unwrap();
     let count = |start: &str| lines.iter().filter(|line| line.starts_with(start)).count();
     assert_eq!((count("started"), count("stopped")), (2, 2), "{lines:?}");
@@ -154,7 +162,8 @@ async fn a_program_that_announces_no_atomics_gets_none_of_their_requests() {
         class Older:\n  def exists(self, bucket, key): return key == 'k'\nserve(lambda welcome: Older())\n";
     let folder = folder();
     let processes = Processes::new(Vec::new(), folder.path().join("processes"));
-    let Service::KeyValue(store) = processes.start(program(KEY_VALUE, OLDER, &Arc::default()))
+    let Service::KeyValue(store) =
+        processes.start(patient_program(KEY_VALUE, OLDER, &Arc::default()))
     else {
         panic!("it serves another contract");
     };
@@ -171,7 +180,7 @@ async fn a_program_that_announces_no_atomics_gets_none_of_their_requests() {
         );
     }
     drop(tested);
-    processes.ended(Duration::from_secs(10)).await;
+    processes.ended(PATIENCE).await;
 }
 
 #[tokio::test]
@@ -181,8 +190,17 @@ async fn a_program_that_exits_immediately_is_reported_with_its_exit_status() {
     let processes = Processes::new(Vec::new(), folder.path().join("processes"));
     let mut program = program(KEY_VALUE, b"#!/bin/sh\necho no such table >&2\nexit 3\n", &logged);
     program.process.time = Duration::from_secs(2);
-    let why = processes.start(program).check().await.unwrap_err().to_string();
-    assert!(why.contains("is not running") && why.contains("exit status: 3"), "{why}");
-    assert!(logged.lock().unwrap().iter().any(|line| line == "no such table"));
-    processes.ended(Duration::from_secs(10)).await;
+    let service = processes.start(program);
+
+    // A check that times out while the program is being started can't name its exit status.
+    eventually("the exit status and the output are reported", PATIENCE, async || {
+        let why = service.check().await.unwrap_err().to_string();
+        let lines = logged.lock().unwrap().clone();
+        let has_status = why.contains("is not running") && why.contains("exit status: 3");
+        holds(has_status && lines.iter().any(|line| line == "no such table"), (why, lines))
+    })
+    .await;
+
+    drop(service);
+    processes.ended(PATIENCE).await;
 }

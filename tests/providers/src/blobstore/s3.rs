@@ -5,7 +5,6 @@ mod server;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -13,6 +12,7 @@ use futures::stream;
 use wattle_contracts::provider::ObjectId;
 use wattle_node_providers::blobstore::Containers;
 use wattle_tests::authority::TestAuthority;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use self::server::{ACCESS_KEY, Kept, REGION, SECRET_KEY};
 use crate::backends::S3;
@@ -86,11 +86,11 @@ async fn a_long_object_is_uploaded_in_parts_which_are_removed_on_failure() {
     }
     let gone = stream::iter([Err("the component is gone".to_owned())]);
     write(&*containers, "other", data(PART * 2).chain(gone).boxed()).await.unwrap_err();
-    let begun = Instant::now();
-    while !server.kept.lock().unwrap().uploads.is_empty() {
-        assert!(begun.elapsed().as_secs() < 10, "the parts stay");
-        tokio::task::yield_now().await;
-    }
+    eventually("the parts are removed", PATIENCE, async || {
+        let uploads = server.kept.lock().unwrap().uploads.len();
+        holds(uploads == 0, uploads)
+    })
+    .await;
     assert_eq!(names(&*containers, "photos").await, ["long"]);
 }
 

@@ -11,7 +11,7 @@ use wattle_runtime::value::inference::{InferenceError, InferenceReply, Inference
 use wattle_tests::requirement::left_out;
 
 use crate::backends::ONNX;
-use crate::inference::{Can, conforms, cosine, embed, models, texts};
+use crate::inference::{Can, check_when_loaded, conforms, cosine, embed, models, texts};
 
 /// A published model, whose results for the test texts are known and reproducible. `cargo xtask setup` downloads it.
 fn published() -> Option<PathBuf> {
@@ -66,7 +66,8 @@ async fn a_model_with_labels_classifies_texts() {
     conforms("`onnx`: a classifier, signed", &*models(&ONNX, &signed), &[(Can::Classify, "small")])
         .await;
     fs::write(&packed, b"x").unwrap();
-    assert!(models(&ONNX, &signed).check().await.unwrap_err().to_string().contains("damaged"));
+    let why = check_when_loaded(&*models(&ONNX, &signed)).await.unwrap_err().to_string();
+    assert!(why.contains("damaged"), "{why}");
 
     let long = || InferenceRequest::Classify(vec!["bad ".repeat(600)]);
     let error = onnx.ask("default", long()).await.unwrap_err();
@@ -84,7 +85,7 @@ async fn a_model_that_is_missing_is_found_when_it_comes() {
     let folder = tempfile::tempdir().unwrap();
     let onnx = models(&ONNX, &settings(folder.path()));
     let request = || InferenceRequest::Classify(texts(&["good"]));
-    let why = onnx.check().await.unwrap_err().to_string();
+    let why = check_when_loaded(&*onnx).await.unwrap_err().to_string();
     assert!(why.contains(folder.path().to_str().unwrap()) && why.contains("model.onnx"), "{why}");
     let error = onnx.ask("default", request()).await.unwrap_err();
     assert!(matches!(&error, InferenceError::Failed(why) if why.contains("model.onnx")));

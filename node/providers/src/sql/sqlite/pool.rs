@@ -21,7 +21,7 @@ use super::reclaim;
 use super::replica::View;
 
 /// Maximum number of connections. One writes at a time, while the others read.
-const MAX_CONNECTIONS: usize = 8;
+pub(super) const MAX_CONNECTIONS: usize = 8;
 
 /// Timeout of the wait for a free connection.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);

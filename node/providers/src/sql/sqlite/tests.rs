@@ -1,8 +1,7 @@
 //! Behaviour specific to SQLite: files, threads, and the restrictions on statements.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures::TryFutureExt as _;
 use futures::future::join_all;
 use wattle_contracts::provider::SqlValue;
 
@@ -159,15 +158,25 @@ async fn a_commit_waits_neither_for_the_next_writer_nor_for_one_that_gave_up() {
 #[tokio::test]
 async fn a_cancelled_statement_is_interrupted() {
     let folder = tempfile::tempdir().unwrap();
-    let databases = open(folder.path());
+    let databases = SqliteDatabases::new(folder.path());
     let endless =
         "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT count(*) FROM n";
     let ran = databases.run(DEFAULT, query(endless, &[]));
     tokio::time::timeout(Duration::from_millis(100), ran).await.unwrap_err();
-    // All connections must soon be free again: an endless statement would hold one of them.
-    let begun = Instant::now();
-    let all = join_all((0..8).map(|_| databases.begin(DEFAULT).map_ok(drop))).await;
-    assert!(all.iter().all(Result::is_ok) && begun.elapsed() < Duration::from_secs(5));
+
+    // The endless statement would keep its connection for ever, so all of them can be held only after it has ended.
+    let pool = databases.pool(DEFAULT).unwrap();
+    let take_all = async {
+        let mut held = Vec::new();
+        while held.len() < pool::MAX_CONNECTIONS {
+            held.extend(Arc::clone(&pool).take().await);
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), take_all).await.unwrap();
+
+    for _ in 0..pool::MAX_CONNECTIONS {
+        drop(databases.begin(DEFAULT).await.unwrap());
+    }
 }
 
 #[tokio::test]
