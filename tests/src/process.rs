@@ -17,16 +17,25 @@ const SHOWN: usize = 60;
 pub struct Process {
     child: Child,
     log: PathBuf,
+    /// The signal that ends it at once.
+    kill_signal: Signal,
 }
 
 impl Process {
     /// Starts `command`, and appends its standard error to the file `log`.
     pub fn start(mut command: Command, log: &Path) -> Self {
-        let file = File::options().create(true).append(true).open(log);
-        let file = file.unwrap_or_else(|error| panic!("{}: {error}", log.display()));
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
+        Self::spawn(command.stdout(Stdio::null()), log, Signal::KILL)
+    }
+
+    /// Like [`Self::start`], for a server: the log has its standard output too, and `kill_signal` ends it.
+    pub(crate) fn start_server(command: &mut Command, log: &Path, kill_signal: Signal) -> Self {
+        Self::spawn(command.stdout(open_log(log)), log, kill_signal)
+    }
+
+    fn spawn(command: &mut Command, log: &Path, kill_signal: Signal) -> Self {
+        command.stdin(Stdio::null()).stderr(open_log(log));
         let child = command.spawn().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-        Self { child, log: log.into() }
+        Self { child, log: log.into(), kill_signal }
     }
 
     /// Its id.
@@ -67,19 +76,34 @@ impl Process {
         .await
     }
 
-    /// Ends it with SIGKILL.
+    /// Ends it at once, like a crash.
     pub fn kill(&mut self) {
-        // An error means that it has ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        // The id of a process that was waited for may belong to another one.
+        if self.ended().is_none() {
+            self.signal(self.kill_signal);
+            let _ = self.child.wait();
+        }
     }
 
-    /// Everything that it and its predecessors wrote to standard error.
+    /// Everything that it and its predecessors wrote to the log.
     pub fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap_or_default()
+        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    fn signal(&self, signal: Signal) {
+    /// Its state and the end of its log, for the output of a failed test.
+    pub(crate) fn report(&mut self) -> String {
+        let state = match self.ended() {
+            Some(status) => format!("has ended ({status})"),
+            None => "is still running".into(),
+        };
+
+        let log = self.log();
+        let lines: Vec<&str> = log.lines().collect();
+        let shown = lines[lines.len().saturating_sub(SHOWN)..].join("\n");
+        format!("--- the end of {}, whose process {state}\n{shown}\n---", self.log.display())
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
         let id = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         // An error means that it has already exited. Its id is not reused until it is waited for.
         let _ = kill_process(id.expect("a child has an id"), signal);
@@ -88,12 +112,14 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.kill();
         if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
-            let shown = lines[lines.len().saturating_sub(SHOWN)..].join("\n");
-            eprintln!("--- the end of {}\n{shown}\n---", self.log.display());
+            eprintln!("{}", self.report());
         }
+        self.kill();
     }
+}
+
+fn open_log(log: &Path) -> File {
+    let file = File::options().create(true).append(true).open(log);
+    file.unwrap_or_else(|error| panic!("{}: {error}", log.display()))
 }

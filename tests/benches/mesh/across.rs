@@ -113,7 +113,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     for target in CALLERS {
         a.call_when_ready(target, "relay", &wave).await?;
     }
-    let broker = nats::server().map(|server| Broker::start(&server)).transpose()?;
+    let broker = Broker::start("").await?;
     let sides = Sides {
         a,
         b,

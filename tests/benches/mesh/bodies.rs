@@ -1,7 +1,5 @@
 //! Bodies of 1 MiB and 64 MiB to a component on another node and back, compared with NATS and plain quinn.
 
-use std::ffi::OsString;
-use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -84,7 +82,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     site.apply(&front, APP, &["streamer"])?;
     let gateway = front.http().await?;
     served(gateway, "bench", "/bytes/1").await;
-    let broker = nats::server().map(|server| broker(&server)).transpose()?;
+    let broker = Broker::start(NATS).await?;
     let nats = match &broker {
         Some(broker) => Some(Nats::start(broker, Threads::PerCore).await?),
         None => None,
@@ -110,13 +108,6 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
         report.compare(compared(beside_quinn, &both, AT_LEAST_QUINN, ""));
     }
     Ok(())
-}
-
-fn broker(server: &str) -> Result<Broker> {
-    let folder = tempfile::Builder::new().prefix("wattle-bench-nats-").tempdir()?;
-    let path = folder.path().join("nats.conf");
-    fs::write(&path, NATS)?;
-    Broker::start_at(server, folder, &[OsString::from("--config"), path.into()])
 }
 
 /// Runs `tasks` concurrent clients, each sending `times` bodies over a keep-alive connection.

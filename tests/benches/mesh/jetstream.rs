@@ -1,8 +1,5 @@
 //! JetStream: a file stream with one replica, and publishers that wait for each acknowledgement.
 
-use std::ffi::OsString;
-use std::fs;
-use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
@@ -32,10 +29,9 @@ pub(crate) struct JetStream {
 impl JetStream {
     pub(crate) async fn start(server: &str) -> Result<Self> {
         let synced = knows_sync(server)?;
-        let folder = places::on_disk("nats")?;
-        let config = configuration(folder.path(), synced)?;
-        let flags = [OsString::from("--config"), config];
-        let broker = Broker::start_at(server, folder, &flags)?;
+        let sync = if synced { ", sync_interval: always" } else { "" };
+        let config = format!("jetstream {{ store_dir: \"FOLDER\"{sync} }}");
+        let broker = Broker::start_in(server, places::on_disk("nats")?, &config).await;
         let context = jetstream::new(async_nats::connect(&broker.address).await?);
         let stream = jetstream::stream::Config {
             name: STREAM.into(),
@@ -65,14 +61,6 @@ impl JetStream {
     pub(crate) fn address(&self) -> &str {
         &self.broker.address
     }
-}
-
-fn configuration(folder: &Path, synced: bool) -> Result<OsString> {
-    let sync = if synced { ", sync_interval: always" } else { "" };
-    let path = folder.join("nats.conf");
-    let store = folder.join("store");
-    fs::write(&path, format!("jetstream {{ store_dir: \"{}\"{sync} }}\n", store.display()))?;
-    Ok(path.into())
 }
 
 /// Whether this version has `sync_interval: always`, as 2.10 and later do.

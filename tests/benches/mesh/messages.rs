@@ -69,7 +69,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     ours.pass(1, 2, true).await?;
 
     let server = nats::server();
-    let broker = server.as_deref().map(Broker::start).transpose()?;
+    let broker = Broker::start("").await?;
     let live = match &broker {
         Some(broker) => Some(Nats::start(broker, Threads::PerCore).await?),
         None => None,

@@ -1,15 +1,14 @@
 //! NATS request/reply: a broker, a responder in a process of its own, and a client.
 
-use std::ffi::OsString;
-use std::fs;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::Result;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use tempfile::TempDir;
+use wattle_tests::ports;
+use wattle_tests::servers::{self, Server};
 
 use crate::helper::{self, Helper};
 use crate::statistics::nanos_since;
@@ -19,9 +18,6 @@ use crate::threads::{Threads, Workshop};
 pub(crate) const RESPONDER: &str = "nats-responder";
 
 const SUBJECT: &str = "bench.echo";
-
-/// Timeout for the broker to start listening.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A responder and a client at a broker.
 pub(crate) struct Nats {
@@ -102,73 +98,35 @@ pub(crate) const MISSING: &str = "not there: `cargo xtask setup` installs nats-s
 /// The environment variable that overrides the system's `nats-server`.
 pub(crate) const SERVER: &str = "WATTLE_NATS_SERVER";
 
-/// Finds `nats-server`: in [`SERVER`], or else where it is installed. Debian installs it outside a normal
-/// user's `PATH`.
+/// Finds `nats-server`: in [`SERVER`], or else where it is installed.
 pub(crate) fn server() -> Option<String> {
     if let Some(server) = std::env::var_os(SERVER).filter(|server| !server.is_empty()) {
         return Some(server.to_string_lossy().into_owned());
     }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let usual = ["/usr/local/sbin", "/usr/sbin"].map(Into::into);
-    let found = std::env::split_paths(&path)
-        .chain(usual)
-        .map(|folder| folder.join("nats-server"))
-        .find(|program| program.is_file())?;
-    Some(found.to_string_lossy().into_owned())
+    Some(servers::program("nats-server")?.to_string_lossy().into_owned())
 }
 
 /// A broker, which ends when this is dropped.
 pub(crate) struct Broker {
-    process: Child,
     pub(crate) address: String,
-    folder: TempDir,
+    _server: Server,
+    _folder: TempDir,
 }
 
 impl Broker {
-    pub(crate) fn start(server: &str) -> Result<Self> {
+    /// Starts a broker with `config` in a temporary folder. Returns `None` if there is no server.
+    pub(crate) async fn start(config: &str) -> Result<Option<Self>> {
+        let Some(server) = server() else { return Ok(None) };
         let folder = tempfile::Builder::new().prefix("wattle-bench-nats-").tempdir()?;
-        Self::start_at(server, folder, &[])
+        Ok(Some(Self::start_in(&server, folder, config).await))
     }
 
-    /// Starts a broker with extra flags in the given folder.
-    pub(crate) fn start_at(server: &str, folder: TempDir, flags: &[OsString]) -> Result<Self> {
-        let process = Command::new(server)
-            .args(flags)
-            // A free port, which it writes into a file.
-            .args(["--addr", "127.0.0.1", "--port", "-1", "--ports_file_dir"])
-            .arg(folder.path())
-            .current_dir(folder.path())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .with_context(|| format!("can't start `{server}`; {SERVER} says which nats-server"))?;
-        let mut broker = Self { process, address: String::new(), folder };
-        let ports = broker.folder.path().join(format!("nats-server_{}.ports", broker.process.id()));
-        let begun = Instant::now();
-        broker.address = loop {
-            if let Some(address) = address(&ports) {
-                break address;
-            }
-            if begun.elapsed() > PATIENCE {
-                bail!("nats-server does not listen: try `{server} --port -1` by hand");
-            }
-            std::thread::sleep(Duration::from_millis(20));
-        };
-        Ok(broker)
+    /// Starts a broker in `folder`, for which `FOLDER` stands in `config`.
+    pub(crate) async fn start_in(server: &str, folder: TempDir, config: &str) -> Self {
+        let address = ports::tcp();
+        let command = Command::new(server);
+        let server =
+            servers::nats::start_program(command, folder.path(), address.port(), config).await;
+        Self { address: format!("nats://{address}"), _server: server, _folder: folder }
     }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-/// The first listening address in the broker's ports file.
-fn address(ports: &Path) -> Option<String> {
-    let text = fs::read_to_string(ports).ok()?;
-    let value: serde_json::Value = serde_json::from_str(&text).ok()?;
-    Some(value.get("nats")?.get(0)?.as_str()?.into())
 }

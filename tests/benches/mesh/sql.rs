@@ -6,7 +6,7 @@ use wattle_tests::servers::Postgres;
 use crate::commands::Options;
 use crate::guest_client::{self, GUEST, GuestClient};
 use crate::job::Job;
-use crate::node::{Node, Site, wait};
+use crate::node::{Node, Site};
 use crate::postgres_client::{self, POINT_QUERY, ROW};
 use crate::report::{Comparison, Report, Target};
 use crate::timed::{Timed, compared, in_turns};
@@ -48,7 +48,7 @@ const ROWS: [Row; 4] = [
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     eprintln!("SQL on PostgreSQL");
     let folder = tempfile::Builder::new().prefix("wattle-bench-postgres-").tempdir()?;
-    let Some(server) = Postgres::start(folder.path()) else {
+    let Some(server) = Postgres::start(folder.path()).await else {
         for Row { what, target, .. } in ROWS {
             report.compare(Comparison::missing(what, target, MISSING));
         }
@@ -56,7 +56,7 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     };
     let (url, password) = (server.url(), Postgres::PASSWORD);
     let with_password = url.replace("wattle@", &format!("wattle:{password}@"));
-    wait("PostgreSQL", async || postgres_client::fill(&with_password).await).await?;
+    postgres_client::fill(&with_password).await?;
 
     let (prepared_site, plain_site) = (Site::new()?, Site::new()?);
     let (prepared, plain) =

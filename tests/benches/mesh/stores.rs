@@ -2,15 +2,14 @@
 
 use anyhow::Result;
 use tempfile::TempDir;
-use tokio::net::TcpStream;
-use wattle_tests::process::Process;
 use wattle_tests::requirement::is_there;
+use wattle_tests::servers::Server;
 use wattle_tests::{ports, servers};
 
 use crate::commands::Options;
 use crate::guest_client::{self, DATABASE, GUEST, GuestClient};
 use crate::job::Job;
-use crate::node::{Node, Site, wait};
+use crate::node::{Node, Site};
 use crate::places;
 use crate::redb_client::Redb;
 use crate::redis_client;
@@ -165,7 +164,7 @@ impl Sides<'_> {
 /// A Redis server that syncs each write before acknowledging it, as a node does.
 struct Redis {
     url: String,
-    _process: Process,
+    _server: Server,
     _folder: TempDir,
 }
 
@@ -173,8 +172,7 @@ impl Redis {
     async fn start() -> Result<Self> {
         let (folder, address) = (places::on_disk("redis")?, ports::tcp());
         let flags = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"];
-        let process = servers::redis(folder.path(), address.port(), &flags);
-        wait("Redis", async || Ok(TcpStream::connect(address).await.map(drop)?)).await?;
-        Ok(Self { url: format!("redis://{address}"), _process: process, _folder: folder })
+        let server = servers::redis::start(folder.path(), address.port(), &flags).await;
+        Ok(Self { url: format!("redis://{address}"), _server: server, _folder: folder })
     }
 }

@@ -7,9 +7,7 @@ pub(crate) mod rabbitmq;
 mod subscriptions;
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,62 +22,17 @@ use wattle_node_providers::messaging::patterns::subscribed_for;
 use wattle_node_providers::messaging::{
     Broker, Incoming, MAX_INCOMING, NotPublished, Outgoing, Session, SessionReporter,
 };
+use wattle_tests::ports;
 use wattle_tests::requirement::left_out;
+use wattle_tests::servers::{self, Server};
 
 use crate::backends::{MESSAGING, NamedBackend};
 use crate::conformance_table;
 
-/// The timeout of a wait. It allows for a server that is starting, and for a busy machine.
+/// The timeout of a wait. It allows for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// The largest message that the servers take, in bytes, or a little less.
 const MAX_TAKEN: usize = 60_000;
-
-/// A server that ends with the test.
-pub(crate) struct Server {
-    process: Child,
-    program: PathBuf,
-    args: Vec<String>,
-    pub(crate) port: u16,
-}
-
-impl Server {
-    /// Runs `name` with the arguments that `args` returns for a free port. Reports it and returns `None` if this
-    /// machine lacks the program.
-    pub(crate) fn start(name: &str, args: impl FnOnce(u16) -> Vec<String>) -> Option<Self> {
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
-        let program = folders.map(|folder| folder.join(name)).find(|program| program.is_file());
-        let Some(program) = program else {
-            left_out(&format!("messages over {name}"), &format!("this machine has no {name}"));
-            return None;
-        };
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
-        let args = args(port);
-        let process = run(&program, &args);
-        Some(Self { process, program, args, port })
-    }
-
-    pub(crate) fn stop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-
-    pub(crate) fn go_on(&mut self) {
-        self.process = run(&self.program, &self.args);
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
-fn run(program: &Path, args: &[String]) -> Child {
-    let mut command = Command::new(program);
-    command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().unwrap()
-}
 
 /// The broker of a provider, as a node opens it.
 fn broker(kind: &NamedBackend, settings: &[(&str, &str)]) -> Arc<dyn Broker> {
@@ -224,12 +177,12 @@ async fn conforms_with(
 
     server.stop();
     let why = timeout(PATIENCE, connected.served).await.unwrap().unwrap();
-    assert!(why.contains(&server.port.to_string()), "{why}");
+    assert!(why.contains(&server.port().to_string()), "{why}");
     let lost = ours.publish(message("stock.a", b"lost", Some(8))).await;
     assert!(matches!(lost, Err(NotPublished::Away(_))), "{lost:?}");
     others.close().await;
-    server.go_on();
-    answers(&*ours).await;
+    server.restart().await;
+    server.until("accept the login", async || ours.check().await).await;
     let mut connected = Connected::new(&ours, "wattle_test", &patterns).await;
     ours.publish(message("stock.a", b"again", Some(9))).await.unwrap();
     // A killed server resends the messages whose acknowledgements it had not stored.

@@ -1,41 +1,42 @@
 //! Providers with external backends, used by unchanged components.
 
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 use wattle_tests::http::{get, served};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
-use wattle_tests::process::Process;
 use wattle_tests::requirement::{is_there, left_out};
+use wattle_tests::servers::Server;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, ports, servers};
 
 /// Redis, with a password.
-pub(crate) struct Redis<'a> {
-    mesh: &'a TestMesh,
-    port: u16,
-    process: Process,
+pub(crate) struct Redis {
+    server: Server,
 }
 
-impl<'a> Redis<'a> {
-    pub(crate) fn start(mesh: &'a TestMesh, port: u16) -> Self {
+impl Redis {
+    pub(crate) async fn start(mesh: &TestMesh, port: u16) -> Self {
         let flags = ["--requirepass", "secret", "--appendonly", "yes"];
-        Self { mesh, port, process: servers::redis(mesh.folder(), port, &flags) }
+        Self { server: servers::redis::start(mesh.folder(), port, &flags).await }
     }
 
-    /// Restarts the server with its data.
-    fn restart(&mut self) {
-        self.process.kill();
-        *self = Self::start(self.mesh, self.port);
+    /// Restarts the server, and waits until it has loaded its data.
+    async fn restart(&mut self) {
+        self.server.restart().await;
+        let ping = async || {
+            let reply = self.ask(&["PING"]);
+            holds(reply == "PONG", reply)
+        };
+        self.server.until("load its data", ping).await;
     }
 
     /// Sends a command as another client would, and returns the reply.
     pub(crate) fn ask(&self, args: &[&str]) -> String {
         let mut command = Command::new("redis-cli");
         command
-            .args(["-p", &self.port.to_string(), "-a", "secret", "--no-auth-warning"])
+            .args(["-p", &self.server.port().to_string(), "-a", "secret", "--no-auth-warning"])
             .args(args);
         String::from_utf8(command.output().unwrap().stdout).unwrap().trim().to_owned()
     }
@@ -76,7 +77,7 @@ async fn apply_refuses_redis_cluster_and_sentinel_and_no_copy_takes_a_part() {
     apply("early", &url).await.ok();
     let bus = ports::tcp().port().to_string();
     let flags = ["--cluster-enabled", "yes", "--cluster-port", &bus];
-    let _cluster = servers::redis(mesh.folder(), port, &flags);
+    let _cluster = servers::redis::start(mesh.folder(), port, &flags).await;
     eventually("the cluster is shown as failing", PATIENCE, async || {
         let status = node.verb(["status", "early"]).await.ok();
         holds(status.contains("Redis Cluster is not supported"), status)
@@ -107,7 +108,7 @@ async fn a_component_counts_in_redis_as_in_a_store_of_the_mesh() {
     let [compute, uplink] = &nodes;
     meet(&[compute, uplink], PATIENCE).await;
     let port = ports::tcp().port();
-    let mut redis = Redis::start(&mesh, port);
+    let mut redis = Redis::start(&mesh, port).await;
 
     // Only one node may reach the server, and the component is on the other one.
     let manifest = ManifestText::of_example("counter")
@@ -136,7 +137,7 @@ async fn a_component_counts_in_redis_as_in_a_store_of_the_mesh() {
     assert_eq!(get(http, "a", "/").await.number(), 41);
 
     // Every node reports that the backend is unreachable, since when, and which node observed it.
-    redis.process.kill();
+    redis.server.stop();
     let apps = async || compute.verb(["apps"]).await.ok();
     eventually("Redis is shown as away", PATIENCE, async || {
         let status = compute.verb(["status", "counter"]).await.ok();
@@ -145,8 +146,7 @@ async fn a_component_counts_in_redis_as_in_a_store_of_the_mesh() {
         holds(is_told && apps().await.contains("away"), status)
     })
     .await;
-    redis.restart();
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    redis.restart().await;
     assert_eq!(served(http, "a", "/peek").await.number(), 41);
 
     eventually("Redis is shown as back", PATIENCE, async || {

@@ -1,13 +1,11 @@
 //! A provider's session with its broker follows the manifest, the secrets and the pace of the subscriber.
 
-use std::process::Command;
-
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
-use wattle_tests::process::Process;
 use wattle_tests::requirement::programs;
+use wattle_tests::servers::{Server, mosquitto};
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, ports};
 
@@ -19,23 +17,14 @@ const DURABLE: u8 = 0x32;
 
 /// Mosquitto, which accepts anonymous clients and the user `shop`.
 struct Mosquitto {
-    port: u16,
-    process: Process,
+    server: Server,
 }
 
 impl Mosquitto {
-    fn start(mesh: &TestMesh, port: u16, password: &str) -> Self {
-        let passwords = mesh.folder().join(format!("passwords-{password}"));
-        let mut passwd = Command::new("mosquitto_passwd");
-        passwd.args(["-b", "-c"]).arg(&passwords).args(["shop", password]);
-        assert!(passwd.status().unwrap().success());
-        let config = format!(
-            "listener {port} 127.0.0.1\nuser root\nallow_anonymous true\npassword_file {}\n",
-            passwords.display()
-        );
-        let mut command = Command::new("mosquitto");
-        command.arg("-c").arg(mesh.write("mosquitto.conf", config));
-        Self { port, process: Process::start(command, &mesh.folder().join("mosquitto.log")) }
+    async fn start(mesh: &TestMesh, password: &str) -> Self {
+        let passwords = mosquitto::write_password(mesh.folder(), password);
+        let config = format!("allow_anonymous true\n{passwords}");
+        Self { server: mosquitto::start(mesh.folder(), ports::tcp().port(), &config).await }
     }
 
     /// Publishes as a device does, and waits until the broker has read everything.
@@ -49,10 +38,7 @@ impl Mosquitto {
             packet.push(u8::try_from(size).unwrap());
             [&packet[..], body].concat()
         };
-        let mut stream = eventually("Mosquitto listens", PATIENCE, async || {
-            TcpStream::connect(("127.0.0.1", self.port)).await.map_err(|error| error.to_string())
-        })
-        .await;
+        let mut stream = TcpStream::connect(("127.0.0.1", self.server.port())).await.unwrap();
         let mut bytes = packet(0x10, b"\0\x04MQTT\x04\x02\0\x3c\0\x06device");
         for ((topic, body), id) in messages.iter().zip(1_u16..) {
             let length = u16::try_from(topic.len()).unwrap().to_be_bytes();
@@ -74,7 +60,7 @@ impl Mosquitto {
     fn manifest(&self, subjects: &str, provider: &str, ledger: &str) -> ManifestText {
         let backend = format!(
             "backend = \"mqtt\"\nsettings = {{ url = \"mqtt://127.0.0.1:{}\" }}",
-            self.port
+            self.server.port()
         );
         ManifestText::of_example("messages")
             .with("subjects = [\"notes.>\"]", &format!("{backend}\n{provider}"))
@@ -110,7 +96,7 @@ async fn a_burst_waits_for_a_slow_subscriber_and_drops_are_counted() {
         return;
     }
     let mesh = TestMesh::new().await;
-    let broker = Mosquitto::start(&mesh, ports::tcp().port(), "secret");
+    let broker = Mosquitto::start(&mesh, "secret").await;
     let topics: Vec<_> = (0..DEVICES).map(|number| format!("state/device{number}")).collect();
     let states: Vec<_> = topics.iter().map(|topic| (&**topic, "on")).collect();
     broker.publish(RETAINED, &states).await;
@@ -148,7 +134,7 @@ async fn a_session_follows_updates_rollbacks_secrets_and_removal() {
         return;
     }
     let mesh = TestMesh::new().await;
-    let mut broker = Mosquitto::start(&mesh, ports::tcp().port(), "first");
+    let mut broker = Mosquitto::start(&mesh, "first").await;
     let (a, b) = (mesh.node("a").start().await, mesh.node("b").start().await);
     meet(&[&a, &b], PATIENCE).await;
     let (on_a, on_b) = ("on = { name = \"a\" }", "on = { name = \"b\" }");
@@ -198,8 +184,8 @@ async fn a_session_follows_updates_rollbacks_secrets_and_removal() {
             .await
             .ok();
         if password == "second" {
-            broker.process.kill();
-            broker = Mosquitto::start(&mesh, broker.port, password);
+            mosquitto::write_password(mesh.folder(), password);
+            broker.server.restart().await;
         }
         eventually("a message arrives", PATIENCE, async || {
             broker.publish(DURABLE, &[("hall/heat", password)]).await;
@@ -236,7 +222,7 @@ async fn each_site_has_its_own_session_and_its_messages_stay_there() {
         return;
     }
     let mesh = TestMesh::new().await;
-    let broker = Mosquitto::start(&mesh, ports::tcp().port(), "secret");
+    let broker = Mosquitto::start(&mesh, "secret").await;
     let north = mesh.node("north").label("cell", "north").start().await;
     let south = mesh.node("south").label("cell", "south").start().await;
     meet(&[&north, &south], PATIENCE).await;

@@ -1,13 +1,10 @@
 //! Messages over external brokers, which must be transparent to components.
 
-use std::path::Path;
-use std::process::Command;
-
 use async_nats::jetstream::{self, stream};
 use serde_json::Value;
 use wattle_tests::manifest::ManifestText;
-use wattle_tests::process::Process;
 use wattle_tests::requirement::programs;
+use wattle_tests::servers::{Server, mosquitto, nats};
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, ports};
 
@@ -16,18 +13,13 @@ const TEST: &str = "components_publish_and_handle_over_brokers_as_in_the_mesh";
 /// The line of a messaging provider that tests replace with other settings.
 const OWN: &str = "subjects = [\"notes.>\"]";
 
-pub(crate) fn nats(folder: &Path, port: u16) -> Process {
-    let mut command = Command::new("nats-server");
-    command.args(["--addr", "127.0.0.1", "--port", &port.to_string(), "--jetstream"]);
-    command.arg("--store_dir").arg(folder);
-    Process::start(command, &folder.join("nats.log"))
-}
-
-pub(crate) fn mosquitto(mesh: &TestMesh, port: u16) -> Process {
-    let text = format!("listener {port} 127.0.0.1\nuser root\nallow_anonymous true\n");
-    let mut command = Command::new("mosquitto");
-    command.arg("-c").arg(mesh.write("mosquitto.conf", text));
-    Process::start(command, &mesh.folder().join("mosquitto.log"))
+/// NATS with JetStream, and Mosquitto. Both accept anonymous clients.
+pub(crate) async fn start_brokers(mesh: &TestMesh) -> (Server, Server) {
+    let folder = mesh.folder();
+    tokio::join!(
+        nats::start(folder, ports::tcp().port(), nats::JETSTREAM),
+        mosquitto::start(folder, ports::tcp().port(), "allow_anonymous true"),
+    )
 }
 
 /// Makes the announcer of `app` publish, and returns the result.
@@ -64,14 +56,10 @@ async fn components_publish_and_handle_over_brokers_as_in_the_mesh() {
     }
     let mesh = TestMesh::new().await;
     let node = mesh.node("a").start().await;
-    let [nats_port, mqtt_port] = [(); 2].map(|()| ports::tcp().port());
-    let _nats = nats(mesh.folder(), nats_port);
-    let mut mqtt = mosquitto(&mesh, mqtt_port);
-    let nats_url = format!("nats://127.0.0.1:{nats_port}");
-    let client = eventually("NATS is there", PATIENCE, async || {
-        async_nats::connect(&nats_url).await.map_err(|error| error.to_string())
-    })
-    .await;
+    let (nats, mut mqtt) = start_brokers(&mesh).await;
+    let mqtt_port = mqtt.port();
+    let nats_url = format!("nats://127.0.0.1:{}", nats.port());
+    let client = nats.until("accept a client", async || async_nats::connect(&nats_url).await).await;
     let context = jetstream::new(client);
     let all = stream::Config {
         name: "ALL".into(),
@@ -113,7 +101,7 @@ async fn components_publish_and_handle_over_brokers_as_in_the_mesh() {
     }
 
     // Messages wait while the broker is unreachable.
-    mqtt.kill();
+    mqtt.stop();
     eventually("the node says that the broker is away", PATIENCE, async || {
         let apps: Value = node.verb(["apps", "--json"]).await.json();
         let text = apps.to_string();
@@ -123,7 +111,7 @@ async fn components_publish_and_handle_over_brokers_as_in_the_mesh() {
     let said = publish(&node, "mqtt", "announce", "notes.e", "lost").await;
     assert!(said.starts_with("err(\"other:") && said.contains("away since"), "{said}");
     assert!(publish(&node, "mqtt", "keep", "notes.e", "five").await.starts_with("ok("));
-    mqtt = mosquitto(&mesh, mqtt_port);
+    mqtt.restart().await;
     let texts = ["notes.a one", "notes.a two", "notes.b.c three", "notes.d four", "notes.e five"];
     has(&node, "mqtt", &texts).await;
 
@@ -145,5 +133,4 @@ async fn components_publish_and_handle_over_brokers_as_in_the_mesh() {
     let texts = [&texts[..], &["stock.a inside", "stock.b outside"]].concat();
     has(&node, "own", &texts).await;
     assert_eq!(kept.info().await.unwrap().state.messages, 6);
-    drop(mqtt);
 }

@@ -72,7 +72,7 @@ async fn a_component_has_its_database_on_another_node_or_on_a_server() {
     })
     .await;
 
-    let Some(postgres) = Postgres::start(mesh.folder()) else {
+    let Some(postgres) = Postgres::start(mesh.folder()).await else {
         left_out(
             "a_component_has_its_database_on_another_node_or_on_a_server",
             "this machine has no PostgreSQL server",

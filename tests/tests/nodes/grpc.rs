@@ -6,9 +6,9 @@ use std::process::Command;
 use wattle_tests::certificate::Certificate;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
-use wattle_tests::process::Process;
 use wattle_tests::requirement::left_out;
-use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::servers::Server;
+use wattle_tests::wait::PATIENCE;
 use wattle_tests::{TestMesh, Up, paths, ports};
 
 /// The interpreter for which Debian installs its packages.
@@ -61,14 +61,12 @@ async fn a_component_serves_and_calls_grpc_with_streams_and_errors() {
     let [https, plain, secure] = [(); 3].map(|()| ports::tcp());
     let mut server = peer("serve");
     server.args([&plain.to_string(), &secure.to_string(), file]).arg(&certificate.key);
-    let mut server = Process::start(server, &mesh.folder().join("server.log"));
+    let mut server =
+        Server::start("grpc", server, mesh.folder(), &[plain.port(), secure.port()]).await;
+    server.until("serve", async || server.log().find("ready").ok_or("it is starting")).await;
     let nodes = [mesh.node("a").http(), mesh.node("b").https(https, &certificate)];
     let [a, b] = Up::start_all(nodes.map(|node| node.env("SSL_CERT_FILE", file))).await;
     meet(&[&a, &b], PATIENCE).await;
-    eventually("the server listens", PATIENCE, async || {
-        holds(server.log().contains("ready"), server.log())
-    })
-    .await;
 
     let (local, remote) = ((a.http().await, ""), (https, file));
     let secure = format!("localhost:{}", secure.port());
@@ -85,7 +83,7 @@ async fn a_component_serves_and_calls_grpc_with_streams_and_errors() {
             );
         }
     }
-    server.kill();
+    server.stop();
     let outcome = call(local, &upstreams[0], &METHODS[..1]).await;
     assert_eq!(outcome, ["[] UNAVAILABLE ErrorCode::ConnectionRefused"]);
 

@@ -18,7 +18,7 @@ use hyper::client::conn::{http1, http2};
 use hyper::header::{HeaderMap, HeaderValue};
 use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpSocket, TcpStream};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, within};
@@ -250,9 +250,7 @@ async fn outgoing_http_gives_the_same_results_from_any_egress_node() {
     let echo = echo::open().await;
     // Two, since connections are used again for requests to the same address.
     let (mut peculiar, mut hasty) = (Peculiar::open().await, Peculiar::open().await);
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let closed = listener.local_addr().unwrap();
-    drop(listener);
+    let closed = wattle_tests::ports::tcp();
     // A server that accepts no more connections: its backlog holds one.
     let full = TcpSocket::new_v4().unwrap();
     full.bind("127.0.0.1:0".parse().unwrap()).unwrap();

@@ -56,7 +56,7 @@ async fn health_follows_the_server_and_its_password_without_any_request() {
     let said = apply(&desk, &mesh, &app).await.ok();
     assert!(said.contains("provider `data` on ") && said.contains(&port.to_string()), "{said}");
 
-    let _redis = Redis::start(&mesh, port);
+    let _redis = Redis::start(&mesh, port).await;
     shows("the login is refused", &|apps| apps.to_lowercase().contains("password")).await;
     put(&desk, &mesh, ["shop/data", "password", "secret"]).await.ok();
     shows("the new password is in use", &|apps| !apps.contains("away since")).await;

@@ -13,10 +13,9 @@ use wattle_tests::command::wattle;
 use wattle_tests::http::{get, served};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
-use wattle_tests::process::Process;
 use wattle_tests::requirement::programs;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode, Up, paths, ports};
+use wattle_tests::{TestMesh, TestNode, Up, paths, ports, servers};
 
 use crate::{blobs, brokers};
 
@@ -307,9 +306,7 @@ async fn messages_go_through_a_process_and_none_is_lost_when_it_is_killed() {
     }
     let mesh = TestMesh::new().await;
     let port = ports::tcp().port();
-    let mut redis = Command::new("redis-server");
-    redis.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--dir"]).arg(mesh.folder());
-    let _redis = Process::start(redis, &mesh.folder().join("redis.log"));
+    let _redis = servers::redis::start(mesh.folder(), port, &[]).await;
     let publisher = signed_example(&mesh, "broker.py").await;
     let node = mesh.node("a").args(["--allow-processes", &publisher]).start().await;
     let provider =

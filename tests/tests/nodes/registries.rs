@@ -12,8 +12,7 @@ use wattle_contracts::id::Digest;
 use wattle_tests::certificate::Certificate;
 use wattle_tests::command::{self, Answer};
 use wattle_tests::http::served;
-use wattle_tests::process::Process;
-use wattle_tests::wait::{PATIENCE, eventually};
+use wattle_tests::servers::Server;
 use wattle_tests::{TestMesh, paths, ports, requirement};
 
 const LOGIN: &str = "shop:secret";
@@ -31,7 +30,7 @@ fn as_user(home: &Path, line: &str) -> Command {
 }
 
 /// Starts Docker's registry with TLS and a password.
-async fn docker_registry(mesh: &TestMesh) -> (Process, SocketAddr, Certificate) {
+async fn docker_registry(mesh: &TestMesh) -> (Server, SocketAddr, Certificate) {
     let (address, tls) = (ports::tcp(), Certificate::write(mesh.folder(), "127.0.0.1"));
     let config = json!({
         "version": "0.1",
@@ -41,12 +40,8 @@ async fn docker_registry(mesh: &TestMesh) -> (Process, SocketAddr, Certificate) 
     });
     let mut command = std::process::Command::new("docker-registry");
     command.arg("serve").arg(mesh.write("registry.yml", config.to_string()));
-    let process = Process::start(command, &mesh.folder().join("registry.log"));
-    eventually("the registry listens", PATIENCE, async || {
-        TcpStream::connect(address).map_err(|_| process.log())
-    })
-    .await;
-    (process, address, tls)
+    let server = Server::start("registry", command, mesh.folder(), &[address.port()]).await;
+    (server, address, tls)
 }
 
 #[tokio::test]
@@ -118,7 +113,7 @@ async fn a_pushed_component_is_deployed_and_a_pinned_one_needs_no_registry() {
     fails("apply app.toml", "is not signed").await;
     wattle("deploy --key publisher.key").await.ok();
 
-    registry.kill();
+    registry.stop();
     fails("apply app.toml", "app.toml:3:8: component `web`: can't pull").await;
     declare(&format!("{url}#{digest}"));
     wattle("deploy --key publisher.key").await.ok();

@@ -5,9 +5,9 @@ use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::requirement::programs;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
-use wattle_tests::{TestMesh, TestNode, Up, ports};
+use wattle_tests::{TestMesh, TestNode, Up};
 
-use crate::brokers::{mosquitto, nats};
+use crate::brokers::start_brokers;
 
 const APP: &str = r#"app = "shop"
 [provider.bus]
@@ -115,20 +115,17 @@ async fn requests_cross_nats_in_both_directions_and_mqtt_refuses_them() {
         return;
     }
     let mesh = TestMesh::new().await;
-    let [nats_port, mqtt_port] = [(); 2].map(|()| ports::tcp().port());
-    let _servers = (nats(mesh.folder(), nats_port), mosquitto(&mesh, mqtt_port));
+    let (nats, mqtt) = start_brokers(&mesh).await;
     let node = mesh.node("a").start().await;
-    let client = eventually("NATS accepts connections", PATIENCE, async || {
-        async_nats::connect(format!("127.0.0.1:{nats_port}")).await.map_err(|why| why.to_string())
-    })
-    .await;
+    let address = format!("127.0.0.1:{}", nats.port());
+    let client = nats.until("accept a client", async || async_nats::connect(&address).await).await;
     let backend = |name, port| {
         format!("backend = \"{name}\"\nsettings = {{ url = \"{name}://127.0.0.1:{port}\" }}\n")
     };
     let app = ManifestText::new(APP)
-        .with("subjects = [\"ask.>\"]", &backend("nats", nats_port))
+        .with("subjects = [\"ask.>\"]", &backend("nats", nats.port()))
         .and("from = \"bus\"\n[provider.sensors]\ncontract = \"wattle:messaging\"\n")
-        .and(&backend("mqtt", mqtt_port));
+        .and(&backend("mqtt", mqtt.port()));
     node.run(&app.write(&mesh, "shop.toml").await, "shop/till", &node).await;
     node.sees_running("shop/prices", &[&node]).await;
 

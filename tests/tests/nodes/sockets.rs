@@ -10,9 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::net::UdpSocket;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::network::Network;
-use wattle_tests::process::Process;
 use wattle_tests::requirement::{left_out, mounts, networks};
-use wattle_tests::servers::Postgres;
+use wattle_tests::servers::{Postgres, Server};
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, http, paths, ports};
 
@@ -101,7 +100,7 @@ async fn driver_libraries_reach_postgres_and_modbus_and_a_message_waits_for_its_
         "driver_libraries_reach_postgres_and_modbus_and_a_message_waits_for_its_server";
     let mesh = TestMesh::new().await;
     let pymodbus = paths::tools().into_iter().find(|tool| tool.join("pymodbus").is_dir());
-    let (Some(pymodbus), Some(postgres)) = (pymodbus, Postgres::start(mesh.folder())) else {
+    let (Some(pymodbus), Some(postgres)) = (pymodbus, Postgres::start(mesh.folder()).await) else {
         return left_out(TEST, "it needs PostgreSQL and pymodbus: `cargo xtask setup`");
     };
     let (database, plc) = (postgres.port(), ports::tcp().port());
@@ -128,9 +127,9 @@ async fn driver_libraries_reach_postgres_and_modbus_and_a_message_waits_for_its_
     .await;
     let mut server = Command::new("python3");
     server.env("PYTHONPATH", pymodbus).args(["-c", MODBUS_SERVER, &plc.to_string()]);
-    let server = Process::start(server, &mesh.folder().join("modbus.log"));
+    let _server = Server::start("modbus", server, mesh.folder(), &[plc]).await;
     eventually("the message is handled", PATIENCE, async || {
-        let seen = (server.log(), node.verb(["logs", "plant/dialer"]).await.ok());
+        let seen = node.verb(["logs", "plant/dialer"]).await.ok();
         holds(node.metrics().await.counter("messages_handled") == 1, seen)
     })
     .await;

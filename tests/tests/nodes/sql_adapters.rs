@@ -126,7 +126,7 @@ async fn every_interface_has_transactions_on_sqlite_its_replicas_and_postgresql(
     let mesh = TestMesh::new().await;
     let [node, b, c] = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
     meet(&[&node, &b, &c], PATIENCE).await;
-    let postgres = Postgres::start(mesh.folder());
+    let postgres = Postgres::start(mesh.folder()).await;
     match &postgres {
         Some(postgres) => on_postgresql(&mesh, &node, postgres).await,
         None => left_out(

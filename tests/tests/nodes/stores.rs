@@ -161,7 +161,7 @@ async fn a_counter_moves_to_redis_and_back_under_steady_requests() {
         return;
     }
     let (mesh, port) = (TestMesh::new().await, ports::tcp().port());
-    let redis = Redis::start(&mesh, port);
+    let redis = Redis::start(&mesh, port).await;
     let [gate, mut disk] = Up::start_all([mesh.node("gate").http(), mesh.node("disk")]).await;
     meet(&[&gate, &disk], PATIENCE).await;
     let others = format!(
@@ -230,7 +230,7 @@ async fn a_counter_leaves_redis_under_steady_requests_when_only_one_node_serves_
         return;
     }
     let (mesh, port) = (TestMesh::new().await, ports::tcp().port());
-    let redis = Redis::start(&mesh, port);
+    let redis = Redis::start(&mesh, port).await;
     let [gate, uplink] = Up::start_all(["gate", "uplink"].map(|name| mesh.node(name).http())).await;
     meet(&[&gate, &uplink], PATIENCE).await;
     let stores = format!(

@@ -93,7 +93,7 @@ async fn a_real_collector_shows_a_request_as_one_trace_over_three_nodes() {
     let test = "a_real_collector_shows_a_request_as_one_trace_over_three_nodes";
     let Some(program) = Rotel::program(test).await else { return };
     let mesh = TestMesh::new().await;
-    let collector = Rotel::start(&program, &mesh);
+    let collector = Rotel::start(&program, &mesh).await;
     let nodes = counter_on_three_nodes(&mesh, &collector.url(), &[]).await;
     let [gateway, ..] = &nodes;
     assert_eq!(get(gateway.http().await, "a", "/visit").await.number(), 1);

@@ -300,9 +300,10 @@ mod tests {
     #[tokio::test]
     async fn a_forbidden_request_is_not_sent_and_a_closed_port_is_reported() {
         let client = HttpClient::new().unwrap();
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        drop(listener);
+        // It does not listen, and keeps other tests from getting the port.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = socket.local_addr().unwrap().to_string();
         let send = async |host: &str| {
             let uri = format!("http://{address}/");
             let request = Request::builder().uri(uri).body(HttpBody::empty()).unwrap();

@@ -10,8 +10,8 @@ use anyhow::{Context as _, Result, ensure};
 use prost::encoding::{WireType, encode_key, encode_varint};
 use tempfile::TempDir;
 use wattle_tests::ports;
-use wattle_tests::process::Process;
 use wattle_tests::requirement::is_there;
+use wattle_tests::servers::Server;
 
 use super::pipeline::{self, PATIENCE, Protocol, VALUE};
 use crate::node::wait;
@@ -34,7 +34,7 @@ const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 
 pub(super) struct Etcd {
-    processes: Vec<Process>,
+    servers: Vec<Server>,
     /// The addresses of each member, for clients and for its peers.
     members: [(SocketAddr, SocketAddr); 3],
     folder: TempDir,
@@ -52,8 +52,11 @@ impl Etcd {
             return Ok(None);
         }
         let members = [(); 3].map(|()| (ports::tcp(), ports::tcp()));
-        let mut etcd = Self { processes: Vec::new(), members, folder: places::on_disk("etcd")? };
-        etcd.processes = members.iter().map(|member| etcd.spawn(*member)).collect();
+        let mut etcd = Self { servers: Vec::new(), members, folder: places::on_disk("etcd")? };
+        for member in members {
+            let server = etcd.start_member(member).await;
+            etcd.servers.push(server);
+        }
         wait("etcd", async || etcd.repeat("write", 1, 1).map(drop)).await?;
         Ok(Some(etcd))
     }
@@ -70,20 +73,21 @@ impl Etcd {
         let (at, leader) = self.leader()?;
         let (other, _) =
             self.members.into_iter().find(|it| *it != leader).context("no follower")?;
-        self.processes.remove(at).kill();
+        let server = self.servers.get_mut(at).context("no such member")?;
+        server.stop();
         let begun = Instant::now();
         while let Err(error) = pipeline::repeat(other, Grpc::new(true), (1, 1), ATTEMPT) {
             ensure!(begun.elapsed() < PATIENCE, "etcd elects no leader: {error:#}");
         }
         let time = begun.elapsed();
-        self.processes.insert(at, self.spawn(leader));
+        server.restart().await;
         let write =
             async || pipeline::repeat(leader.0, Grpc::new(true), (1, 1), PATIENCE).map(drop);
         wait("the return of etcd's member", write).await?;
         Ok(time)
     }
 
-    fn spawn(&self, (client, peer): (SocketAddr, SocketAddr)) -> Process {
+    async fn start_member(&self, (client, peer): (SocketAddr, SocketAddr)) -> Server {
         let cluster = self.members.map(|(_, peer)| format!("{}=http://{peer}", peer.port()));
         let (name, mut command) = (peer.port().to_string(), Command::new(server()));
         command.args(["--name", &name, "--initial-cluster", &cluster.join(",")]);
@@ -95,9 +99,9 @@ impl Etcd {
         ] {
             command.args([flag, &format!("http://{address}")]);
         }
-        let data = self.folder.path().join(name);
+        let data = self.folder.path().join(&name);
         command.args(["--log-level", "error", "--data-dir"]).arg(&data);
-        Process::start(command, &data.with_extension("log"))
+        Server::start(&format!("etcd-{name}"), command, self.folder.path(), &[peer.port()]).await
     }
 
     fn leader(&self) -> Result<(usize, (SocketAddr, SocketAddr))> {

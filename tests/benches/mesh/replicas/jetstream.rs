@@ -1,7 +1,5 @@
 //! A JetStream key-value bucket with three replicas that sync each write, and a client that talks to its leader.
 
-use std::ffi::OsString;
-use std::fs;
 use std::io::Write as _;
 
 use anyhow::{Context as _, Result, ensure};
@@ -35,18 +33,11 @@ impl JetStreamKv {
         let (addresses, mut brokers) = ([(); 3].map(|()| ports::tcp()), Vec::new());
         let routes = addresses.map(|address| format!("\"nats://{address}\"")).join(", ");
         for (name, address) in addresses.into_iter().enumerate() {
-            let folder = places::on_disk("nats")?;
-            let (path, store) = (folder.path().join("nats.conf"), folder.path().join("store"));
             let config = format!(
-                "server_name: \"{name}\"\njetstream {{ store_dir: {store:?}, sync_interval: always }}\n\
+                "server_name: \"{name}\"\njetstream {{ store_dir: \"FOLDER\", sync_interval: always }}\n\
                  cluster {{ name: bench, listen: \"{address}\", routes: [{routes}] }}\n"
             );
-            fs::write(&path, config)?;
-            brokers.push(Broker::start_at(
-                &server,
-                folder,
-                &[OsString::from("--config"), path.into()],
-            )?);
+            brokers.push(Broker::start_in(&server, places::on_disk("nats")?, &config).await);
         }
         let first = brokers.first().context("no broker")?;
         let context = jetstream::new(async_nats::connect(&first.address).await?);

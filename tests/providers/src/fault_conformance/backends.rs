@@ -1,6 +1,8 @@
 //! The backends under test, each with the server that its conformance suite uses.
 
+use wattle_tests::ports;
 use wattle_tests::requirement::left_out;
+use wattle_tests::servers::{self, mosquitto};
 
 use super::Target;
 use crate::backends::{
@@ -10,12 +12,12 @@ use crate::backends::{
 #[tokio::test]
 async fn redis_heals_after_every_fault() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(server) = crate::keyvalue::redis::Server::start(folder.path()) else {
-        return left_out("faults of Redis", "this machine has no redis-server");
+    let Some(server) = crate::keyvalue::redis::Server::ready(folder.path(), &[]).await else {
+        return;
     };
     let settings = &[("url", "redis://127.0.0.1:PORT"), ("password", "secret")];
     let kind = &REDIS;
-    Target { kind, port: server.1, settings, credential: "secret" }.survives_faults().await;
+    Target { kind, port: server.port, settings, credential: "secret" }.survives_faults().await;
 }
 
 #[tokio::test]
@@ -34,19 +36,20 @@ async fn nats_heals_after_every_fault() {
     use crate::messaging::nats_server::with_jetstream;
     use async_nats::{ConnectOptions, jetstream};
     let folder = tempfile::tempdir().unwrap();
-    let Some(server) = with_jetstream(folder.path()) else { return };
-    super::until("the stream is created", || async {
-        let options = ConnectOptions::new().user_and_password("shop".into(), "secret".into());
-        let client = options.connect(format!("nats://127.0.0.1:{}", server.port)).await;
-        let context = jetstream::new(client.map_err(|error| error.to_string())?);
-        let (name, subjects) = ("FAULTS".into(), vec!["faults.>".into()]);
-        let stream = jetstream::stream::Config { name, subjects, ..Default::default() };
-        context.create_stream(stream).await.map(drop).map_err(|error| error.to_string())
-    })
-    .await;
+    let Some(server) = with_jetstream(folder.path()).await else { return };
+    server
+        .until("create the stream", async || {
+            let options = ConnectOptions::new().user_and_password("shop".into(), "secret".into());
+            let client = options.connect(format!("nats://127.0.0.1:{}", server.port())).await;
+            let context = jetstream::new(client.map_err(|error| error.to_string())?);
+            let (name, subjects) = ("FAULTS".into(), vec!["faults.>".into()]);
+            let stream = jetstream::stream::Config { name, subjects, ..Default::default() };
+            context.create_stream(stream).await.map(drop).map_err(|error| error.to_string())
+        })
+        .await;
     let login = [("url", "nats://127.0.0.1:PORT"), ("username", "shop"), ("password", "secret")];
     let with_stream = [&login[..], &[("stream", "FAULTS")]].concat();
-    let (port, credential) = (server.port, "secret");
+    let (port, credential) = (server.port(), "secret");
     let store = Target { kind: &NATS_STORE, port, settings: &login, credential };
     let broker = Target { kind: &NATS_BROKER, port, settings: &with_stream, credential };
     tokio::join!(store.survives_faults(), broker.survives_faults());
@@ -54,29 +57,23 @@ async fn nats_heals_after_every_fault() {
 
 #[tokio::test]
 async fn mqtt_heals_after_every_fault() {
+    if !servers::is_installed("faults of MQTT", "mosquitto") {
+        return;
+    }
     let folder = tempfile::tempdir().unwrap();
-    let server = crate::messaging::Server::start("mosquitto", |port| {
-        let [passwords, config] = ["passwords", "config"].map(|name| folder.path().join(name));
-        let mut passwd = std::process::Command::new("mosquitto_passwd");
-        passwd.args(["-b", "-c"]).arg(&passwords).args(["shop", "secret"]);
-        assert!(passwd.status().unwrap().success());
-        let passwords = passwords.display();
-        let text = format!("listener {port} 127.0.0.1\nuser root\npassword_file {passwords}\n");
-        std::fs::write(&config, text).unwrap();
-        vec!["-c".into(), config.display().to_string()]
-    });
-    let Some(server) = server else { return };
+    let config = mosquitto::write_password(folder.path(), "secret");
+    let server = mosquitto::start(folder.path(), ports::tcp().port(), &config).await;
     let settings =
         &[("url", "mqtt://127.0.0.1:PORT"), ("username", "shop"), ("password", "secret")];
     let kind = &MQTT;
-    Target { kind, port: server.port, settings, credential: "secret" }.survives_faults().await;
+    Target { kind, port: server.port(), settings, credential: "secret" }.survives_faults().await;
 }
 
 #[tokio::test]
 async fn amqp_heals_after_every_fault() {
     use crate::messaging::rabbitmq::RabbitMq;
     let folder = tempfile::tempdir().unwrap();
-    let Some(server) = RabbitMq::start(folder.path()) else { return };
+    let Some(server) = RabbitMq::start(folder.path()).await else { return };
     let settings =
         &[("url", "amqp://127.0.0.1:PORT"), ("username", "shop"), ("password", "secret")];
     let (kind, port) = (&AMQP, server.plain_port);
@@ -90,7 +87,7 @@ async fn s3_heals_after_every_fault() {
         return left_out("faults of S3", "this machine has no garage");
     };
     let folder = tempfile::tempdir().unwrap();
-    let server = Garage::start(&program, folder.path());
+    let server = Garage::start(&program, folder.path()).await;
     let settings = &[
         ("endpoint", "http://127.0.0.1:PORT"),
         ("region", "garage"),

@@ -14,8 +14,8 @@ const LONGEST: usize = 1_200;
 #[tokio::test]
 async fn nats_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(mut server) = with_jetstream(folder.path()) else { return };
-    let url = format!("nats://127.0.0.1:{}", server.port);
+    let Some(mut server) = with_jetstream(folder.path()).await else { return };
+    let url = format!("nats://127.0.0.1:{}", server.port());
     let open = |password: &str, bucket: &str| {
         let set = [("url", &*url), ("username", "shop"), ("password", password)];
         let set = set.into_iter().chain([("bucket", bucket)]);
@@ -89,10 +89,10 @@ async fn nats_passes_the_conformance_suite() {
 
     server.stop();
     let answer = nats.ask("counts", Op::Get("all".into())).await;
-    let port = server.port.to_string();
+    let port = server.port().to_string();
     assert!(matches!(&answer, KeyValueReply::Failed(why) if why.contains(&port)), "{answer:?}");
-    server.go_on();
-    answers(&*nats.0).await;
+    server.restart().await;
+    server.until("recover the bucket", async || nats.0.check().await).await;
     let count = Some(b"40".to_vec());
     assert_eq!(nats.ask("counts", Op::Get("all".into())).await, KeyValueReply::Value(count));
     assert_eq!(nats.keys("counts").await, ["all"]);

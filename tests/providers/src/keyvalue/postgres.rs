@@ -12,7 +12,7 @@ use wattle_node_providers::keyvalue::Store;
 use crate::backends::POSTGRES_STORE;
 use crate::fault_proxy::FaultProxy;
 use crate::keyvalue::{Tested, answers, comes_to, store};
-use crate::postgres_server::{Pooler, TestServer, free_port};
+use crate::postgres_server::TestServer;
 use crate::sql::{execute, query};
 
 mod certificates;
@@ -105,8 +105,8 @@ async fn a_standby_serves_reads_while_the_primary_is_unreachable() {
 #[tokio::test]
 async fn a_pooler_may_give_each_statement_another_connection() {
     let Some(server) = TestServer::start().await else { return };
-    let Some(pooler) = Pooler::start(&server, "statement") else { return };
-    let url = format!("postgres://wattle@127.0.0.1:{}/postgres", pooler.port);
+    let Some(pooler) = server.pooler("statement").await else { return };
+    let url = format!("postgres://wattle@127.0.0.1:{}/postgres", pooler.port());
     let pooled = server.store(&[(URL, &url)]);
     answers(&*pooled).await;
     Tested(Arc::clone(&pooled)).conforms("`postgres`, behind PgBouncer").await;
@@ -194,7 +194,7 @@ async fn an_unresponsive_server_is_skipped() {
     let Some(server) = TestServer::start().await else { return };
     // The first host refuses connections, and the second accepts them but never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let ports = [free_port(), silent.local_addr().unwrap().port()];
+    let ports = [wattle_tests::ports::tcp().port(), silent.local_addr().unwrap().port()];
     let hosts = ports.map(|port| format!("127.0.0.1:{port},")).concat();
     let postgres = server.store(&[(URL, &server.url().replace("@", &format!("@{hosts}")))]);
     assert_eq!(ask(&*postgres, set("a", "1")).await, KeyValueReply::Done);

@@ -4,12 +4,10 @@ mod healing;
 mod listing;
 mod logins;
 
-use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use ::redis::{Cmd, FromRedisValue, RedisResult, cmd};
-use wattle_tests::requirement::left_out;
+use wattle_tests::{ports, servers};
 
 use super::*;
 use crate::backends::REDIS;
@@ -18,22 +16,27 @@ use crate::backends::REDIS;
 const DOCUMENTED_USER: &str = "ACL SETUSER shop ";
 
 /// A server of the test's own, which ends with it.
-pub(crate) struct Server(Child, pub(crate) u16);
+pub(crate) struct Server {
+    process: servers::Server,
+    pub(crate) port: u16,
+}
 
 impl Server {
-    pub(crate) fn start(folder: &Path) -> Option<Self> {
-        Self::start_on(free_port(), folder, &[])
+    /// Starts a server with `more` options, and waits until it responds. Returns `None` if this machine has no Redis.
+    pub(crate) async fn ready(folder: &Path, more: &[&str]) -> Option<Self> {
+        if !servers::is_installed("key-value stores on Redis", "redis-server") {
+            return None;
+        }
+        let server = Self::start_on(ports::tcp().port(), folder, more).await;
+        server.answers().await;
+        Some(server)
     }
 
-    /// Returns `None` if this machine has no Redis.
-    fn start_on(port: u16, folder: &Path, more: &[&str]) -> Option<Self> {
-        let port_name = port.to_string();
-        let mut command = Command::new("redis-server");
-        command.args(["--port", &port_name, "--bind", "127.0.0.1", "--save", ""]);
-        command.args(["--requirepass", "secret", "--masterauth", "secret"]);
-        command.args(["--repl-diskless-sync-delay", "0"]).args(more);
-        command.arg("--dir").arg(folder).stdin(Stdio::null()).stdout(Stdio::null());
-        Some(Self(command.spawn().ok()?, port))
+    /// Starts a server, which may still be loading its data.
+    async fn start_on(port: u16, folder: &Path, more: &[&str]) -> Self {
+        let login = ["--requirepass", "secret", "--masterauth", "secret"];
+        let flags = [&login, &["--save", "", "--repl-diskless-sync-delay", "0"], more].concat();
+        Self { process: servers::redis::start(folder, port, &flags).await, port }
     }
 
     /// Opens a provider's store on this server, with additional settings.
@@ -45,30 +48,16 @@ impl Server {
     }
 
     fn url(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.1)
-    }
-
-    /// Starts a server with `more` options, and waits until it responds. Returns `None` if this machine has no Redis.
-    async fn ready(folder: &Path, more: &[&str]) -> Option<Self> {
-        let Some(server) = Self::start_on(free_port(), folder, more) else {
-            left_out("key-value stores on Redis", "this machine has no redis-server");
-            return None;
-        };
-        server.answers().await;
-        Some(server)
+        format!("redis://127.0.0.1:{}", self.port)
     }
 
     async fn answers(&self) {
-        let begun = Instant::now();
-        while let Err(error) = self.query::<()>(&cmd("PING")) {
-            assert!(begun.elapsed() < Duration::from_secs(30), "{error}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        self.process.until("respond", async || self.query::<()>(&cmd("PING"))).await;
     }
 
     /// Runs a command as the administrator.
     fn query<T: FromRedisValue>(&self, command: &Cmd) -> RedisResult<T> {
-        let client = ::redis::Client::open(format!("redis://:secret@127.0.0.1:{}", self.1))?;
+        let client = ::redis::Client::open(format!("redis://:secret@127.0.0.1:{}", self.port))?;
         command.query(&mut client.get_connection()?)
     }
 
@@ -128,17 +117,6 @@ fn set() -> Op {
     Op::Set("a".into(), b"1".to_vec())
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[tokio::test]
 async fn redis_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
@@ -156,13 +134,10 @@ async fn redis_passes_the_conformance_suite() {
 #[tokio::test]
 async fn a_replica_serves_reads_while_its_primary_is_unreachable() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let Some(first) = Server::start(folders[0].path()) else {
-        left_out("a standby on Redis", "this machine has no redis-server");
-        return;
-    };
-    let port = first.1;
+    let Some(first) = Server::ready(folders[0].path(), &[]).await else { return };
+    let port = first.port;
     let follows = ["--replicaof", "127.0.0.1", &port.to_string()];
-    let second = Server::start_on(free_port(), folders[1].path(), &follows).unwrap();
+    let second = Server::ready(folders[1].path(), &follows).await.unwrap();
     let url = second.url();
     let with = |age| first.store(&[("stand_by", &url), ("stand_by_age", age)]);
     let (patient, strict) = (with("1h"), with("1ms"));
@@ -182,6 +157,6 @@ async fn a_replica_serves_reads_while_its_primary_is_unreachable() {
         assert!(why.starts_with("unreachable: away since 2") && why.contains(part), "{why}");
         assert!(why.contains(&port.to_string()) && !why.contains("secret"), "{why}");
     }
-    let _again = Server::start_on(port, folders[0].path(), &[]).unwrap();
+    let _again = Server::start_on(port, folders[0].path(), &[]).await;
     comes_to(&*patient, set(), &KeyValueReply::Done).await;
 }

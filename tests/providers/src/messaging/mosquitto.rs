@@ -22,20 +22,12 @@ struct Mosquitto {
 impl Mosquitto {
     /// Starts a server with the configuration that `config` returns for a folder of its own.
     async fn start(config: impl FnOnce(&Path) -> String) -> Option<Self> {
+        if !servers::is_installed("messages over MQTT", "mosquitto") {
+            return None;
+        }
         let folder = tempfile::tempdir().unwrap();
-        let server = Server::start("mosquitto", |port| {
-            // Started by root, it would otherwise become a user who can't read these files.
-            let text = format!("user root\nlistener {port} 127.0.0.1\n{}\n", config(folder.path()));
-            let path = folder.path().join("mosquitto.conf");
-            fs::write(&path, text).unwrap();
-            vec!["-c".into(), path.display().to_string()]
-        })?;
-        let listens = async {
-            while tokio::net::TcpStream::connect(("127.0.0.1", server.port)).await.is_err() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(PATIENCE, listens).await.unwrap();
+        let config = config(folder.path());
+        let server = servers::mosquitto::start(folder.path(), ports::tcp().port(), &config).await;
         Some(Self { server, _folder: folder })
     }
 
@@ -44,7 +36,7 @@ impl Mosquitto {
     }
 
     fn open(&self, version: &str, settings: &[(&str, &str)]) -> Arc<dyn Broker> {
-        let url = format!("mqtt://127.0.0.1:{}", self.server.port);
+        let url = format!("mqtt://127.0.0.1:{}", self.server.port());
         broker(&MQTT, &[&[("url", &*url), ("protocol", version)], settings].concat())
     }
 }
@@ -56,14 +48,10 @@ async fn ended(connected: Connected) -> String {
 
 async fn conforms_in(version: &str) {
     let server = Mosquitto::start(|folder| {
-        let passwords = folder.join("passwords");
-        let mut passwd = Command::new("mosquitto_passwd");
-        passwd.args(["-b", "-c"]).arg(&passwords).args(["shop", "secret"]);
-        assert!(passwd.status().unwrap().success());
+        let passwords = servers::mosquitto::write_password(folder, "secret");
         // Like many other brokers, it then sends a copy for each matching filter in 3.1.1 too.
         format!(
-            "allow_anonymous false\npassword_file {}\nmax_packet_size 65536\nallow_duplicate_messages true",
-            passwords.display()
+            "allow_anonymous false\n{passwords}\nmax_packet_size 65536\nallow_duplicate_messages true"
         )
     });
     let Some(mut server) = server.await else { return };

@@ -1,32 +1,31 @@
 //! NATS, with JetStream.
 
-use std::fs;
-
 use async_nats::ConnectOptions;
 use async_nats::jetstream::{self, stream};
+use wattle_tests::servers::nats;
 
 use super::*;
 use crate::backends::NATS_BROKER;
 
 /// Starts a server that accepts `shop` with the password `secret`, and keeps its streams in `folder`.
-pub(crate) fn with_jetstream(folder: &Path) -> Option<Server> {
-    Server::start("nats-server", |port| {
-        let config = folder.join("nats.conf");
-        let text = format!(
-            "listen: \"127.0.0.1:{port}\"\nmax_payload: 65536\n\
-             authorization {{ user: shop, password: secret }}\njetstream {{ store_dir: \"{}\" }}\n",
-            folder.display()
-        );
-        fs::write(&config, text).unwrap();
-        vec!["--config".into(), config.display().to_string()]
-    })
+pub(crate) async fn with_jetstream(folder: &Path) -> Option<Server> {
+    // The default timeout of a login is too short for a busy machine.
+    let login = "authorization { user: shop, password: secret, timeout: 30 }";
+    start(folder, &format!("max_payload: 65536\n{login}\n{}", nats::JETSTREAM)).await
+}
+
+async fn start(folder: &Path, config: &str) -> Option<Server> {
+    if !servers::is_installed("providers on NATS", "nats-server") {
+        return None;
+    }
+    Some(nats::start(folder, ports::tcp().port(), config).await)
 }
 
 #[tokio::test]
 async fn nats_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(mut server) = with_jetstream(folder.path()) else { return };
-    let url = format!("nats://127.0.0.1:{}", server.port);
+    let Some(mut server) = with_jetstream(folder.path()).await else { return };
+    let url = format!("nats://127.0.0.1:{}", server.port());
     let login = [("url", &*url), ("username", "shop"), ("password", "secret")];
     let other = broker(&NATS_BROKER, &login);
     answers(&*other).await;
@@ -57,11 +56,9 @@ async fn nats_passes_the_conformance_suite() {
 
 #[tokio::test]
 async fn without_a_stream_nats_gives_each_live_message_to_one_node() {
-    let server = Server::start("nats-server", |port| {
-        ["--addr", "127.0.0.1", "--port", &port.to_string()].map(String::from).into()
-    });
-    let Some(server) = server else { return };
-    let url = format!("nats://127.0.0.1:{}", server.port);
+    let folder = tempfile::tempdir().unwrap();
+    let Some(server) = start(folder.path(), "").await else { return };
+    let url = format!("nats://127.0.0.1:{}", server.port());
     let [first, second] = [(); 2].map(|()| broker(&NATS_BROKER, &[("url", &url)]));
     answers(&*first).await;
     let patterns = ["stock.>", "stock.*"];

@@ -7,19 +7,18 @@ use crate::processes::{folder, has_python, program};
 
 #[tokio::test]
 async fn a_process_passes_the_conformance_suite() {
+    if !servers::is_installed("messages through a process", "redis-server") || !has_python() {
+        return;
+    }
     let folder = folder();
-    let server = Server::start("redis-server", |port| {
-        let (port, folder) = (port.to_string(), folder.path().display().to_string());
-        let place = ["--bind", "127.0.0.1", "--port", &port, "--dir", &folder];
-        place.into_iter().chain(["--requirepass", "secret"]).map(Into::into).collect()
-    });
-    let Some(mut server) = server.filter(|_| has_python()) else { return };
+    let flags = ["--requirepass", "secret"];
+    let mut server = servers::redis::start(folder.path(), ports::tcp().port(), &flags).await;
     let processes = Processes::new(Vec::new(), folder.path().join("processes"));
     let open = |provider: &str, password: &str| {
         let example = include_bytes!("../../../../node/provider-sdk/python/broker.py");
         let mut program = program("wattle:messaging", example, &Arc::default());
         program.provider = provider.parse().unwrap();
-        let (port, most) = (server.port.to_string(), MAX_TAKEN.to_string());
+        let (port, most) = (server.port().to_string(), MAX_TAKEN.to_string());
         let settings =
             [("host", "127.0.0.1"), ("port", &port), ("password", password), ("max_bytes", &most)];
         program.settings.extend(settings.map(|(name, value)| (name.into(), value.into())));
@@ -33,5 +32,5 @@ async fn a_process_passes_the_conformance_suite() {
     let why = open("shop/stranger", "wrong").check().await.unwrap_err().to_string();
     assert!(why.contains("WRONGPASS") && !why.contains("wrong"), "{why}");
     conforms("a process: `broker.py`, on Redis", &mut server, ours, other).await;
-    processes.ended(Duration::from_secs(10)).await;
+    processes.ended(PATIENCE).await;
 }

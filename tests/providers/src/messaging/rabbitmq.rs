@@ -1,6 +1,8 @@
 //! AMQP, on RabbitMQ.
 
 use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
 
 use lapin::options::{QueueBindOptions, QueueDeclareOptions};
 use lapin::types::{AMQPValue, FieldTable};
@@ -15,10 +17,13 @@ use crate::backends::AMQP;
 /// The server's own script. The one in Debian's `PATH` runs it as another user, in system folders.
 const PROGRAM: &str = "/usr/lib/rabbitmq/bin/rabbitmq-server";
 
+/// The name of the server's Erlang node. Each server has its own epmd, so all can have the same.
+const NODE: &str = "wattle@localhost";
+
 /// RabbitMQ, with the program by which Erlang's nodes find each other. Both end with the test.
 pub(crate) struct RabbitMq {
     server: Server,
-    names: Server,
+    epmd: Server,
     folder: PathBuf,
     pub(crate) plain_port: u16,
     authority: TestAuthority,
@@ -27,7 +32,7 @@ pub(crate) struct RabbitMq {
 impl RabbitMq {
     /// Starts a server that accepts `shop` with the password `secret`, and keeps all its files in `folder`. The user
     /// of the client certificate may not use subjects that begin with `denied` on the exchange `goods`.
-    pub(crate) fn start(folder: &Path) -> Option<Self> {
+    pub(crate) async fn start(folder: &Path) -> Option<Self> {
         if !Path::new(PROGRAM).is_file() {
             left_out(
                 "messages over AMQP",
@@ -35,49 +40,48 @@ impl RabbitMq {
             );
             return None;
         }
-        let names = Server::start("epmd", |port| {
-            ["-port", &port.to_string(), "-address", "127.0.0.1"].map(String::from).into()
-        })?;
+
+        let [epmd_port, distribution_port, plain_port, tls_port] =
+            [(); 4].map(|()| ports::tcp().port());
+        let mut epmd = servers::command("epmd");
+        epmd.args(["-port", &epmd_port.to_string(), "-address", "127.0.0.1"]);
+        let epmd = Server::start("epmd", epmd, folder, &[epmd_port]).await;
+
         let authority = TestAuthority::new();
         authority.write(folder);
         let at = |name: &str| folder.join(name).display().to_string();
         fs::write(at("plugins"), "[rabbitmq_auth_mechanism_ssl].").unwrap();
         fs::write(at("definitions.json"), definitions()).unwrap();
-        let [plain_port, erlang_port] = [(); 2].map(|()| free_port());
-        let server = Server::start("env", |port| {
-            let config = format!(
-                "listeners.tcp.1 = 127.0.0.1:{plain_port}\nlisteners.ssl.1 = 127.0.0.1:{port}\n\
-                 ssl_options.cacertfile = {0}\nssl_options.certfile = {1}\nssl_options.keyfile = {2}\n\
-                 ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = false\n\
-                 auth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = EXTERNAL\n\
-                 ssl_cert_login_from = common_name\nload_definitions = {3}\n\
-                 max_message_size = 65536\nlog.console = false\n",
-                at("ca.crt"),
-                at("server.crt"),
-                at("server.key"),
-                at("definitions.json"),
-            );
-            fs::write(at("rabbitmq.conf"), config).unwrap();
-            vec![
-                format!("HOME={}", folder.display()),
-                format!("RABBITMQ_MNESIA_BASE={}", at("mnesia")),
-                format!("RABBITMQ_LOG_BASE={}", at("log")),
-                format!("RABBITMQ_CONFIG_FILE={}", at("rabbitmq.conf")),
-                format!("RABBITMQ_CONF_ENV_FILE={}", at("none")),
-                format!("RABBITMQ_ENABLED_PLUGINS_FILE={}", at("plugins")),
-                format!("RABBITMQ_FEATURE_FLAGS_FILE={}", at("flags")),
-                format!("RABBITMQ_NODENAME=wattle{port}@localhost"),
-                format!("RABBITMQ_DIST_PORT={erlang_port}"),
-                format!("ERL_EPMD_PORT={}", names.port),
-                "ERL_EPMD_ADDRESS=127.0.0.1".into(),
-                "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}"
-                    .into(),
-                // Makes the script execute the server, instead of starting it as a child.
-                "RUNNING_UNDER_SYSTEMD=true".into(),
-                PROGRAM.into(),
-            ]
-        })?;
-        Some(Self { server, names, folder: folder.into(), plain_port, authority })
+        let config = format!(
+            "listeners.tcp.1 = 127.0.0.1:{plain_port}\nlisteners.ssl.1 = 127.0.0.1:{tls_port}\n\
+             ssl_options.cacertfile = {0}\nssl_options.certfile = {1}\nssl_options.keyfile = {2}\n\
+             ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = false\n\
+             auth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = EXTERNAL\n\
+             ssl_cert_login_from = common_name\nload_definitions = {3}\n\
+             max_message_size = 65536\n",
+            at("ca.crt"),
+            at("server.crt"),
+            at("server.key"),
+            at("definitions.json"),
+        );
+        fs::write(at("rabbitmq.conf"), config).unwrap();
+
+        let mut command = erlang_command("rabbitmq-server", folder, &epmd);
+        command.envs([
+            ("RABBITMQ_MNESIA_BASE", at("mnesia")),
+            ("RABBITMQ_LOG_BASE", at("log")),
+            // Standard output.
+            ("RABBITMQ_LOGS", "-".into()),
+            ("RABBITMQ_CONFIG_FILE", at("rabbitmq.conf")),
+            ("RABBITMQ_ENABLED_PLUGINS_FILE", at("plugins")),
+            ("RABBITMQ_FEATURE_FLAGS_FILE", at("flags")),
+            ("RABBITMQ_NODENAME", NODE.into()),
+            ("RABBITMQ_DIST_PORT", distribution_port.to_string()),
+            // Makes the script execute the server, instead of starting it as a child.
+            ("RUNNING_UNDER_SYSTEMD", "true".into()),
+        ]);
+        let server = Server::start("rabbitmq", command, folder, &[tls_port, plain_port]).await;
+        Some(Self { server, epmd, folder: folder.into(), plain_port, authority })
     }
 
     /// A client of `shop` without TLS.
@@ -99,17 +103,25 @@ impl RabbitMq {
 
     /// Evaluates Erlang in the server. Each call takes a second of processor time.
     async fn evaluate(&self, expression: &str) {
-        let mut command = Command::new(Path::new(PROGRAM).with_file_name("rabbitmqctl"));
-        command.env("HOME", &self.folder).env("ERL_EPMD_PORT", self.names.port.to_string());
-        command.args([
-            "--node",
-            &format!("wattle{}@localhost", self.server.port),
-            "eval",
-            expression,
-        ]);
+        // The tool is an Erlang node too. Its default ports are in the ephemeral range.
+        let port = ports::tcp().port().to_string();
+        let mut command = erlang_command("rabbitmqctl", &self.folder, &self.epmd);
+        command.env("RABBITMQ_CTL_DIST_PORT_MIN", &port).env("RABBITMQ_CTL_DIST_PORT_MAX", &port);
+        command.args(["--node", NODE, "eval", expression]);
         let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
         assert!(output.status.success(), "{output:?}");
     }
+}
+
+/// A command for one of RabbitMQ's scripts, whose Erlang node uses only `epmd` and the files in `folder`.
+fn erlang_command(script: &str, folder: &Path, epmd: &Server) -> Command {
+    let mut command = Command::new(Path::new(PROGRAM).with_file_name(script));
+    command.current_dir(folder).env("HOME", folder);
+    command.env("RABBITMQ_CONF_ENV_FILE", folder.join("none"));
+    command.env("ERL_EPMD_PORT", epmd.port().to_string());
+    // A node would otherwise start epmd as a daemon, which outlives the test.
+    command.env("ERL_FLAGS", "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}");
+    command
 }
 
 fn definitions() -> String {
@@ -127,18 +139,13 @@ fn definitions() -> String {
     definitions.to_string()
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 /// One test, since starting the server is expensive.
 #[tokio::test]
 async fn rabbitmq_passes_the_conformance_suite() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(mut rabbitmq) = RabbitMq::start(folder.path()) else { return };
+    let Some(mut rabbitmq) = RabbitMq::start(folder.path()).await else { return };
     // The first server of the list is down.
-    let url =
-        format!("amqps://127.0.0.1:{},amqps://127.0.0.1:{}", free_port(), rabbitmq.server.port);
+    let url = format!("amqps://{},amqps://127.0.0.1:{}", ports::tcp(), rabbitmq.server.port());
     let encrypted = |url: &str, login: &[(&str, &str)]| {
         broker(&AMQP, &[&[("url", url), ("exchange", "goods")], login].concat())
     };

@@ -1,14 +1,12 @@
 //! `wattle:sql` on PostgreSQL. Each test starts a local server.
 
-use std::time::Duration;
-
 use futures::future::join_all;
-use tokio::time::timeout;
 use wattle_contracts::provider::SqlValue::{Blob, Boolean, Integer, Null, Real};
 use wattle_contracts::provider::{SqlErrorKind, SqlReply, SqlStatement, SqlValue};
 use wattle_node_providers::sql::Databases;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 
-use crate::postgres_server::{Pooler, TestServer};
+use crate::postgres_server::TestServer;
 use crate::sql::{conforms, execute, query, returning_gives_a_whole_real_as_a_real, text};
 
 const DEFAULT: &str = "default";
@@ -38,7 +36,7 @@ async fn postgresql_passes_the_conformance_suite() {
         )
         .await;
     }
-    connections(&*databases).await;
+    connections(&server, &*databases).await;
     schemas(&*databases).await;
     parameters(&*databases).await;
     errors(&*databases).await;
@@ -148,7 +146,7 @@ async fn prepared_queries(databases: &dyn Databases) {
 }
 
 /// Whatever a statement does to its connection, the next one does not notice.
-async fn connections(databases: &dyn Databases) {
+async fn connections(server: &TestServer, databases: &dyn Databases) {
     for statement in [
         "SET search_path = nowhere",
         "SELECT set_config('search_path', 'nowhere', false)",
@@ -186,11 +184,26 @@ async fn connections(databases: &dyn Databases) {
     open.run(execute("UPDATE goods SET price = 5 WHERE id = 1", &[])).await.unwrap();
     // This statement waits for the row's lock, and is cancelled.
     let waits = databases.run(DEFAULT, execute("UPDATE goods SET price = 6 WHERE id = 1", &[]));
-    timeout(Duration::from_millis(100), waits).await.unwrap_err();
+    tokio::select! {
+        reply = waits => panic!("{reply:?}"),
+        () = until_waiting_for_locks(server, 1) => {}
+    }
+    // The cancellation travels on a connection of its own. Until it has arrived, the lock must stay.
+    until_waiting_for_locks(server, 0).await;
     drop(open);
     let price = query("SELECT price FROM goods WHERE id = 1", &[]);
     let all = join_all((0..10).map(|_| first(databases, price.clone()))).await;
     assert!(all.iter().all(|row| *row == [Null]), "{all:?}");
+}
+
+async fn until_waiting_for_locks(server: &TestServer, expected: i64) {
+    let client = server.client().await;
+    let query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
+    eventually(&format!("{expected} statements wait for a lock"), PATIENCE, async || {
+        let waiting: i64 = client.query_typed_one(query, &[]).await.unwrap().get(0);
+        holds(waiting == expected, waiting)
+    })
+    .await;
 }
 
 /// Every type can be read and written without a cast.
@@ -325,19 +338,14 @@ async fn defaults_of_the_session(server: &TestServer) {
 
 /// In a database with another encoding, which a pooler sets for each client.
 async fn behind_a_pooler(server: &TestServer) {
-    let Some(pooler) = Pooler::start(server, "transaction") else { return };
+    let Some(pooler) = server.pooler("transaction").await else { return };
     let create = "CREATE DATABASE pooled ENCODING 'LATIN1' TEMPLATE template0";
     server.client().await.batch_execute(create).await.unwrap();
-    let url = format!("postgres://wattle@127.0.0.1:{}/pooled", pooler.port);
+    let url = format!("postgres://wattle@127.0.0.1:{}/pooled", pooler.port());
     let databases = server.databases(&[("url", &url), ("prepared_statements", "3")]);
-    let listens = async {
-        while databases.check().await.is_err() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(30), listens).await.unwrap();
+    pooler.until("reach the server", async || databases.check().await).await;
     conforms(&*databases, "`postgres`, behind PgBouncer").await;
-    connections(&*databases).await;
+    connections(server, &*databases).await;
     schemas(&*databases).await;
     parameters(&*databases).await;
     // The pooler moves clients between connections, on which their statements may not be prepared.

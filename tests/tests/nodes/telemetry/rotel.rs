@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use wattle_tests::process::Process;
 use wattle_tests::requirement::left_out;
+use wattle_tests::servers::Server;
 use wattle_tests::{TestMesh, command, paths, ports};
 
 pub(super) struct Rotel {
     address: SocketAddr,
-    process: Process,
+    server: Server,
 }
 
 /// The printed fields of a span.
@@ -43,16 +43,15 @@ impl Rotel {
         Some(program)
     }
 
-    pub(super) fn start(program: &Path, mesh: &TestMesh) -> Self {
+    pub(super) async fn start(program: &Path, mesh: &TestMesh) -> Self {
         let address = ports::tcp();
-        // Spans go to standard output, and only standard error is kept.
-        let mut command = Command::new("sh");
-        command.args(["-c", "exec \"$0\" \"$@\" >&2"]).arg(program);
+        let mut command = Command::new(program);
         command.args(["start", "--exporter", "blackhole"]);
         command.args(["--debug-log", "traces", "--debug-log-verbosity", "detailed"]);
         command.args(["--otlp-http-endpoint", &address.to_string()]);
         command.args(["--otlp-grpc-endpoint", &ports::tcp().to_string()]);
-        Self { address, process: Process::start(command, &mesh.folder().join("rotel.log")) }
+        let server = Server::start("rotel", command, mesh.folder(), &[address.port()]).await;
+        Self { address, server }
     }
 
     pub(super) fn url(&self) -> String {
@@ -61,7 +60,7 @@ impl Rotel {
 
     /// All spans so far. Their resource is printed before them, and of each span its trace, its parent and then its id.
     pub(super) fn spans(&self) -> Vec<PrintedSpan> {
-        let log = self.process.log();
+        let log = self.server.log();
         let (mut instance, mut trace, mut parent) = ("", "", "");
         let mut spans = Vec::new();
         for (name, value) in log.lines().filter_map(|line| line.split_once(':')) {

@@ -6,17 +6,13 @@ mod refusals;
 mod subscriptions;
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_nats::{Client, ConnectOptions};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -25,13 +21,13 @@ use wattle_contracts::message::MessageId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 use wattle_node_providers::keyvalue::Store;
 use wattle_node_providers::messaging::{MAX_INCOMING, SessionReporter};
-use wattle_tests::requirement::left_out;
+use wattle_tests::servers::nats::JETSTREAM;
+use wattle_tests::{ports, servers};
 
 use super::*;
 use crate::keyvalue::nats::KEY_VALUE;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-const JETSTREAM: &str = "jetstream { store_dir: \"FOLDER\" }";
 
 async fn eventually<T, E: std::fmt::Display>(mut attempt: impl AsyncFnMut() -> Result<T, E>) -> T {
     let deadline = Instant::now() + PATIENCE;
@@ -44,58 +40,36 @@ async fn eventually<T, E: std::fmt::Display>(mut attempt: impl AsyncFnMut() -> R
     }
 }
 
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
-
 /// A configuration with JetStream, in which the default user has these `permissions`, and `admin` has all.
 fn restricted(permissions: &str) -> String {
     format!(
-        "{JETSTREAM}\nno_auth_user: shop\nauthorization {{ users = [{{user: admin, password: admin}}, \
+        "{JETSTREAM}\nno_auth_user: shop\nauthorization {{ timeout: 30, users = [{{user: admin, password: admin}}, \
          {{user: shop, password: shop, permissions: {{ {permissions} }} }}] }}"
     )
 }
 
 struct Server {
-    process: Child,
+    process: servers::Server,
     folder: TempDir,
-    port: u16,
 }
 
 impl Server {
     /// Starts a server. `FOLDER` in `config` is replaced by a temporary folder.
     async fn start(config: &str) -> Option<Self> {
-        let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
-        let file = Self::configure(folder.path(), port, config);
-        let spawn = |program| {
-            let mut command = Command::new(program);
-            command.args(["--config", &file]).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
-        };
-        let Ok(process) = spawn("nats-server").or_else(|_| spawn("/usr/sbin/nats-server")) else {
-            left_out("providers on NATS", "this machine has no nats-server");
+        if !servers::is_installed("providers on NATS", "nats-server") {
             return None;
-        };
-        let server = Self { process, folder, port };
-        let connect =
-            async || TcpStream::connect(("127.0.0.1", port)).await.map_err(|e| e.to_string());
-        eventually(connect).await;
-        Some(server)
-    }
-
-    fn configure(folder: &Path, port: u16, config: &str) -> String {
-        let config = config.replace("FOLDER", folder.to_str().unwrap());
-        let file = folder.join("nats.conf");
-        fs::write(&file, format!("listen: \"127.0.0.1:{port}\"\n{config}\n")).unwrap();
-        file.display().to_string()
+        }
+        let folder = tempfile::tempdir().unwrap();
+        let process = servers::nats::start(folder.path(), ports::tcp().port(), config).await;
+        Some(Self { process, folder })
     }
 
     fn reload(&self, config: &str) {
-        Self::configure(self.folder.path(), self.port, config);
-        kill_process(Pid::from_child(&self.process), Signal::HUP).unwrap();
+        servers::nats::reload(&self.process, self.folder.path(), config);
     }
 
     fn url(&self) -> String {
-        format!("nats://127.0.0.1:{}", self.port)
+        format!("nats://127.0.0.1:{}", self.process.port())
     }
 
     fn open(&self, kind: &Kind, settings: &[(&str, &str)]) -> Service {
@@ -118,13 +92,6 @@ impl Server {
     async fn admin(&self) -> Admin {
         let options = ConnectOptions::with_user_and_password("admin".into(), "admin".into());
         Admin(options.request_timeout(Some(PATIENCE)).connect(self.url()).await.unwrap())
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

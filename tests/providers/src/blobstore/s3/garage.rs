@@ -1,14 +1,14 @@
 //! The same operations on a real server of the protocol.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use wattle_node_providers::blobstore::Containers;
+use wattle_tests::ports;
 use wattle_tests::requirement::left_out;
+use wattle_tests::servers::{self, Server};
 
 use crate::backends::S3;
 use crate::blobstore::{conforms, containers, data, names, read, write};
@@ -17,55 +17,50 @@ pub(crate) const ACCESS_KEY: &str = "GK0123456789abcdef01234567";
 pub(crate) const SECRET_KEY: &str =
     "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
-/// The timeout of a wait. It allows for a server that is starting, and for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// A single-node cluster, which ends with the test.
 pub(crate) struct Garage {
-    process: Child,
+    _server: Server,
     program: PathBuf,
     config: PathBuf,
     pub(crate) port: u16,
 }
 
 impl Garage {
-    pub(crate) fn start(program: &Path, folder: &Path) -> Self {
-        let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-        let [port, own] = listeners.map(|listener| listener.local_addr().unwrap().port());
-        let (config, at) = (folder.join("garage.toml"), folder.display());
+    pub(crate) async fn start(program: &Path, folder: &Path) -> Self {
+        let port = ports::tcp().port();
+        let rpc_port = ports::tcp().port();
+        let config = folder.join("garage.toml");
+        let at = folder.display();
         let text = format!(
             "metadata_dir = \"{at}/meta\"\ndata_dir = \"{at}/data\"\ndb_engine = \"sqlite\"\nreplication_factor = 1\n\
-             rpc_bind_addr = \"127.0.0.1:{own}\"\nrpc_public_addr = \"127.0.0.1:{own}\"\nrpc_secret = \"{SECRET_KEY}\"\n\
+             rpc_bind_addr = \"127.0.0.1:{rpc_port}\"\nrpc_public_addr = \"127.0.0.1:{rpc_port}\"\nrpc_secret = \"{SECRET_KEY}\"\n\
              [s3_api]\ns3_region = \"garage\"\napi_bind_addr = \"127.0.0.1:{port}\"\n"
         );
         fs::write(&config, text).unwrap();
+
         let command = |words: &str| {
             let mut command = Command::new(program);
-            command.arg("--config").arg(&config).args(words.split(' ')).stdin(Stdio::null());
+            command.arg("--config").arg(&config).args(words.split(' '));
             command
         };
-        let process = command("server").stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        let garage = Self {
-            process: process.unwrap(),
-            program: program.into(),
-            config: config.clone(),
-            port,
+        let server = Server::start("garage", command("server"), folder, &[rpc_port]).await;
+
+        let admin = async |words: &str| {
+            let attempt = async || match command(words).output().unwrap() {
+                output if output.status.success() => Ok(String::from_utf8(output.stdout).unwrap()),
+                output => Err(format!("{output:?}")),
+            };
+            server.until(&format!("accept `{words}`"), attempt).await
         };
-        let begun = Instant::now();
-        let say = |words: &str| loop {
-            let said = command(words).output().unwrap();
-            if said.status.success() {
-                return String::from_utf8(said.stdout).unwrap();
-            }
-            assert!(begun.elapsed() < PATIENCE, "garage {words}: {said:?}");
-            std::thread::sleep(Duration::from_millis(100));
-        };
-        let id = say("node id --quiet");
-        say(&format!("layout assign --zone here --capacity 1G {}", id.split('@').next().unwrap()));
-        say("layout apply --version 1");
-        say(&format!("key import --yes -n shop {ACCESS_KEY} {SECRET_KEY}"));
-        say("key allow --create-bucket shop");
-        garage
+        let node = admin("node id --quiet").await;
+        let id = node.split('@').next().unwrap();
+        admin(&format!("layout assign --zone here --capacity 1G {id}")).await;
+        admin("layout apply --version 1").await;
+        admin(&format!("key import --yes -n shop {ACCESS_KEY} {SECRET_KEY}")).await;
+        admin("key allow --create-bucket shop").await;
+
+        server.until_listening(&[port]).await;
+        Self { _server: server, program: program.into(), config, port }
     }
 
     fn admin(&self, words: &str) {
@@ -84,19 +79,11 @@ impl Garage {
     }
 }
 
-impl Drop for Garage {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
 /// Finds Garage on this machine, or where `cargo xtask setup` installs it.
 pub(crate) fn program() -> Option<PathBuf> {
     let installed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/garage/bin");
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain([installed]);
-    folders.map(|folder| folder.join("garage")).find(|program| program.is_file())
+    let installed = Some(installed.join("garage")).filter(|program| program.is_file());
+    servers::program("garage").or(installed)
 }
 
 #[tokio::test]
@@ -105,7 +92,7 @@ async fn garage_passes_the_conformance_suite_with_buckets_and_within_one() {
         return left_out("blob stores on a real server of S3", "this machine has no garage");
     };
     let folder = tempfile::tempdir().unwrap();
-    let server = Garage::start(&program, folder.path());
+    let server = Garage::start(&program, folder.path()).await;
     let buckets = server.containers(&[]);
     buckets.check().await.unwrap();
     conforms(&*buckets, "`s3`: Garage, a bucket for each container").await;

@@ -12,16 +12,16 @@ async fn the_new_primary_is_found_when_the_old_one_becomes_a_replica() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let Some(old) = Server::ready(folders[0].path(), &[]).await else { return };
     let new = Server::ready(folders[1].path(), &[]).await.unwrap();
-    let name = FaultProxy::start(old.1);
+    let name = FaultProxy::start(old.port);
     let [writer, idle] = [(); 2].map(|()| through(&name, &old));
     comes_to(&*writer, set(), &KeyValueReply::Done).await;
     answers(&*idle).await;
 
-    old.run(&format!("REPLICAOF 127.0.0.1 {}", new.1));
+    old.run(&format!("REPLICAOF 127.0.0.1 {}", new.port));
     becomes_unhealthy(&*idle, "READONLY").await;
     fails(&*writer, set(), "READONLY").await;
 
-    name.switch_to(new.1);
+    name.switch_to(new.port);
     // The refused attempts have not counted.
     comes_to(&*writer, Op::Increment("n".into(), 1), &KeyValueReply::Number(1)).await;
     assert_eq!(new.query(cmd("GET").arg("shop/carts/b/n")), Ok(1));
@@ -41,7 +41,7 @@ async fn an_app_that_only_reads_is_healthy_until_it_tries_to_write() {
     server.run("ACL SETUSER reader on >secret ~* +@read");
     is_healthy_until_a_write(server.store(&[("username", "reader")]), "NOPERM").await;
     // It keeps serving reads while its primary is down.
-    let primary = FaultProxy::start(server.1);
+    let primary = FaultProxy::start(server.port);
     primary.refuse().await;
     server.run(&format!("REPLICAOF 127.0.0.1 {}", primary.port()));
     is_healthy_until_a_write(server.store(&[]), "READONLY").await;
@@ -67,10 +67,10 @@ async fn a_full_or_loading_server_is_unhealthy_until_it_takes_writes() {
     let pairs = (0..1_000).map(|key| (key.to_string(), long_key(1_024).into_bytes()));
     assert_eq!(ask(&*store, Op::SetMany(pairs.collect())).await, KeyValueReply::Done);
     server.run("SAVE");
-    let (store, port) = (server.store(&[]), server.1);
+    let (store, port) = (server.store(&[]), server.port);
     drop(server);
     let slowly = ["--key-load-delay", "100000", "--loading-process-events-interval-bytes", "1024"];
-    let server = Server::start_on(port, folder.path(), &slowly).unwrap();
+    let server = Server::start_on(port, folder.path(), &slowly).await;
     becomes_unhealthy(&*store, "LOADING").await;
     fails(&*store, get(), "LOADING").await;
     server.run("CONFIG SET key-load-delay 0");
@@ -82,7 +82,7 @@ async fn a_full_or_loading_server_is_unhealthy_until_it_takes_writes() {
 async fn the_health_check_replaces_a_silent_connection_before_any_request_times_out() {
     let folder = tempfile::tempdir().unwrap();
     let Some(server) = Server::ready(folder.path(), &[]).await else { return };
-    let proxy = FaultProxy::start(server.1);
+    let proxy = FaultProxy::start(server.port);
     let store = through(&proxy, &server);
     answers(&*store).await;
     proxy.blackhole_existing();
@@ -94,7 +94,7 @@ async fn the_health_check_replaces_a_silent_connection_before_any_request_times_
 async fn a_read_is_repeated_after_a_reset_and_a_write_is_not() {
     let folder = tempfile::tempdir().unwrap();
     let Some(server) = Server::ready(folder.path(), &[]).await else { return };
-    let proxy = FaultProxy::start(server.1);
+    let proxy = FaultProxy::start(server.port);
     let store = through(&proxy, &server);
     let interrupted = async |operation| {
         answers(&*store).await;

@@ -34,9 +34,9 @@ async fn a_listing_does_not_continue_on_a_restarted_server() {
     }
 
     server.run("SAVE");
-    let port = server.1;
+    let port = server.port;
     drop(server);
-    let server = Server::start_on(port, folder.path(), &[]).unwrap();
+    let server = Server::start_on(port, folder.path(), &[]).await;
     server.answers().await;
     server.run(&documented_user());
     for (store, (cursor, from)) in stores.into_iter().zip(cursors) {

@@ -37,12 +37,13 @@ async fn the_health_check_notices_each_missing_right() {
 async fn a_named_user_is_never_replaced_by_the_default_one() {
     let folder = tempfile::tempdir().unwrap();
     let Some(server) = Server::ready(folder.path(), &[]).await else { return };
-    let in_url = format!("redis://shop@127.0.0.1:{}/3", server.1);
+    let in_url = format!("redis://shop@127.0.0.1:{}/3", server.port);
     let stores = [
         store(&REDIS, &settings(&[("url", &server.url()), ("username", "shop")])),
         store(&REDIS, &settings(&[("url", &in_url)])),
     ];
-    let admin = ::redis::Client::open(format!("redis://:secret@127.0.0.1:{}", server.1)).unwrap();
+    let admin =
+        ::redis::Client::open(format!("redis://:secret@127.0.0.1:{}", server.port)).unwrap();
     let mut admin = admin.get_connection().unwrap();
     let mut set_user =
         |rules: &[&str]| cmd("ACL").arg("SETUSER").arg(rules).exec(&mut admin).unwrap();
@@ -68,7 +69,7 @@ async fn a_private_authority_and_a_client_certificate_are_used() {
     authority.write(folder.path());
     let [ca, certificate, key, socket] = ["ca.crt", "server.crt", "server.key", "socket"]
         .map(|name| folder.path().join(name).display().to_string());
-    let port = free_port().to_string();
+    let port = ports::tcp().port().to_string();
     let options = [
         ["--tls-port", &port],
         ["--tls-ca-cert-file", &ca],
@@ -110,7 +111,7 @@ async fn is_refused(settings: &Settings, topology: &str) {
 #[tokio::test]
 async fn a_cluster_node_and_a_sentinel_are_refused_by_name() {
     let folder = tempfile::tempdir().unwrap();
-    let bus = free_port().to_string();
+    let bus = ports::tcp().port().to_string();
     let options = ["--cluster-enabled", "yes", "--cluster-port", &bus];
     let Some(node) = Server::ready(folder.path(), &options).await else { return };
     node.run("CLUSTER ADDSLOTSRANGE 0 16383");
@@ -119,7 +120,7 @@ async fn a_cluster_node_and_a_sentinel_are_refused_by_name() {
     let (url, login) = (node.url(), [("username", "shop"), ("password", "PASSWORD")]);
     is_refused(&settings(&[("url", &url), login[0], login[1]]), "Redis Cluster").await;
 
-    let port = free_port();
+    let port = ports::tcp().port();
     let down = format!("redis://127.0.0.1:{port}");
     preflight(&settings(&[("url", &down)])).await.unwrap();
     let as_standby = settings(&[("url", &down), ("stand_by", &url), login[0], login[1]]);
@@ -127,9 +128,9 @@ async fn a_cluster_node_and_a_sentinel_are_refused_by_name() {
 
     let file = folder.path().join("sentinel.conf");
     std::fs::write(&file, format!("port {port}\nbind 127.0.0.1\n")).unwrap();
-    let mut command = Command::new("redis-server");
-    command.arg(file).arg("--sentinel").current_dir(&folder).stdout(Stdio::null());
-    let _sentinel = Server(command.spawn().unwrap(), port);
+    let mut command = servers::command("redis-server");
+    command.arg(file).arg("--sentinel");
+    let _sentinel = servers::Server::start("sentinel", command, folder.path(), &[port]).await;
     // The password is the primary's, which this sentinel refuses.
     is_refused(&settings(&[("url", &down), ("password", "secret")]), "Redis Sentinel").await;
 }

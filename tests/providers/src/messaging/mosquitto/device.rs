@@ -15,7 +15,7 @@ pub(super) struct Device {
 
 impl Device {
     pub(super) async fn connect(server: &Mosquitto) -> Self {
-        let stream = TcpStream::connect(("127.0.0.1", server.server.port)).await.unwrap();
+        let stream = TcpStream::connect(("127.0.0.1", server.server.port())).await.unwrap();
         let mut device = Self { stream, buffer: BytesMut::new() };
         let connect = Connect { keep_alive: 600, ..Connect::new("") };
         assert!(matches!(device.request(Packet::Connect(connect)).await, Packet::ConnAck(_)));

@@ -31,7 +31,7 @@ async fn mqtt_works_with_a_private_authority_and_a_client_certificate() {
         lines.concat() + "require_certificate true\nuse_identity_as_username true"
     });
     let Some(server) = server.await else { return };
-    let url = format!("mqtts://127.0.0.1:{}", server.server.port);
+    let url = format!("mqtts://127.0.0.1:{}", server.server.port());
     let all =
         [("url", &*url), ("authority", &authority), ("certificate", &certificate), ("key", &key)];
     for version in VERSIONS {
@@ -56,7 +56,7 @@ async fn old_broker(
 ) -> (String, AbortOnDropHandle<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("mqtt://{}", listener.local_addr().unwrap());
-    let (port, logins) = (server.server.port, Arc::new(AtomicUsize::new(0)));
+    let (port, logins) = (server.server.port(), Arc::new(AtomicUsize::new(0)));
     let task = tokio::spawn(async move {
         loop {
             let (mut client, logins) = (listener.accept().await.unwrap().0, Arc::clone(&logins));
@@ -106,9 +106,10 @@ async fn without_the_setting_protocol_mqtt_3_1_1_is_used_only_if_the_broker_lack
 #[tokio::test]
 async fn an_mqtt_server_that_is_down_is_skipped() {
     let Some(server) = Mosquitto::anonymous("").await else { return };
-    let down = crate::fault_proxy::FaultProxy::start(server.server.port);
+    let down = crate::fault_proxy::FaultProxy::start(server.server.port());
     down.refuse().await;
-    let urls = format!("mqtt://127.0.0.1:{}, mqtt://127.0.0.1:{}", down.port(), server.server.port);
+    let urls =
+        format!("mqtt://127.0.0.1:{}, mqtt://127.0.0.1:{}", down.port(), server.server.port());
     let ours = server.open("5", &[("url", &urls)]);
     for _ in 0..2 {
         ours.check().await.unwrap();

@@ -86,7 +86,7 @@ async fn a_login_is_never_replaced_by_the_default_user() {
     let (user, stranger) = (KeyPair::new_user(), KeyPair::new_user());
     let (seed, strange_seed) = (user.seed().unwrap(), stranger.seed().unwrap());
     let config = format!(
-        "{JETSTREAM}\nno_auth_user: guest\nauthorization {{ users = [{{user: guest, password: guest}}, \
+        "{JETSTREAM}\nno_auth_user: guest\nauthorization {{ timeout: 30, users = [{{user: guest, password: guest}}, \
          {{user: ann, password: word}}, {{nkey: {}}}] }}",
         user.public_key()
     );
@@ -144,7 +144,7 @@ async fn a_private_authority_a_client_certificate_and_a_token_are_used() {
 
 #[tokio::test]
 async fn a_domain_reaches_jetstream_across_a_leaf_node() {
-    let port = free_port();
+    let port = ports::tcp().port();
     let config = |domain: &str, leaf: &str| {
         format!(
             "server_name: {domain}\njetstream {{ store_dir: \"FOLDER\", domain: {domain} }}\nleafnodes {{ {leaf} }}"
