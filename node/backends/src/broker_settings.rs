@@ -95,6 +95,7 @@ impl Scheme {
 }
 
 /// Lists the servers for an error message.
+#[cfg(any(test, feature = "nats"))]
 pub(crate) fn named(servers: &[Server]) -> String {
     servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

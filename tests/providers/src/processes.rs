@@ -46,7 +46,11 @@ pub(crate) fn program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>
 }
 
 /// [`program`], with a timeout of requests that allows for Python to start on a busy machine.
-fn patient_program(contract: &str, bytes: &[u8], log: &Arc<Mutex<Vec<String>>>) -> Program {
+pub(crate) fn patient_program(
+    contract: &str,
+    bytes: &[u8],
+    log: &Arc<Mutex<Vec<String>>>,
+) -> Program {
     let mut program = program(contract, bytes, log);
     program.process.time = 2 * PATIENCE;
     program

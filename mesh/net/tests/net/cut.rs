@@ -11,6 +11,7 @@ use bytes::Bytes;
 use tokio::net::UdpSocket;
 use wattle_contracts::call::ErrorKind;
 use wattle_mesh_net::{Mesh, MeshConfig, NodeStatus};
+use wattle_tests::ports;
 
 use crate::common::*;
 
@@ -66,9 +67,7 @@ async fn pass_back(
 }
 
 async fn behind_shim(mut config: MeshConfig, service: Arc<Echo>) -> (Mesh, Shim) {
-    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let address = socket.local_addr().unwrap();
-    drop(socket);
+    let address = ports::udp();
     let shim = Shim::before(address).await;
     let quic = |address: SocketAddr| {
         format!("/ip4/{}/udp/{}/quic-v1", address.ip(), address.port()).parse().unwrap()

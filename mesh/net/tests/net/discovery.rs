@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use wattle_mesh_net::{FoundBy, Mesh, MeshError, NodeStatus, View};
+use wattle_tests::ports;
 
 use crate::common::*;
 
@@ -113,8 +114,7 @@ async fn two_that_dial_each_other_at_once_keep_one_connection() {
     let world = World::new();
     // Each is given the other's address, so neither waits for the other to dial. The first keeps
     // dialling until the second starts, and dials too.
-    let free = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let sockets = [free(), free()];
+    let sockets = [ports::udp(), ports::udp()];
     let config = |number: u8, at: usize| {
         let mut config = world.config(number);
         let address = format!("/ip4/127.0.0.1/udp/{}/quic-v1", sockets[at].port());

@@ -10,8 +10,7 @@ use wattle_node_providers::error::{InvalidValue, SettingsError};
 use super::address::Address;
 use super::connections::Connections;
 use super::tls::Tls;
-use crate::settings::NOT_PUBLIC;
-use crate::settings::number_in;
+use crate::settings::{NOT_PUBLIC, number_in};
 
 pub(crate) const URL: &str = "url";
 pub(crate) const PASSWORD: &str = "password";

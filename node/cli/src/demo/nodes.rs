@@ -1,7 +1,9 @@
 //! The demo's nodes, each behind a forwarder that can partition it.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context as _, Result};
 use wattle_contracts::id::NodeId;
@@ -12,6 +14,10 @@ use crate::node_process::NodeProcess;
 
 /// The names of the nodes.
 pub(super) const NAMES: [&str; 3] = ["till-1", "till-2", "till-3"];
+
+/// The ports of the nodes. They are below the ephemeral range (ip(7)), from which the system could assign one to another
+/// socket while its node starts.
+const PORTS: Range<u16> = 30_000..32_768;
 
 /// A node process with the network in front of it.
 pub(super) struct DemoNode {
@@ -33,9 +39,7 @@ pub(super) struct Site {
 impl DemoNode {
     pub(super) async fn start(site: &Site, name: &'static str) -> Result<Self> {
         // The port must be known before the node starts, since the forwarder sends to it.
-        let free = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).context("can't open a UDP port")?;
-        let wire = Wire::to(free.local_addr()?, site.cut.clone()).await?;
-        drop(free);
+        let wire = Wire::to(free_address()?, site.cut.clone()).await?;
         Ok(Self { name, process: spawn(site, name, &wire)?, wire, port: None })
     }
 
@@ -89,6 +93,18 @@ impl DemoNode {
     pub(super) fn tail(&self) -> String {
         self.process.tail()
     }
+}
+
+/// A free address that no earlier call has returned: the node that got that one may not listen yet.
+fn free_address() -> Result<SocketAddr> {
+    static TRIED: AtomicUsize = AtomicUsize::new(0);
+    // Two demos at once begin at different ports.
+    let offset = (std::process::id() as usize).wrapping_mul(NAMES.len());
+    let next = || PORTS.cycle().nth((offset % PORTS.len()) + TRIED.fetch_add(1, Ordering::Relaxed));
+
+    let mut candidates = std::iter::from_fn(next).take(PORTS.len());
+    let socket = candidates.find_map(|port| UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok());
+    Ok(socket.context("can't open a UDP port on this machine")?.local_addr()?)
 }
 
 fn spawn(site: &Site, name: &str, wire: &Wire) -> Result<NodeProcess> {

@@ -3,7 +3,7 @@
 use wattle_node_providers::backends::processes::Processes;
 
 use super::*;
-use crate::processes::{folder, has_python, program};
+use crate::processes::{folder, has_python, patient_program};
 
 #[tokio::test]
 async fn a_process_passes_the_conformance_suite() {
@@ -16,7 +16,7 @@ async fn a_process_passes_the_conformance_suite() {
     let processes = Processes::new(Vec::new(), folder.path().join("processes"));
     let open = |provider: &str, password: &str| {
         let example = include_bytes!("../../../../node/provider-sdk/python/broker.py");
-        let mut program = program("wattle:messaging", example, &Arc::default());
+        let mut program = patient_program("wattle:messaging", example, &Arc::default());
         program.provider = provider.parse().unwrap();
         let (port, most) = (server.port().to_string(), MAX_TAKEN.to_string());
         let settings =
