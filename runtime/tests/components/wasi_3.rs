@@ -167,3 +167,58 @@ fn a_component_may_import_both_the_draft_and_the_release() {
     let both = component(&engine(), &crate::common::wat::importing(&imports.concat()));
     assert_eq!(actor(&both, "t/both", &Node::new()).unsupported_imports(), []);
 }
+
+/// Imports a plain and an `async` method of a descriptor, and counts the preopened folders.
+const FOLDERS: &str = r#"(component
+    (import "wasi:filesystem/types@0.3.0" (instance $types
+        (export "descriptor" (type $d (sub resource)))
+        (type $codes (variant
+            (case "access") (case "already") (case "bad-descriptor") (case "busy")
+            (case "deadlock") (case "quota") (case "exist") (case "file-too-large")
+            (case "illegal-byte-sequence") (case "in-progress") (case "interrupted")
+            (case "invalid") (case "io") (case "is-directory") (case "loop")
+            (case "too-many-links") (case "message-size") (case "name-too-long")
+            (case "no-device") (case "no-entry") (case "no-lock") (case "insufficient-memory")
+            (case "insufficient-space") (case "not-directory") (case "not-empty")
+            (case "not-recoverable") (case "unsupported") (case "no-tty") (case "no-such-device")
+            (case "overflow") (case "not-permitted") (case "pipe") (case "read-only")
+            (case "invalid-seek") (case "text-file-busy") (case "cross-device")
+            (case "other" (option string))))
+        (export "error-code" (type $code (eq $codes)))
+        (export "[method]descriptor.append-via-stream" (func
+            (param "self" (borrow $d)) (param "data" (stream u8))
+            (result (future (result (error $code))))))
+        (type $sync (func async (param "self" (borrow $d)) (result (result (error $code)))))
+        (export "[method]descriptor.sync" (func (type $sync)))))
+    (alias export $types "descriptor" (type $descriptor))
+    (import "wasi:filesystem/preopens@0.3.0" (instance $preopens
+        (export "descriptor" (type $d (eq $descriptor)))
+        (export "get-directories" (func (result (list (tuple (own $d) string)))))))
+    (core module $heap
+        (memory (export "memory") 1)
+        (func (export "realloc") (param i32 i32 i32 i32) (result i32) (i32.const 64)))
+    (core instance $h (instantiate $heap))
+    (core func $get (canon lower (func $preopens "get-directories")
+        (memory (core memory $h "memory")) (realloc (core func $h "realloc"))))
+    (core module $m
+        (import "" "memory" (memory 1))
+        (import "" "get" (func $get (param i32)))
+        (data (i32.const 4) "\ff")
+        (func (export "count") (result i32) (call $get (i32.const 0)) (i32.load (i32.const 4))))
+    (core instance $i (instantiate $m (with "" (instance
+        (export "memory" (memory $h "memory")) (export "get" (func $get))))))
+    (func $count (result u32) (canon lift (core func $i "count")))
+    (instance $e (export "count" (func $count)))
+    (export "test:files/folders@0.1.0" (instance $e)))"#;
+
+#[tokio::test]
+async fn a_component_that_imports_the_files_of_wasi_0_3_runs_and_has_no_folder() {
+    let (engine, node) = (engine(), Node::new());
+    let folders = contract("test:files/folders@0.1.0");
+    for version in ["@0.3.0", "@0.3.0-rc-2026-03-15"] {
+        let bytes = ::wat::parse_str(FOLDERS.replace("@0.3.0", version)).unwrap();
+        let reader = actor(&component(&engine, &bytes), "t/reader", &node);
+        assert_eq!(reader.unsupported_imports(), []);
+        assert_eq!(reader.call_wave(context(), Some(&folders), "count", "").await.unwrap(), "0");
+    }
+}

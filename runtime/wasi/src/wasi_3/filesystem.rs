@@ -1,7 +1,8 @@
 //! `wasi:filesystem/types` 0.3, without any files.
 //!
 //! All its functions are methods of a descriptor, and no folder is preopened, so a component can't
-//! call them. Two untyped functions stand in for the library's, which are a lot of code.
+//! call them. Two untyped functions stand in for the library's, which are a lot of code, so the
+//! signatures that a component imports are not checked.
 
 use std::future::ready;
 
