@@ -4,8 +4,6 @@ mod credentials;
 mod launcher;
 mod lifecycle;
 mod signals;
-#[cfg(target_os = "linux")]
-mod startup_code;
 mod systemd;
 mod threads;
 

@@ -156,16 +156,18 @@ struct Sides {
 impl Sides {
     async fn one_in_flight(&self, options: &Options, report: &mut Report) -> Result<()> {
         let (rounds, calls) = options.pick((20, MOST_CALLS), (3, 500));
-        let [mut ours, mut near] = [(); 2].map(|()| Latencies::default());
+        let [mut ours, mut reused, mut near] = [(); 3].map(|()| Latencies::default());
         let mut others = [&self.usual, &self.thin]
             .map(|others| (others, Latencies::default(), Latencies::default()));
         for round in 0..=rounds {
-            let far_times = self.timed("bench/relay", calls).await?;
+            let far_times = self.timed("bench/fresh-relay", calls).await?;
+            let reused_times = self.timed("bench/relay", calls).await?;
             let near_times = self.timed("bench/near-relay", calls).await?;
             // The first round only warms up.
             let counts = round > 0;
             if counts {
                 ours.round(far_times);
+                reused.round(reused_times);
                 near.round(near_times);
             }
             for (others, nats, framed) in &mut others {
@@ -184,7 +186,7 @@ impl Sides {
         let [(_, nats, framed), (_, thin_nats, thin_framed)] = others;
         let there = self.usual.nats.is_some();
         report.compare(Comparison {
-            what: "two nodes, 100 bytes, 1 in flight, p50 (NATS request/reply)",
+            what: "two nodes, 100 bytes, 1 in flight, by default, p50 (NATS request/reply)",
             ours: micros(ours.p50()),
             theirs: if there { micros(nats.p50()) } else { nats::MISSING.into() },
             found: there.then(|| ours.p50() / nats.p50()),
@@ -202,7 +204,8 @@ impl Sides {
         ] {
             report.compare(self.granted(options, what, callers).await?);
         }
-        report.print("two nodes, 1 in flight, Wattle", ours.text());
+        report.print("two nodes, 1 in flight, Wattle, by default", ours.text());
+        report.print("two nodes, 1 in flight, Wattle, `reuse = 1000`", reused.text());
         if there {
             report.print("two nodes, 1 in flight, NATS", nats.text());
             report.print("two nodes, 1 in flight, NATS, one thread each", thin_nats.text());

@@ -7,8 +7,8 @@ use anyhow::{Context as _, Result};
 
 use crate::commands::Options;
 use crate::node::{Node, Site};
-use crate::places;
 use crate::report::Report;
+use crate::{hello, places};
 
 /// Time for a node's startup work to finish.
 const REST: Duration = Duration::from_secs(10);
@@ -19,22 +19,30 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
     let lonely = alone.start("a", false).await?;
     let (first, second) = (pair.start("a", false).await?, pair.start("b", false).await?);
     first.sees(1).await?;
+    let with_app = Site::new()?;
+    let serving = with_app.start("a", true).await?;
+    hello::served(&with_app, &serving).await?;
     tokio::time::sleep(options.pick(REST, Duration::from_secs(1))).await;
     let time = options.pick(Duration::from_secs(60), Duration::from_secs(3));
-    let nodes = [("alone in its mesh", &lonely), ("connected to another", &first)];
+    let nodes = [
+        ("alone in its mesh", &lonely),
+        ("connected to another", &first),
+        ("serving an app", &serving),
+    ];
     let before = nodes.map(|(_, node)| node.cpu());
     tokio::time::sleep(time).await;
     for ((what, node), before) in nodes.into_iter().zip(before) {
         let used = node.cpu()?.saturating_sub(before?);
         let share = 100.0 * used.as_secs_f64() / time.as_secs_f64();
         let resident = resident_mib(node)?;
+        let anonymous = status(node, "RssAnon")? as f64 / f64::from(1 << 10);
         let threads = status(node, "Threads")?;
         let seconds = time.as_secs();
         let used = used.as_millis();
         report.print(
             format!("idle node, {what}"),
             format!(
-                "{resident:.1} MiB resident, {threads} threads, {used} ms of CPU in {seconds} s ({share:.2} %)"
+                "{resident:.1} MiB resident ({anonymous:.1} anonymous), {threads} threads, {used} ms of CPU in {seconds} s ({share:.2} %)"
             ),
         );
     }

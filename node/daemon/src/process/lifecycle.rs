@@ -249,8 +249,6 @@ async fn serve(
     announce(&mesh, &data_dir, id, [http, https], remote_at, metrics_at);
     ready();
     systemd::ready();
-    #[cfg(target_os = "linux")]
-    super::startup_code::release();
 
     let upgrader = Upgrader {
         state: node.state.clone(),
