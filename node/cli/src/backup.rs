@@ -7,8 +7,8 @@ use anyhow::{Result, bail};
 use clap::Args;
 use futures::StreamExt as _;
 use wattle_node_api::{BackupLine, BackupRequest, Client, ClientError, Progress};
-use wattle_node_daemon::backup::{self, OnDamage};
 use wattle_node_local::data_dir::DataDir;
+use wattle_node_stores::backup::{self, OnDamage};
 
 use super::output::{print, shown};
 

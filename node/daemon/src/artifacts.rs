@@ -6,7 +6,6 @@ mod fetch;
 mod holders;
 mod migrations;
 mod models;
-mod policy;
 mod programs;
 mod provider_file_error;
 mod pruning;
@@ -15,6 +14,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
+use wattle_node_base::publishers::PublisherPolicy;
+use wattle_node_base::state::NodeState;
 use wattle_node_storage::state::{ArtifactStore, StoreArtifactError};
 use wattle_runtime::{Allocator, Engine};
 
@@ -25,12 +26,10 @@ pub(crate) use self::components::{
 pub(crate) use self::fetch::{ArtifactFetchError, fetch};
 pub(crate) use self::holders::{FailedSources, wait_for_holder};
 pub(crate) use self::models::model_file_of;
-pub(crate) use self::policy::PublisherPolicy;
 pub(crate) use self::programs::{
-    check_provider_file, digest_of, file_named_by, may_sign, program_file_of, signed_program,
+    check_provider_file, digest_of, file_named_by, program_file_of, signed_program,
 };
 pub(crate) use self::provider_file_error::ProviderFileError;
-use crate::state::NodeState;
 
 /// Makes signed files ready to run on this node.
 pub(crate) struct ArtifactLoader {

@@ -33,6 +33,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_net::Mesh;
+use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
 pub(crate) use self::audit::AuditCargo;
@@ -45,10 +46,8 @@ pub(crate) use self::files::Files;
 pub(crate) use self::logs::{LogCargo, LogCopies};
 pub(crate) use self::messages::MessageCargo;
 pub(crate) use self::pack::STALL_TIMEOUT;
-pub(crate) use self::protocol::BUNDLES;
 pub(crate) use self::secrets::SecretCargo;
 pub(crate) use self::store_copy::StoreCopyCargo;
-use crate::state::NodeState;
 
 /// Packs and takes bundles, and supplies this node's share to the neighbour that does.
 pub(crate) struct Bundles {

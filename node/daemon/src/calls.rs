@@ -39,6 +39,9 @@ use std::sync::Arc;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use wattle_mesh_core::outbox::OutboxWriter;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::http::http_client::HttpClient;
 
 pub(crate) use self::call_executor::CallExecutor;
@@ -47,12 +50,10 @@ pub(crate) use self::host_services::NodeHostServices;
 pub(crate) use self::migrations::is_migration;
 pub(crate) use self::provider_calls::Provided;
 pub(crate) use self::repeated_calls::Repeats;
-use crate::apps::{Replicas, Running};
+use crate::apps::Replicas;
 use crate::peers::PeerClient;
 use crate::providers::ProviderHost;
-use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
-use crate::state::NodeState;
 use crate::telemetry::{Logs, Tracer};
 use crate::websockets::WebSocketRegistry;
 

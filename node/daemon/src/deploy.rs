@@ -22,17 +22,20 @@ mod write;
 
 use std::sync::Arc;
 
+use wattle_node_base::publishers::PublisherPolicy;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::NodeState;
+use wattle_node_base::updates::Updates;
+use wattle_node_stores::admin::StoreAdmin;
+
 pub(crate) use self::apply::ApplyError;
 pub(crate) use self::drafts::drafting;
 pub(crate) use self::versions::counts_versions;
-use crate::apps::{Replicas, Updates};
-use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::apps::Replicas;
+use crate::artifacts::ArtifactLoader;
 use crate::calls::NodeHostServices;
 use crate::providers::ProviderHost;
-use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
-use crate::state::NodeState;
-use crate::stores::StoreAdmin;
 
 /// Checks and writes what operators declare.
 pub(crate) struct Deployer {

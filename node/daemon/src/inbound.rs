@@ -4,25 +4,25 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use wattle_contracts::call::{CallError, CallHeader, CallRoute, ErrorKind, Source};
+use wattle_contracts::call::{CallError, CallHeader, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_mesh_core::authorization::ingress::is_websocket_command;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::{ArtifactSource, BodyStream, Mesh, NodeView, PeerService, Reply};
+use wattle_node_base::rpc::Protocol;
+use wattle_node_base::state::{NodeState, upgrade};
 use wattle_node_storage::state::ArtifactStore;
+use wattle_node_stores::admin::StoreAdmin;
+use wattle_node_stores::each_side::EachSideHost;
+use wattle_node_stores::replicas::ReplicaHost;
 
-use crate::bulk::PARCELS;
-use crate::bundles::{BUNDLES, Bundles};
+use crate::bundles::Bundles;
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Provided, is_migration};
-use crate::each_side::{EACH_SIDE, EachSideHost};
-use crate::peers::{is_question, not_running};
+use crate::peers::not_running;
 use crate::questions::QuestionService;
-use crate::replicas::{REPLICAS, ReplicaHost};
 use crate::secrets::SecretService;
-use crate::state::{NodeState, upgrade};
-use crate::stores::{STORE_TRANSFER, StoreAdmin};
 use crate::telemetry::{Tracer, end_span};
-use crate::transfers::{self, TRANSFERS};
+use crate::transfers;
 
 /// Admits the calls of other nodes, and passes each to its service.
 pub(crate) struct InboundDispatcher {
@@ -143,38 +143,13 @@ impl InboundDispatcher {
         if header.route.source == Source::Messages {
             return Box::pin(self.serve_messages(from, &header, payload)).await;
         }
-        if header.route.source == Source::Secrets {
-            return Box::pin(self.secrets.reseal(header.origin(from), &header, &payload)).await;
-        }
-        if header.route.contract == *REPLICAS {
-            return Box::pin(self.replicas.serve(header.origin(from), payload, body)).await;
-        }
-        if header.route.contract == *PARCELS {
-            return self.state.parcels().serve(header.origin(from), &payload).map(Reply::new);
-        }
-        if header.route.contract == *TRANSFERS {
-            return transfers::serve(self.state.mesh_started()?);
-        }
-        if header.route.contract == *BUNDLES {
-            return Box::pin(self.bundles.serve(header.origin(from), payload, body)).await;
-        }
-        if is_transfer(&header.route) {
-            let (caller, store) = (header.origin(from), &header.route.target);
-            return Box::pin(self.stores.serve_transfer(caller, store, payload, body)).await;
-        }
-        if header.route.contract == *EACH_SIDE {
-            let (caller, store) = (header.origin(from), &header.route.target);
-            return Box::pin(self.each_side.serve(caller, store, payload, body)).await;
+        if let Some(protocol) = Protocol::of(&header.route) {
+            return Box::pin(self.serve_protocol(protocol, from, header, payload, body)).await;
         }
         if is_migration(&header.route) {
             return Box::pin(self.router.serve_migration(&header.route.target, &payload)).await;
         }
         let authorized = self.authorizer.admit(from, &mut header).await?;
-        if is_question(&header.route) {
-            let served =
-                self.questions.serve_question(authorized.origin, &header.route, payload, body);
-            return Box::pin(served).await;
-        }
         if is_websocket_command(&header.route) {
             return Box::pin(self.router.serve_websocket_command(&header.route.target, &payload))
                 .await;
@@ -213,6 +188,37 @@ impl InboundDispatcher {
         }
     }
 
+    /// Passes a call of another node's service to its counterpart here, which checks the caller.
+    async fn serve_protocol(
+        &self,
+        protocol: Protocol,
+        from: NodeId,
+        mut header: CallHeader,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> Result<Reply, CallError> {
+        let caller = header.origin(from);
+        let route = Arc::clone(&header.route);
+        // Boxed, so that a frequent call does not pay for the size of the largest future.
+        match protocol {
+            Protocol::Bundles => Box::pin(self.bundles.serve(caller, payload, body)).await,
+            Protocol::EachSide => {
+                Box::pin(self.each_side.serve(caller, &route.target, payload, body)).await
+            }
+            Protocol::Parcels => self.state.parcels().serve(caller, &payload).map(Reply::new),
+            Protocol::Questions => {
+                let origin = Box::pin(self.authorizer.admit(from, &mut header)).await?.origin;
+                Box::pin(self.questions.serve_question(origin, &header.route, payload, body)).await
+            }
+            Protocol::Replicas => Box::pin(self.replicas.serve(caller, payload, body)).await,
+            Protocol::Secrets => Box::pin(self.secrets.reseal(caller, &header, &payload)).await,
+            Protocol::Stores => {
+                Box::pin(self.stores.serve_transfer(caller, &route.target, payload, body)).await
+            }
+            Protocol::Transfers => transfers::serve(self.state.mesh_started()?),
+        }
+    }
+
     /// Answers the messenger of another node.
     async fn serve_messages(
         &self,
@@ -224,10 +230,4 @@ impl InboundDispatcher {
         let messenger = self.state.messenger().ok_or_else(starting)?;
         messenger.serve(from, header, payload).await.map(Reply::new)
     }
-}
-
-/// Whether a call is about a store that moves.
-fn is_transfer(route: &CallRoute) -> bool {
-    route.contract == *STORE_TRANSFER
-        && matches!(&route.source, Source::Component(source) if *source == route.target)
 }

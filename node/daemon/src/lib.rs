@@ -1,40 +1,30 @@
 //! The running node: joins the mesh and the runtime into one process, and serves the API.
 //!
 //! It executes the decisions of `wattle_mesh_core`, and leaves WebAssembly to `wattle_runtime`. It exports only the means to start
-//! a node ([`process`] and its options), and to work on the folder of a stopped one ([`backup`], [`check_folder`]). A running node
-//! is reached through `wattle_node_api`, whose replies about apps and nodes [`MeshSnapshot`] builds.
+//! a node ([`process`] and its options). A running node is reached through `wattle_node_api`, whose replies about apps and nodes
+//! [`MeshSnapshot`] builds.
 
 mod api;
 mod apps;
 mod artifacts;
-pub mod backup;
-mod bulk;
 mod bundles;
 mod calls;
-mod data_access;
 mod deploy;
 mod diagnosis;
-mod each_side;
 mod exporters;
 mod gateway;
 mod inbound;
 mod memory;
 mod node;
-mod office_copies;
 mod outbox;
-mod pace;
 mod peers;
 mod prefetch;
 pub mod process;
 mod providers;
 mod questions;
-mod refresh;
-mod replicas;
 mod scheduler;
 mod secrets;
 mod snapshot;
-mod state;
-mod stores;
 mod telemetry;
 mod timers;
 mod transfers;
@@ -48,6 +38,5 @@ pub use bundles::frame_as_json;
 pub use exporters::{OtelVariables, OtlpFlags, OtlpTarget};
 pub use gateway::{CertificateFiles, GatewayOptions};
 pub use snapshot::{MeshSnapshot, SurvivalError};
-pub use stores::check_folder;
 pub use telemetry::{NodeLogExport, SampledShare};
 pub use upgrades::{NotARelease, ReleaseIdentity};

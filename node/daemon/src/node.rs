@@ -13,6 +13,12 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use wattle_contracts::id::{Digest, Labels, PublisherKey};
 use wattle_contracts::key::SigningKey;
+use wattle_node_base::publishers::PublisherPolicy;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
+use wattle_node_base::store_homes::StoreHomes;
+use wattle_node_base::updates::Updates;
 use wattle_node_local::data_dir::{self, DataDir};
 use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::{Processes, as_own_users};
@@ -22,32 +28,30 @@ use wattle_node_storage::state::{
     ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles,
     RecordTable, ReplicaLogs,
 };
+use wattle_node_stores::admin::StoreAdmin;
+use wattle_node_stores::data_access::{DataAccess, Uploads};
+use wattle_node_stores::office_copies::OfficeCopies;
+use wattle_node_stores::replicas::ReplicaHost;
 use wattle_runtime::{CacheConfig, CompilerProcess, Engine, EngineConfig};
 
-use crate::apps::{KeptFiles, NodeValues, Replicas, Running, StoreHomes, Updates, ValueSources};
-use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::apps::{NodeValues, Replicas, ValueSources};
+use crate::artifacts::ArtifactLoader;
 use crate::bundles::{
     AuditCargo, Bundles, Cargo, EachSideCargo, Files, LogCargo, LogCopies, MessageCargo,
     SecretCargo, StoreCopyCargo,
 };
 use crate::calls::{CallAuthorizer, CallExecutor, CallRouter, Repeats};
-use crate::data_access::{DataAccess, Uploads};
 use crate::deploy::Deployer;
 use crate::exporters::MetricSources;
 use crate::gateway::{GatewayOptions, RequestHandler, WebSocketServer};
 use crate::inbound::InboundDispatcher;
-use crate::office_copies::OfficeCopies;
 use crate::outbox::OutboxAdmin;
 use crate::peers::PeerClient;
 use crate::providers::ProviderHost;
 use crate::questions::QuestionService;
-use crate::refresh::StateRefresher;
-use crate::replicas::ReplicaHost;
 use crate::scheduler::MAX_INSTANCES;
 use crate::secrets::{CarriedKeys, SecretService, Secrets};
 use crate::snapshot::SnapshotSources;
-use crate::state::NodeState;
-use crate::stores::StoreAdmin;
 use crate::telemetry::{Logs, Telemetry, Tracer};
 
 /// The services of a running node, and the state that they share. No service holds this.
@@ -164,7 +168,7 @@ impl Node {
             Arc::new(Processes::new(process_publishers, data_dir.processes(as_own_users())));
         let logs = Arc::new(Logs::open(&data_dir.logs()));
         let homes = Arc::new(StoreHomes::open(data_dir.homes()));
-        let updates = Arc::new(Updates::open(id, KeptFiles(data_dir.rollouts())));
+        let updates = Arc::new(Updates::open(id, data_dir.rollouts()));
         let executor = Arc::new(CallExecutor::new(work));
         let backends = Arc::new(Backends::default());
         let known_damage = Arc::new(KnownDamage::default());
@@ -190,14 +194,8 @@ impl Node {
         let peers = Arc::new(PeerClient::new(state.clone(), tracer.clone()));
         let (keys, values) = (Secrets::new(keys), Arc::new(NodeValues::new(values)));
         let carried = CarriedKeys::open(data_dir.bundles().join("secrets"));
-        let secrets = Arc::new(SecretService::new(
-            state.clone(),
-            peers.clone(),
-            keys,
-            carried,
-            values,
-            audit.clone(),
-        ));
+        let secrets =
+            Arc::new(SecretService::new(state.clone(), keys, carried, values, audit.clone()));
         let files = ProviderFiles::new(data_dir.providers());
         let replica_data = (ReplicaLogs::new(database.clone()), keyvalue.clone(), files);
         let store_replicas =

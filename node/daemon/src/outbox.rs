@@ -14,10 +14,9 @@ use wattle_node_api::{
     MAX_LISTED_PARKED, OutboxChange, OutboxChangeRequest, OutboxGap, OutboxGroup, OutboxReply,
     ParkedChange, ParkedInfo, ParkedQuery, ParkedReply,
 };
+use wattle_node_base::question::{Question, json_line};
+use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
-
-use crate::peers::{Question, json_line};
-use crate::state::NodeState;
 
 /// The replacement of a handler's error for those who don't deploy its app.
 const HIDDEN: &str = "failed (this key may not see the reason)";

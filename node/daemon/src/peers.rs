@@ -1,7 +1,5 @@
 //! Calls to one given node, and the statistics that routing keeps of them.
 
-mod question;
-
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -16,11 +14,10 @@ use wattle_mesh_core::invoke::retry::{Departures, classify_failure};
 use wattle_mesh_core::routing::{MAX_PEERS, Router};
 use wattle_mesh_net::{BodyStream, Reply, View};
 use wattle_node_api::{PeerCallCount, PeerCalls};
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::http::http_message::failure_of_host;
 use wattle_runtime::CallContext;
 
-pub(crate) use self::question::{Question, is_question, json_line};
-use crate::state::NodeState;
 use crate::telemetry::{Tracer, end_span};
 
 /// Sends calls to other nodes, and records their outcomes for routing.

@@ -13,16 +13,15 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::{self, Candidate};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, View};
+use wattle_node_base::pace::Pace;
+use wattle_node_base::publishers::PublisherPolicy;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::{NodeState, homes};
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_storage::state::ArtifactStore;
 
 use crate::apps::Replicas;
-use crate::artifacts::{
-    ArtifactFetchError, FailedSources, PublisherPolicy, fetch, model_file_of, program_file_of,
-};
-use crate::pace::Pace;
-use crate::refresh::StateRefresher;
-use crate::state::{NodeState, homes};
+use crate::artifacts::{ArtifactFetchError, FailedSources, fetch, model_file_of, program_file_of};
 
 /// Number of nodes that hold a component's files in addition to those that run it.
 const SPARE_COPIES: usize = 2;

@@ -9,6 +9,7 @@ mod outage;
 mod relays;
 mod replica_problems;
 mod replicated;
+mod store_access;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,11 +19,17 @@ use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec, ReplicationM
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::routing::{LocalNode, ProviderCall, ServingNode};
 use wattle_mesh_net::{NodeStatus, View};
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
+use wattle_node_base::store_homes::home_in;
 use wattle_node_providers::backends::Backends;
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_providers::keyvalue::{ServedStores, StoreHost};
 use wattle_node_providers::replication::ReplicaAccess;
 use wattle_node_storage::state::{KeyValueTables, ProviderFiles};
+use wattle_node_stores::each_side::EachSideHost;
+use wattle_node_stores::replicas::ReplicaHost;
 
 use self::backend_health::BackendHealth;
 pub(crate) use self::backend_health::check_backends;
@@ -32,14 +39,9 @@ pub(crate) use self::migrations::follow_migrations;
 pub(crate) use self::moving_stores::StoreEntry;
 use self::relays::Relays;
 pub(crate) use self::relays::follow_outboxes;
-use crate::apps::{Running, home_in};
 use crate::artifacts::ArtifactLoader;
-use crate::each_side::EachSideHost;
 use crate::peers::not_running;
-use crate::refresh::StateRefresher;
-use crate::replicas::ReplicaHost;
 use crate::secrets::SecretService;
-use crate::state::NodeState;
 use crate::telemetry::{Logs, Tracer};
 
 /// Opens the backends of providers, and executes requests on those that this node serves.
@@ -135,18 +137,6 @@ impl ProviderHost {
             .chain(self.backend_health.away())
             .chain(homes)
             .chain(self.each_side.problems())
-    }
-
-    /// Replaces the problems of elected stores that this node announces.
-    pub(crate) fn set_home_problems(&self, problems: &[(ComponentId, String)]) {
-        let mut known = self.home_problems.lock().unwrap_or_else(PoisonError::into_inner);
-        if *known != problems {
-            for (_, why) in problems.iter().filter(|problem| !known.contains(problem)) {
-                tracing::warn!("{why}");
-            }
-            *known = problems.to_vec();
-            self.state.wake_scheduler();
-        }
     }
 
     /// The key-value stores for which this node answers.

@@ -11,10 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
-use wattle_contracts::call::{
-    CallError, CallRoute, Encoding, ErrorKind, OperatorCallProof, Source,
-};
+use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
@@ -22,20 +19,22 @@ use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, ComponentCalls, KEY_VALUE_QUESTION, LogQuery,
     MAX_ARGUMENTS, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION,
-    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, QUESTIONS, RESTORE_STORE_QUESTION,
-    SQL_QUESTION, TAKE_OVER_QUESTION,
+    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, RESTORE_STORE_QUESTION, SQL_QUESTION,
+    TAKE_OVER_QUESTION,
 };
+use wattle_node_base::question::{Question, json_line};
+use wattle_node_base::rpc::Protocol;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::keyvalue::in_parts;
-use wattle_runtime::CallContext;
+use wattle_node_stores::admin::StoreAdmin;
+use wattle_node_stores::data_access::DataAccess;
 
-use crate::apps::{Running, call_stats};
+use crate::apps::call_stats;
 use crate::bundles::LogCopies;
 use crate::calls::CallAuthorizer;
-use crate::data_access::DataAccess;
 use crate::outbox::OutboxAdmin;
-use crate::peers::{PeerClient, Question, call_header, contract, json_line};
-use crate::state::NodeState;
-use crate::stores::StoreAdmin;
+use crate::peers::PeerClient;
 use crate::telemetry::Logs;
 
 /// Timeout for another node to begin its response.
@@ -222,15 +221,17 @@ impl QuestionService {
             (true, None) => return Err(CallError::new(ErrorKind::NotAllowed, UNSIGNED)),
         };
         let upload = Duration::from_secs(payload.len() as u64 / MIN_UPLOAD_RATE);
-        let timeout = self.state.timeout(to, ANSWER_TIMEOUT + upload);
-        let context = CallContext::new(Source::Operator, Instant::now() + timeout);
-        let contract = contract(QUESTIONS)?;
-        let header = call_header(&context, &question.target, &contract, &question.name, encoding);
-        // Bypass the routing statistics: questions say nothing about a node's performance for calls.
-        let (mesh, payload) = (self.state.mesh_started()?, Bytes::from(payload));
+        let timeout = ANSWER_TIMEOUT + upload;
+        let route = CallRoute {
+            function: question.name.as_str().into(),
+            encoding,
+            ..Protocol::Questions.route(&question.target)
+        };
+        let client = self.state.client()?;
+        let payload = Bytes::from(payload);
         let send = || {
             let (payload, body) = in_parts(payload.clone());
-            mesh.call(to, header.clone(), payload, body)
+            client.send(to, route.clone(), payload, body, timeout)
         };
         let mut reply = send().await;
         // One of two connections to that node may just have been closed.
@@ -240,6 +241,7 @@ impl QuestionService {
         }
         let reply = reply.map_err(|error| match error.kind {
             ErrorKind::Deadline => {
+                let timeout = self.state.timeout(to, timeout);
                 let message = format!("it did not respond within {timeout:.0?}");
                 CallError::new(error.kind, message)
             }

@@ -24,20 +24,23 @@ use wattle_mesh_core::reconciler::{
 };
 use wattle_mesh_net::Mesh;
 use wattle_node_api::Status;
+use wattle_node_base::pace::Pace;
+use wattle_node_base::publishers::PublisherPolicy;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
+use wattle_node_base::updates::Updates;
 use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::KnownDamage;
 
 pub(crate) use self::start::Starter;
 use self::start::{Start, StartError, Started};
 pub(crate) use self::values::follow_values;
-use crate::apps::{NodeValues, Replicas, Running, Updates};
-use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::apps::{NodeValues, Replicas};
+use crate::artifacts::ArtifactLoader;
 use crate::calls::CallExecutor;
-use crate::pace::Pace;
 use crate::peers::PeerClient;
 use crate::providers::ProviderHost;
-use crate::refresh::StateRefresher;
-use crate::state::NodeState;
 
 /// Maximum number of live component instances on a node.
 pub(crate) const MAX_INSTANCES: u32 = 1000;

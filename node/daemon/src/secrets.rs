@@ -31,6 +31,8 @@ use wattle_contracts::record::{
 use wattle_contracts::secret::SecretError;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot};
+use wattle_node_base::change_error::Notes;
+use wattle_node_base::state::NodeState;
 use wattle_node_local::timestamp::rfc3339;
 use wattle_node_storage::audit::Audit;
 use zeroize::Zeroizing;
@@ -38,9 +40,7 @@ use zeroize::Zeroizing;
 pub(crate) use self::carried::CarriedKeys;
 pub(crate) use self::keys::Secrets;
 pub(crate) use self::sites::fetch_site_secrets;
-use crate::apps::{NodeValues, Notes};
-use crate::peers::PeerClient;
-use crate::state::NodeState;
+use crate::apps::NodeValues;
 
 /// A secret that can't be read on this node.
 #[derive(Debug, thiserror::Error)]
@@ -96,7 +96,6 @@ pub(crate) fn reader<'a>(
 /// Reads secrets for the components and providers of this node, and re-seals them for other nodes.
 pub(crate) struct SecretService {
     state: Arc<NodeState>,
-    peers: Arc<PeerClient>,
     keys: Secrets,
     carried: CarriedKeys,
     values: Arc<NodeValues>,
@@ -106,13 +105,12 @@ pub(crate) struct SecretService {
 impl SecretService {
     pub(crate) fn new(
         state: Arc<NodeState>,
-        peers: Arc<PeerClient>,
         keys: Secrets,
         carried: CarriedKeys,
         values: Arc<NodeValues>,
         audit: Arc<Audit>,
     ) -> Self {
-        Self { state, peers, keys, carried, values, audit }
+        Self { state, keys, carried, values, audit }
     }
 
     /// The values that this node has for components and providers.

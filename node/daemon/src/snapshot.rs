@@ -20,12 +20,13 @@ use wattle_mesh_core::rollout::{Outcome, site_label};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{NodeView, View, WallClock};
 use wattle_node_api::{Names, OfflineSiteInfo};
+use wattle_node_base::state::NodeState;
+use wattle_node_base::updates::Updates;
 
 pub(crate) use self::parts::serving;
 pub use self::survival::SurvivalError;
-use crate::apps::{Replicas, Updates};
+use crate::apps::Replicas;
 use crate::bundles::Bundles;
-use crate::state::NodeState;
 use crate::updates::site_findings;
 
 /// The view and the records of one node.

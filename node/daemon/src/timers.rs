@@ -15,13 +15,13 @@ use wattle_contracts::record::{LimitSpec, RecordKey, TimerRuns, Version};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::timers::{Firing, Output, Timers};
 use wattle_mesh_net::{Mesh, WallClock};
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 use wattle_runtime::{CallContext, TimerFiring};
 
 pub(crate) use self::report::{LastRun, last_runs};
-use crate::apps::Running;
 use crate::calls::CallExecutor;
-use crate::refresh::StateRefresher;
-use crate::state::NodeState;
 use crate::telemetry::{ClientTrace, Tracer, end_span, handle_timer};
 
 /// The contract that a timer's component exports.

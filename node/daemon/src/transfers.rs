@@ -5,23 +5,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
-use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
-use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::record::{App, ReplicationMode};
-use wattle_contracts::wire::{self, RELEASE_0_3};
+use wattle_contracts::wire::{self, RELEASE_0_3, WireError};
 use wattle_mesh_core::desired_state::artifacts_of;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView, Reply, TransferKey, View};
 use wattle_node_api::{AppInfo, TransferInfo, TransfersReply, UpgradeReply};
-use wattle_runtime::CallContext;
-
-use crate::peers::{call_header, contract};
-
-/// The contract of the query. Any member may make it, like a viewer.
-pub(crate) const TRANSFERS: &str = "wattle:node/transfers";
+use wattle_node_base::rpc::{self, NodeClient, Protocol};
 
 /// Timeout of the query, on a short line.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +33,19 @@ pub(crate) struct TransferSearch {
     stores: BTreeMap<String, bool>,
     /// The nodes to query, most likely first.
     nodes: Vec<NodeId>,
+}
+
+/// Asks a node for its transfers. Any member may, like a viewer.
+#[derive(Serialize)]
+struct ListTransfers;
+
+impl rpc::Request for ListTransfers {
+    const PROTOCOL: Protocol = Protocol::Transfers;
+    type Response = Vec<Report>;
+
+    fn decode(response: Bytes) -> Result<Vec<Report>, WireError> {
+        wire::decode(&response)
+    }
 }
 
 /// A transfer, as one of its ends reports it.
@@ -139,13 +146,13 @@ impl TransferSearch {
         self.nodes.retain(|node| seen.insert(*node) && view.node(*node).is_some_and(answers));
         let mut unknown_nodes = self.nodes.len().saturating_sub(MAX_NODES);
         self.nodes.truncate(MAX_NODES);
-        let queries: Vec<_> = self.nodes.iter().map(|node| query(mesh, *node)).collect();
-        let replies = join_all(queries).await;
+        let nodes = std::mem::take(&mut self.nodes);
+        let replies = NodeClient::new(mesh).call_many(nodes, &ListTransfers, TIMEOUT).await;
         let mut transfers = Vec::new();
-        for (node, reports) in self.nodes.iter().zip(replies).chain([(&me, Ok(reports(mesh)))]) {
+        for (node, reports) in replies.into_iter().chain([(me, Ok(reports(mesh)))]) {
             unknown_nodes += usize::from(reports.is_err());
             let reports = reports.unwrap_or_default().into_iter().take(MAX_REPORTS);
-            transfers.extend(reports.filter_map(|report| self.describe(*node, report)));
+            transfers.extend(reports.filter_map(|report| self.describe(node, report)));
         }
         transfers.sort_by_key(|one| Reverse(one.seconds_left.unwrap_or(u64::MAX)));
         TransfersReply { transfers, unknown_nodes }
@@ -193,15 +200,6 @@ fn reports(mesh: &Mesh) -> Vec<Report> {
         rate: one.rate,
     });
     reports.collect()
-}
-
-async fn query(mesh: &Mesh, node: NodeId) -> Result<Vec<Report>, CallError> {
-    let target: ComponentId = "wattle/transfers".parse().map_err(internal)?;
-    // As an operator's query, it opens no connection where a relay exists.
-    let context = CallContext::new(Source::Operator, Instant::now() + mesh.timeout(node, TIMEOUT));
-    let header = call_header(&context, &target, &contract(TRANSFERS)?, "list", Encoding::Message);
-    let reply = mesh.call(node, header, Default::default(), None).await?;
-    wire::decode(&reply.payload).map_err(internal)
 }
 
 fn internal(error: impl std::fmt::Display) -> CallError {

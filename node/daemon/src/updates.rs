@@ -14,12 +14,14 @@ use wattle_mesh_core::reconciler::{RolloutInputs, placed_on_trial};
 use wattle_mesh_core::rollout::{Outcome, Output, RolloutProgress};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, TransferKey, View, WallClock};
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
+use wattle_node_base::updates::Updates;
 
 pub(crate) use self::sites::{NodeNamer, describe_sites, nodes_of_update, site_findings};
-use crate::apps::{Replicas, Running, Updates};
+use crate::apps::Replicas;
 use crate::artifacts::ArtifactLoader;
-use crate::refresh::StateRefresher;
-use crate::state::NodeState;
 
 /// Interval between two checks of the transfers during an update. One that ends sooner is ignored.
 const TRANSFER_CHECK_INTERVAL: Duration = Duration::from_secs(1);

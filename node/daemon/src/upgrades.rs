@@ -17,16 +17,17 @@ use wattle_contracts::id::{CellName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::{Hlc, ReleaseFile, Revoked, Upgrade, UpgradeReport, UpgradeState};
 use wattle_mesh_core::upgrade::{Proof, Release, Standing, Trial, Turn, Turns};
 use wattle_mesh_net::{Mesh, RecordSnapshot};
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDirLock;
 
 pub(crate) use self::describe::describe;
 pub(crate) use self::folder::{OwnProgram, ProgramFolder, RELEASE_VARIABLE, launched_release};
 pub(crate) use self::identity::own_version;
 pub use self::identity::{NotARelease, ReleaseIdentity};
-use crate::apps::{Replicas, Running};
+use crate::apps::Replicas;
 use crate::artifacts::{ArtifactLoader, FailedSources, fetch, wait_for_holder};
 use crate::providers::ProviderHost;
-use crate::state::NodeState;
 
 /// Interval between two checks, while the node waits for its turn or is on trial.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -6,13 +6,14 @@ mod send_queue;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::Semaphore;
 use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::websocket::{
     WebSocketCommand, WebSocketDelivery, WebSocketError, WebSocketReply,
 };
+use wattle_node_base::lock;
 
 pub(crate) use self::close_cause::CloseCause;
 use self::send_queue::QueuedMessage;
@@ -228,10 +229,6 @@ impl Drop for Registration {
             tables.remove_member(&group, &self.id);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

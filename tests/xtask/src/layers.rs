@@ -9,22 +9,27 @@ const LAYERS: &[(&str, &str, &[&str])] = &[
     ("contracts", "wattle-contracts", &[]),
     ("mesh/core", "wattle-mesh-core", &["contracts"]),
     ("mesh/net", "wattle-mesh-net", &["mesh/core"]),
-    ("runtime", "wattle-runtime", &["contracts"]),
+    ("runtime/plain-file", "wattle-plain-file", &[]),
+    ("runtime/wasi", "wattle-runtime-wasi", &[]),
+    ("runtime", "wattle-runtime", &["contracts", "runtime/plain-file", "runtime/wasi"]),
     ("sim", "wattle-sim", &["mesh/net", "runtime"]),
     ("node/local", "wattle-node-local", &["contracts"]),
     ("node/bundle", "wattle-node-bundle", &["contracts"]),
     ("node/api", "wattle-node-api", &["mesh/core", "node/local"]),
-    ("node/storage", "wattle-node-storage", &["mesh/net", "runtime", "node/local"]),
+    ("node/storage", "wattle-node-storage", &["mesh/net", "runtime/plain-file", "node/local"]),
     ("node/provider-sdk", "wattle-provider", &[]),
-    ("node/providers", "wattle-node-providers", &["node/storage", "node/provider-sdk"]),
-    ("node/daemon", "wattle-node-daemon", &["node/providers", "node/api", "node/bundle"]),
+    ("node/providers", "wattle-node-providers", &["node/storage", "runtime", "node/provider-sdk"]),
+    ("node/backends", "wattle-node-backends", &["node/providers"]),
+    ("node/base", "wattle-node-base", &["node/providers", "node/api"]),
+    ("node/stores", "wattle-node-stores", &["node/base"]),
+    ("node/daemon", "wattle-node-daemon", &["node/stores", "node/backends", "node/bundle"]),
     ("node/project", "wattle-project", &["contracts"]),
     ("node/cli", "wattle-node", &["node/daemon", "node/project", "sim"]),
 ];
 
 /// Large libraries, each with the lowest crate that uses it. Only that crate and those above it may.
 const LIBRARIES: &[(&str, &str)] =
-    &[("libp2p", "mesh/net"), ("wasmtime", "runtime"), ("redb", "node/storage")];
+    &[("libp2p", "mesh/net"), ("wasmtime", "runtime/wasi"), ("redb", "node/storage")];
 
 /// The command line's files that use `node/storage`: they read the audit log, or lock or measure the folder of a stopped node.
 const OFFLINE_COMMANDS: [&str; 4] =

@@ -15,9 +15,9 @@ use wattle_node_api::{
     AppInfo, AppsReply, CheckStatus, Client, Findings, MemberStatus, Names, NodesReply,
     STORES_OF_ALL,
 };
-use wattle_node_daemon::backup::with_stopped;
-use wattle_node_daemon::check_folder;
 use wattle_node_storage::state::IsCancelled;
+use wattle_node_stores::admin::check_folder;
+use wattle_node_stores::backup::with_stopped;
 
 use super::sites::{StoreScope, declared_stores, named};
 use super::take_over::{COPY_TIMEOUT, POLL_INTERVAL};

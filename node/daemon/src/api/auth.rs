@@ -17,6 +17,7 @@ use wattle_contracts::id::OperatorKey;
 use wattle_contracts::trust::AccessToken;
 use wattle_mesh_core::rights::Role;
 use wattle_mesh_net::WallClock;
+use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
 use super::caller::{Caller, Needs};
@@ -25,7 +26,6 @@ use super::hosts::{Hosts, Misdirected, check_no_origin};
 use super::server::Peer;
 use super::tcp::ConnectionSlot;
 use super::uploads::{self, Uploads};
-use crate::state::NodeState;
 
 /// Maximum body size of a request without an artifact, in bytes.
 const MAX_BODY: usize = 8 * 1024 * 1024;

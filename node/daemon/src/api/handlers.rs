@@ -22,12 +22,16 @@ use wattle_node_api::{
     ApiError, ApplyReply, ApplyRequest, AppsReply, ArtifactReply, CallReply, CallRequest, CallWay,
     CallWayReply, LeaveReply, MetricsReply, SignedCall, SignedCallRequest,
 };
+use wattle_node_base::publishers::PublisherPolicy;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::state::{Database, StoreArtifactError};
+use wattle_node_stores::admin::StoreAdmin;
 
 use super::caller::Caller;
-use crate::apps::Running;
-use crate::artifacts::{ArtifactLoader, PublisherPolicy};
+use crate::artifacts::ArtifactLoader;
 use crate::bundles::Bundles;
 use crate::calls::CallRouter;
 use crate::deploy::{ApplyError, Deployer};
@@ -36,11 +40,8 @@ use crate::node::Node;
 use crate::outbox::OutboxAdmin;
 use crate::providers::ProviderHost;
 use crate::questions::QuestionService;
-use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
 use crate::snapshot::SnapshotSources;
-use crate::state::NodeState;
-use crate::stores::StoreAdmin;
 use crate::telemetry::Logs;
 
 pub(super) mod backup;

@@ -5,10 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::desired_state::Target;
 use wattle_node_api::{CallStatsView, LastFailure};
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 use wattle_runtime::FailedCall;
-
-use super::running_components::Running;
-use crate::state::NodeState;
 
 fn describe_failure(FailedCall { at, why }: FailedCall) -> LastFailure {
     let at = SystemTime::now().checked_sub(at.elapsed()).unwrap_or(UNIX_EPOCH);

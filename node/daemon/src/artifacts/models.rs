@@ -7,9 +7,9 @@ use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
 use wattle_contracts::manifest::ModelFolder;
 use wattle_contracts::record::Backend;
 use wattle_node_backends::kind_of;
+use wattle_node_base::publishers::PublisherPolicy;
 
 use super::ArtifactLoader;
-use super::policy::PublisherPolicy;
 use super::programs::signed_file;
 use super::provider_file_error::ProviderFileError;
 

@@ -1,14 +1,12 @@
 //! The signed programs of providers that are processes.
 
 use wattle_contracts::artifact;
-use wattle_contracts::id::{ComponentId, ContractId, Digest, PublisherKey};
+use wattle_contracts::id::{ComponentId, Digest, PublisherKey};
 use wattle_contracts::manifest::{ModelFolder, Process};
-use wattle_contracts::record::{Backend, SignedComponent};
-use wattle_mesh_core::desired_state::DesiredState;
+use wattle_contracts::record::Backend;
 use wattle_node_backends::kind_of;
 use wattle_node_providers::backends::processes::Processes;
 
-use super::policy::PublisherPolicy;
 use super::provider_file_error::ProviderFileError;
 use super::{ArtifactLoader, models};
 
@@ -84,24 +82,10 @@ pub(super) async fn signed_file(
     };
     let (desired, mut refused) = (loader.state.desired(), ProviderFileError::Failed(String::new()));
     for signer in signers {
-        match may_sign(&loader.policy, &desired, id, backend, digest, signer) {
+        match loader.policy.may_sign(&desired, id, backend, digest, signer) {
             Ok(()) => return Ok(Some((file, signer))),
-            Err(why) => refused = why,
+            Err(why) => refused = why.into(),
         }
     }
     Err(refused)
-}
-
-/// Whether the rules of publishers let `signer` sign the program or the model of a provider.
-pub(crate) fn may_sign(
-    policy: &PublisherPolicy,
-    desired: &DesiredState,
-    id: &ComponentId,
-    backend: &Backend,
-    digest: Digest,
-    signer: PublisherKey,
-) -> Result<(), ProviderFileError> {
-    let contract: ContractId = backend.contract.parse()?;
-    let program = SignedComponent { id, digest, contracts: Some(vec![&contract]) };
-    Ok(policy.may_run(desired, signer, &program)?)
 }

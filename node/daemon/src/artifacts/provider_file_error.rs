@@ -1,11 +1,11 @@
 //! Errors of the signed file of a provider: the program of a process, a model, or migrations.
 
-use wattle_contracts::id::{ComponentId, Digest, IdError};
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::manifest::ProcessError;
 use wattle_contracts::provider::MigrationSetError;
+use wattle_node_base::publishers::RunRefusal;
 
 use super::fetch::ArtifactFetchError;
-use super::policy::RunRefusal;
 
 /// The reason why a provider's program, model or migrations can't be declared or used.
 #[derive(Debug, thiserror::Error)]
@@ -13,9 +13,6 @@ pub(crate) enum ProviderFileError {
     /// The backend is unknown, or the node failed to read or fetch the file.
     #[error("{0}")]
     Failed(String),
-    /// The provider's contract is invalid.
-    #[error(transparent)]
-    Contract(#[from] IdError),
     /// The declaration of the process is invalid.
     #[error(transparent)]
     Process(#[from] ProcessError),

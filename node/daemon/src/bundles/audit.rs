@@ -15,12 +15,12 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::rights::Rights;
+use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::audit::{Audit, AuditCopy, Excerpt, Folder};
 
 use super::cargo::{Cargo, Frames, Source, Taken, Turn, Work};
 use super::journal::{self, on_disk};
-use crate::state::NodeState;
 
 /// Audit logs as cargo.
 pub(crate) struct AuditCargo {

@@ -22,13 +22,14 @@ use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::merge::{Difference, Stage, Vector};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::NodeView;
+use wattle_node_base::lock;
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::each_side::Stored;
+use wattle_node_stores::each_side::{EachSideHost, LocalReplica};
 
 use self::spool::Spools;
 use super::cargo::{Cargo, Frames, Known, Source, Taken, Turn, Work};
 use super::store_frames::{produce, work};
-use crate::each_side::{EachSideHost, LocalReplica, lock};
-use crate::state::NodeState;
 
 /// Maximum wait for a replica to be created, or to finish a merge, and the interval of the checks.
 const READY_TIMEOUT: Duration = Duration::from_secs(20);

@@ -14,13 +14,14 @@ use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::bundles::Tags;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_net::patch::{self, Effort};
+use wattle_node_base::publishers::PublisherPolicy;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::rpc::Protocol;
 use wattle_node_bundle::ReadError;
 use wattle_node_providers::backends::processes::Processes;
 use wattle_node_storage::state::StoreArtifactError;
 
-use super::protocol::service_id;
-use crate::artifacts::{ArtifactLoader, PublisherPolicy};
-use crate::refresh::StateRefresher;
+use crate::artifacts::ArtifactLoader;
 
 /// Size of a frame of a patch, in bytes.
 const FRAME_BYTES: usize = 1 << 20;
@@ -72,7 +73,9 @@ impl Files {
 
     /// Gets a file from another node, unless it is here.
     pub(super) async fn fetch(&self, file: Digest) -> Result<(), FileError> {
-        let id = service_id().map_err(|error| FileError::Unavailable(error.message))?;
+        let id = Protocol::Bundles
+            .service_id()
+            .map_err(|error| FileError::Unavailable(error.message))?;
         let fetched = self.loader.fetch_missing(&id, [file]).await;
         fetched.map_err(|error| FileError::Unavailable(error.to_string()))
     }

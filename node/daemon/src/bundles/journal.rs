@@ -14,10 +14,10 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::wire;
 use wattle_mesh_net::{NodeStatus, NodeView, WallClock};
+use wattle_node_base::state::NodeState;
 
 use super::cargo::{Frame, Frames, Source, Turn};
 use super::protocol::internal;
-use crate::state::NodeState;
 
 /// The reachable nodes of this cell, if it is the site.
 pub(super) fn sources(state: &NodeState, turn: &Turn) -> Result<Vec<Source>, CallError> {

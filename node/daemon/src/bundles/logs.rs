@@ -16,12 +16,12 @@ use wattle_contracts::id::{AppName, NodeId};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::LogLine;
+use wattle_node_base::state::NodeState;
 
 pub(crate) use self::copy::LogCopies;
 use self::copy::LogCopy;
 use super::cargo::{Cargo, Frame, Frames, Source, Taken, Turn, Work};
 use super::journal::{self, on_disk};
-use crate::state::NodeState;
 use crate::telemetry::Logs;
 use crate::telemetry::spool::{LinePosition, MAX_SPOOL_BYTES, Spool, SpooledLine};
 

@@ -12,9 +12,9 @@ use wattle_contracts::id::NodeId;
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::outbox::{GroupStatus, IntakeProblem};
 use wattle_mesh_net::{CarryError, Messenger, NodeStatus};
+use wattle_node_base::state::NodeState;
 
 use super::cargo::{Cargo, Frame, Frames, Source, Taken, Turn, Work};
-use crate::state::NodeState;
 
 /// Maximum time for which an answer waits for the handlers of the messages that have just come. Those that are handled
 /// later are confirmed by the next bundle.

@@ -10,23 +10,20 @@ use bytes::{Buf as _, Bytes};
 use futures::{StreamExt as _, TryStreamExt as _, future, stream};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use wattle_contracts::bundle::{CargoKind, Section};
-use wattle_contracts::call::{CallError, Encoding, ErrorKind, Source};
-use wattle_contracts::id::{CellName, ComponentId, Digest, NodeId};
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::record::SealedKey;
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::Exchange;
 use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_base::rpc::Protocol;
 use wattle_node_bundle::{Deframer, length_prefix};
-use wattle_runtime::CallContext;
 
 use super::Bundles;
 use super::cargo::{Frame, Frames, Known};
-use crate::peers::{call_header, contract};
 
-/// The contract of these calls.
-pub(crate) const BUNDLES: &str = "wattle:node/bundles";
 /// Maximum size of a frame between nodes, in bytes. The state of an exchange is the largest.
 const MAX_MESSAGE: usize = 32 << 20;
 /// Timeouts of a request for a node's status, of one for its state, and of one that moves cargo.
@@ -73,11 +70,8 @@ impl Bundles {
         let request = Bytes::from(wire::encode(&request).map_err(internal)?);
         let payload = Digest::of(&request).as_bytes().to_vec().into();
         let body = to_body(one_frame(request).chain(frames).boxed());
-        let context =
-            CallContext::new(Source::Operator, Instant::now() + self.state.timeout(node, patience));
-        let header =
-            call_header(&context, &service_id()?, &contract(BUNDLES)?, "bundle", Encoding::Message);
-        let call = self.state.mesh_started()?.call(node, header, payload, Some(body));
+        let route = Protocol::Bundles.route(&Protocol::Bundles.service_id()?);
+        let call = self.state.client()?.send(node, route, payload, Some(body), patience);
         Ok(call.await?.body.map_or_else(no_frames, from_body))
     }
 
@@ -107,11 +101,6 @@ impl Bundles {
         let request = wire::decode_large(&request.bytes).map_err(internal)?;
         Ok(Reply::streaming(Bytes::new(), to_body(self.answer(from, request, frames).await?)))
     }
-}
-
-/// The id that stands for this service where a call or a fetch needs a component.
-pub(super) fn service_id() -> Result<ComponentId, CallError> {
-    "wattle/bundles".parse().map_err(internal)
 }
 
 pub(super) fn internal(error: impl ToString) -> CallError {

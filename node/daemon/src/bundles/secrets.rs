@@ -14,12 +14,12 @@ use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, ResealedKey, Se
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::{Route, open_invitations};
 use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot, WallClock};
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::NodeState;
 
 use super::cargo::{Cargo, Frame, Frames, Source, Taken, Turn, Work};
 use super::protocol::internal;
-use crate::refresh::StateRefresher;
 use crate::secrets::{SecretService, reader};
-use crate::state::NodeState;
 
 /// Maximum number of keys in a frame.
 const KEYS_PER_FRAME: usize = 1000;

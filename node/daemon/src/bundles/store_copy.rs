@@ -19,11 +19,11 @@ use wattle_contracts::record::{ProviderSpec, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_node_base::state::NodeState;
+use wattle_node_stores::data_access::DataAccess;
 
 use super::cargo::{Cargo, Frames, Source, Taken, Turn, Work};
 use super::store_frames::{produce, work};
-use crate::data_access::DataAccess;
-use crate::state::NodeState;
 
 /// The folder of the remembered pieces. A node's backup omits it.
 const PIECES: &str = ".tmp-store-pieces";

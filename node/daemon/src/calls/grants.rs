@@ -20,13 +20,13 @@ use wattle_mesh_core::grants::Meters;
 use wattle_mesh_core::links::{Import, ImportTarget};
 use wattle_mesh_core::routing::replay_cache::ReplayCache;
 use wattle_mesh_net::WallClock;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
 pub(super) use self::ingress::AuthorizedCall;
 use self::ingress::DecisionCache;
 use crate::providers::ProviderHost;
-use crate::refresh::StateRefresher;
-use crate::state::NodeState;
 use crate::telemetry::Logs;
 
 /// Minimum interval between two log lines about one rule.

@@ -16,6 +16,7 @@ use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routes::InternalRoute;
 use wattle_mesh_core::routing::ServingNode;
+use wattle_node_base::state::upgrade;
 use wattle_node_providers::http::http_client::{self, NoResponse};
 use wattle_node_providers::http::http_message::{self, OUTGOING};
 use wattle_node_providers::http::outgoing;
@@ -31,7 +32,6 @@ use super::websocket::unavailable;
 use super::{CallRouter, keyvalue, sockets, sql};
 use crate::peers::call_header;
 use crate::providers::without_home;
-use crate::state::upgrade;
 use crate::telemetry::{call_spans, end_span, trace_context};
 
 /// Extra time that another node gets for a request, beyond the component's timeout. This tells a slow node apart from

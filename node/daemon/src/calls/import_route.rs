@@ -17,6 +17,7 @@ use wattle_mesh_core::invoke::may_repeat;
 use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::RouteCandidate;
 use wattle_mesh_net::View;
+use wattle_node_base::state::upgrade;
 use wattle_node_providers::inference;
 use wattle_runtime::{Actor, CallContext, Destination, ImportRoute, Remote};
 
@@ -24,7 +25,6 @@ use super::CallRouter;
 use super::inference::{LinkedModels, NoModels};
 use super::retry::RetryableCall;
 use crate::peers::header_along;
-use crate::state::upgrade;
 
 /// An imported function. Holds everything weakly: the node holds the components, and one component
 /// must not keep another that was stopped.

@@ -14,6 +14,7 @@ use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_core::routing::RemoteNode;
 use wattle_mesh_net::Reply;
+use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::inference::{CONTRACT, failed, serve};
 use wattle_runtime::value::inference::{InferenceError, InferenceReply};
@@ -23,7 +24,6 @@ use super::CallRouter;
 use super::grants::AuthorizedCall;
 use super::provider_calls::Route;
 use crate::peers::call_header;
-use crate::state::upgrade;
 
 /// Models as one component sees them.
 pub(super) struct LinkedModels {

@@ -21,10 +21,12 @@ use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::mux::MAX_PAYLOAD;
 use wattle_mesh_core::routing::{RemoteNode, ServingNode};
 use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::keyvalue::{
     Attempt, AttemptOutcome, CONTRACT, StoreBackend, StoreOutcome, granted, whole,
 };
+use wattle_node_stores::admin::find_switched;
 use wattle_runtime::{CallContext, KeyValue, KeyValueError};
 
 use self::component::ComponentStore;
@@ -33,8 +35,6 @@ use super::grants::AuthorizedCall;
 use super::provider_calls::{body_permit, encode, reply_in_parts, wire_error};
 use super::replica_calls::ATTEMPT;
 use crate::peers::{call_header, not_running};
-use crate::state::upgrade;
-use crate::stores::find_switched;
 use crate::telemetry::{call_spans, end_span};
 
 /// Limits the concurrent requests whose values come as a body. Each holds up to one value of the largest size.
@@ -154,7 +154,7 @@ impl LinkedStore {
         // Boxed, since few calls get here.
         let to = Box::pin(find_switched(
             &router.state,
-            &router.providers,
+            &*router.providers,
             self.spec.node?,
             &self.provider,
         ))

@@ -10,6 +10,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::migrations::{ASK_TIMEOUT, SchemaNeed, contract};
 use wattle_mesh_net::Reply;
+use wattle_node_base::state::upgrade;
 use wattle_runtime::CallContext;
 
 use super::provider_calls::{encode, wire_error};
@@ -17,7 +18,6 @@ use super::retry::RetryableCall;
 use super::selection::UNCONSTRAINED;
 use super::{CallRouter, NodeHostServices};
 use crate::peers::{call_header, not_running};
-use crate::state::upgrade;
 
 /// The only function of the contract.
 const MIGRATE: &str = "migrate";

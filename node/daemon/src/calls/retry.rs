@@ -13,13 +13,13 @@ use wattle_mesh_core::invoke::retry::{Retry, RetryContext, RetryStep, WaitTimer,
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{BodyStream, Reply, View};
 use wattle_node_api::HOME_IS_GONE;
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::http::http_message::{self, OlderRequest};
 use wattle_runtime::MovingDeadline;
 
 use super::CallRouter;
 use super::replay_buffer::ReplayBuffer;
 use super::selection::UNCONSTRAINED;
-use crate::state::NodeState;
 use crate::telemetry::end_span;
 
 fn too_late() -> CallError {

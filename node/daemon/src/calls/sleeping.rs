@@ -68,7 +68,7 @@ impl CallRouter {
 }
 
 /// Makes `call` once the calls before it in `backlog` have begun and `actor` has room, or when the wait is over.
-pub(super) async fn in_turn<F: Future>(
+pub(super) async fn in_turn<F: Future + ?Sized>(
     backlog: Backlog,
     actor: &Actor,
     time_left: Duration,

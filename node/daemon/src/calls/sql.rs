@@ -15,6 +15,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::authorization::egress::EgressCall;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::whole;
 use wattle_node_providers::sql::{CONTRACT, DatabaseLink, RoutedDatabase, ServedDatabases};
@@ -24,7 +25,6 @@ use super::CallRouter;
 use super::grants::AuthorizedCall;
 use super::provider_calls::{Route, body_permit, encode, reply_in_parts, unreadable_request};
 use crate::peers::call_header;
-use crate::state::upgrade;
 use crate::telemetry::{SYSTEM, SpanError, SpanKind, SpanStart, end_span};
 
 /// Limits the concurrent requests from other nodes that are too long for one frame.

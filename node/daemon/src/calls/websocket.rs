@@ -53,7 +53,7 @@ impl CallRouter {
         if let Some(actor) = self.actor_with_room(target, &UNCONSTRAINED) {
             if let Some(backlog) = self.replicas.backlog(target) {
                 let time_left = context.deadline.saturating_duration_since(Instant::now());
-                let call = Box::pin(actor.handle_websocket(context, event.clone()));
+                let call = actor.handle_websocket(context, event.clone());
                 return Box::pin(in_turn(backlog, &actor, time_left, call)).await;
             }
             return actor.handle_websocket(context, event.clone()).await;

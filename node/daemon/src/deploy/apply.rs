@@ -18,13 +18,14 @@ use wattle_mesh_core::links::Links;
 use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
 use wattle_node_backends::shared_data_warnings;
+use wattle_node_base::change_error::Notes;
 use wattle_runtime::{Actor, ActorConfig, Component, Interface, is_host_contract};
 
 use super::downgrade::VERSION_NOT_KEPT;
 use super::release_gate::ReleaseError;
 use super::stores::StoreChangeError;
 use super::{Deployer, unserved};
-use crate::apps::{Notes, link_check};
+use crate::apps::link_check;
 use crate::artifacts::{Adapters, check_provider_file, file_named_by, limits, load};
 
 /// Why an app is not declared. Nothing was changed.

@@ -7,10 +7,10 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
+use wattle_node_base::change_error::Notes;
 
 use super::Deployer;
 use super::stores::StoreChangeError;
-use crate::apps::Notes;
 
 /// The source of a store's home.
 pub(super) enum HomeSource {

@@ -7,10 +7,10 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::View;
+use wattle_node_base::change_error::ChangeError;
 
 use super::Deployer;
 use super::versions::members_behind;
-use crate::apps::ChangeError;
 
 impl Deployer {
     /// Declares `cell` offline, or changes its settings. It need not exist yet.

@@ -13,10 +13,11 @@ use wattle_mesh_core::authorization::sockets::SOCKETS;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::Origin;
 use wattle_node_api::{ConfigRequest, LinkRequest};
+use wattle_node_base::change_error::{ChangeError, Notes};
 
 use super::Deployer;
 use super::apply::{ApplyError, offers};
-use crate::apps::{ChangeError, Notes, is_built_in, link_check};
+use crate::apps::{is_built_in, link_check};
 
 impl Deployer {
     /// Creates or replaces the link override `key`.

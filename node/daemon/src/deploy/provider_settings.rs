@@ -6,11 +6,11 @@ use wattle_contracts::record::{App, ConfigKey, ProviderKind};
 use wattle_contracts::wire;
 use wattle_mesh_net::WallClock;
 use wattle_node_backends::{has_escape, is_known_to_0_2, kind_named};
+use wattle_node_base::change_error::Notes;
 use wattle_node_providers::backends;
 
 use super::apply::listed;
 use super::{Deployer, counts_versions};
-use crate::apps::Notes;
 
 /// A setting or secret of a provider that would have no effect.
 #[derive(Debug, thiserror::Error)]

@@ -3,9 +3,9 @@
 use wattle_contracts::id::{ComponentId, PublisherKey};
 use wattle_contracts::record::{Publisher, RecordBody, RecordKey};
 use wattle_node_api::PublisherRequest;
+use wattle_node_base::change_error::ChangeError;
 
 use super::Deployer;
-use crate::apps::ChangeError;
 
 impl Deployer {
     /// Trusts a publisher, everywhere in the mesh.

@@ -10,11 +10,11 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::{Candidate, replica_shortfalls};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::View;
+use wattle_node_base::change_error::Notes;
+use wattle_node_stores::admin::find_switched;
 
 use super::Deployer;
 use super::stores::{HomeStatus, StoreChangeError};
-use crate::apps::Notes;
-use crate::stores::find_switched;
 
 /// Maximum number of nodes that are asked for a replica of an undeclared store.
 const MAX_ASKED: usize = 32;
@@ -41,7 +41,7 @@ impl Deployer {
             }
             Some((spec, Some(_), None)) => self.check_homes_can_serve(desired, store, spec)?,
             Some((ProviderSpec { node: Some(home), .. }, None, Some(_))) => {
-                if let Some(to) = find_switched(&self.state, &self.providers, *home, store).await {
+                if let Some(to) = find_switched(&self.state, &*self.providers, *home, store).await {
                     return Err(StoreChangeError::ReplicatesSwitched { store: store.clone(), to });
                 }
             }

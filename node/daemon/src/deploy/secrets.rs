@@ -3,9 +3,9 @@
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, Secret};
+use wattle_node_base::change_error::{ChangeError, Notes};
 
 use super::Deployer;
-use crate::apps::{ChangeError, Notes};
 use crate::secrets::{owner, secret_in};
 
 impl Deployer {

@@ -7,11 +7,11 @@ use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::NodeView;
 use wattle_node_api::{Base64Wire, HOME_IS_GONE, MovePlan, with_home};
+use wattle_node_base::change_error::ChangeError;
+use wattle_node_stores::admin::{check_moves, has_no_home, keeps_date};
 
 use super::Deployer;
 use super::drafts::is_drafting;
-use crate::apps::ChangeError;
-use crate::stores::{check_moves, has_no_home, keeps_date};
 
 impl Deployer {
     /// Checks that a store can move, and drafts the record that makes `to` its home.

@@ -12,11 +12,11 @@ use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::{Links, Origin};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
+use wattle_node_base::change_error::Notes;
+use wattle_node_stores::admin::find_switched;
 
 use super::elected_stores::HomeSource;
 use super::{ApplyError, Deployer};
-use crate::apps::Notes;
-use crate::stores::find_switched;
 
 /// The reason why a declaration or removal would cut an app off from its data.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -279,7 +279,7 @@ impl Deployer {
             let Some(home) = spec.node.filter(|_| is_affected) else { continue };
             let store = change.id(name);
             asked.push(async move {
-                (find_switched(&self.state, &self.providers, home, &store).await, store)
+                (find_switched(&self.state, &*self.providers, home, &store).await, store)
             });
         }
         for (to, store) in join_all(asked).await {

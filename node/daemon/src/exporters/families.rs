@@ -12,17 +12,17 @@ use std::time::SystemTime;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::outbox::GroupStatus;
 use wattle_mesh_net::{MessageCounts, MetricsSnapshot, OutcomesSnapshot, Traffic};
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 use wattle_node_local::system::resident_memory;
 use wattle_node_storage::state::KnownDamage;
 use wattle_runtime::{LatencyHistogram, Measures};
 
 use self::replicas::ReplicaSample;
 use self::sites::SiteSample;
-use crate::apps::Running;
 use crate::calls::{CallAuthorizer, Repeats};
 use crate::providers::ProviderHost;
 use crate::snapshot::SnapshotSources;
-use crate::state::NodeState;
 use crate::telemetry::Telemetry;
 
 /// The parts of a node that count and measure.

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
 use wattle_contracts::http::DirectClient;
 use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector};
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::http::grpc;
 use wattle_node_providers::http::http_message::error_response;
 use wattle_runtime::{CallContext, HttpBody};
@@ -24,7 +25,6 @@ use super::forwarded::{self, Proxies};
 use super::request_head;
 use super::websocket::{self, WebSocketServer};
 use crate::calls::CallRouter;
-use crate::state::NodeState;
 use crate::telemetry::{ActiveSpan, SpanKind, SpanStart, Tracer, http_method, trace_context};
 
 /// Time after the start during which a request waits for its route, since the node may not have the declarations yet.

@@ -19,6 +19,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::websocket::{OpenDecision, WebSocketEvent, connection_id};
 use wattle_mesh_core::routing::gateways::serves_websockets;
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::http::http_message;
 use wattle_runtime::{CallContext, HttpBody};
 
@@ -28,7 +29,6 @@ use super::clients::{Clients, OverLimit};
 use super::request::text_response;
 use super::{GatewayOptions, MAX_CONNECTIONS_PER_ADDRESS};
 use crate::calls::CallRouter;
-use crate::state::NodeState;
 use crate::websockets::CloseCause;
 
 /// Maximum number of WebSockets. They don't count as HTTP connections.

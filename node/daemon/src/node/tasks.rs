@@ -6,17 +6,17 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_mesh_net::{Mesh, Messenger};
+use wattle_node_base::refresh::follow_records;
+use wattle_node_stores::admin::{check_stores, elect_homes, recover_moves, sweep_stores};
+use wattle_node_stores::each_side;
+use wattle_node_stores::replicas;
 
 use super::Node;
 use crate::calls::messenger;
-use crate::each_side;
 use crate::prefetch::{self, Prefetcher};
 use crate::providers::{brokers, check_backends, follow_migrations, follow_outboxes};
-use crate::refresh::follow_records;
-use crate::replicas;
 use crate::scheduler::{self, Scheduler, Starter};
 use crate::secrets::fetch_site_secrets;
-use crate::stores::{check_stores, elect_homes, recover_moves, sweep_stores};
 use crate::timers::{self, TimerHost};
 use crate::updates::{self, UpdateDriver};
 

@@ -14,11 +14,11 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::routing::ProviderCall;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, WallClock};
+use wattle_node_base::pace::Pace;
 use wattle_node_providers::error::BackendError;
 
 use super::ProviderHost;
 use super::outage::Outage;
-use crate::pace::Pace;
 
 /// Pause between two health checks of a backend.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -17,11 +17,11 @@ use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::migrations::Schema;
 use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_net::Mesh;
+use wattle_node_base::pace::Pace;
 
 use self::job::{Job, JobState};
 use super::ProviderHost;
 use super::backend_health::watches;
-use crate::pace::Pace;
 
 /// Time for which a request for the status waits for the migrations to end.
 const STATUS_WAIT: Duration = Duration::from_secs(1);
@@ -42,6 +42,13 @@ pub(super) struct MigrationJobs(Mutex<BTreeMap<ComponentId, Vec<Job>>>);
 impl MigrationJobs {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<ComponentId, Vec<Job>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Forgets the failed jobs of a provider, so that they are tried again at once.
+    pub(super) fn forget_failed(&self, provider: &ComponentId) {
+        if let Some(jobs) = self.lock().get_mut(provider) {
+            jobs.retain(|job| !job.has_failed());
+        }
     }
 
     /// Forgets the jobs of a provider whose databases are replaced or deleted.
@@ -122,7 +129,7 @@ impl ProviderHost {
     }
 
     /// The status of the migrations in the artifact `digest`, for an operator. This applies none before they are due.
-    pub(crate) async fn migration_status(
+    pub(super) async fn status_of_migrations(
         self: &Arc<Self>,
         provider: &ComponentId,
         digest: Digest,
@@ -142,13 +149,6 @@ impl ProviderHost {
             MigrationStatus::NotDue
         } else {
             MigrationStatus::NotDeclared
-        }
-    }
-
-    /// Lets the failed migrations of `provider` be tried again at once: an operator may have repaired its data.
-    pub(crate) fn forget_failed_migrations(&self, provider: &ComponentId) {
-        if let Some(jobs) = self.migrations.lock().get_mut(provider) {
-            jobs.retain(|job| !job.has_failed());
         }
     }
 

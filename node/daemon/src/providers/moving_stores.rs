@@ -54,18 +54,6 @@ impl ProviderHost {
         }
     }
 
-    /// Closes the backend of a store whose files are replaced or deleted.
-    pub(crate) fn close_store(&self, store: &ComponentId) {
-        self.backends.retain(|provider| provider != store);
-        self.forget_schema(store);
-    }
-
-    /// Has the migrations and the outbox of a store whose databases were replaced checked again.
-    pub(crate) fn forget_schema(&self, store: &ComponentId) {
-        self.migrations.forget(store);
-        self.relays.forget(store);
-    }
-
     /// Checks that this node may open the files of `provider`. No move begins its last phase until the pass is dropped.
     pub(super) async fn open_store(
         &self,

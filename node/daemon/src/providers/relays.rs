@@ -16,12 +16,12 @@ use wattle_contracts::provider::{SqlError, SqlReply, SqlRequest, SqlStatement};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::outbox::{RELAY_INTERVAL, Relay, RelayedMessage};
 use wattle_mesh_net::{Mesh, MeshPublishError, Messenger};
+use wattle_node_base::pace::Pace;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::sql::{Databases, MAX_TRANSACTION_TIME, open_databases};
 use wattle_node_storage::state::GatePass;
 
 use super::{ProviderHost, StoreEntry};
-use crate::pace::Pace;
 
 /// Interval at which a node checks whether it has begun or ceased to serve an outbox, and the delay after a failure.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

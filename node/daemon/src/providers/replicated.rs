@@ -7,9 +7,9 @@ use wattle_contracts::record::{ProviderSpec, ReplicationMode};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::ProviderCall;
 use wattle_node_providers::replication::ReplicaAccess;
+use wattle_node_stores::replicas::ReplicaHost;
 
 use super::ProviderHost;
-use crate::replicas::ReplicaHost;
 
 impl ProviderHost {
     /// The replicas of `majority` stores.

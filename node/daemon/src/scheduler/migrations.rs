@@ -3,10 +3,10 @@
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::migrations::{SchemaNeed, SchemaWait};
 use wattle_mesh_net::Mesh;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::NodeState;
 
 use crate::calls::NodeHostServices;
-use crate::refresh::StateRefresher;
-use crate::state::NodeState;
 
 /// Waits for the schemas that a start of `id` needs. The error is the reason why the start fails.
 pub(super) async fn wait_for_schemas(

@@ -6,11 +6,11 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ComponentSpec;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 use wattle_runtime::Actor;
 
-use crate::apps::Running;
 use crate::artifacts::{ArtifactLoader, load_optimized};
-use crate::state::NodeState;
 
 pub(super) struct Optimizer {
     state: Arc<NodeState>,

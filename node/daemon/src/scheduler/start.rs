@@ -10,6 +10,10 @@ use wattle_mesh_core::reconciler::{START_RETRY_DELAY, StartRequest};
 use wattle_mesh_core::sites;
 use wattle_mesh_net::Mesh;
 use wattle_node_api::Status;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
+use wattle_node_base::updates::Updates;
 use wattle_node_storage::audit::Audit;
 use wattle_runtime::{Actor, ActorConfig};
 
@@ -18,12 +22,10 @@ use super::migrations::wait_for_schemas;
 use super::optimizer::Optimizer;
 use super::probe::probe;
 use super::values::RELOAD_INTERVAL;
-use crate::apps::{ComponentConfig, Running, Updates};
+use crate::apps::ComponentConfig;
 use crate::artifacts::{ArtifactLoader, NotLoaded, Obtaining, limits, obtain};
 use crate::calls::NodeHostServices;
-use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
-use crate::state::NodeState;
 
 /// The reason why a component did not start.
 #[derive(Debug, thiserror::Error)]

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio_util::sync::CancellationToken;
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
 
-use crate::apps::{NodeValues, Running};
+use crate::apps::NodeValues;
 use crate::providers::ProviderHost;
-use crate::state::NodeState;
 
 /// Interval at which the values are reloaded. Modification times are not enough: a symlink to their folder may change.
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,22 +7,18 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use wattle_contracts::audit::AuditEvent;
-use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind, Source};
+use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{ConfigKey, ResealedKey, Secret, Version};
 use wattle_contracts::secret::SecretError;
-use wattle_contracts::wire;
+use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_net::Reply;
-use wattle_runtime::CallContext;
+use wattle_node_base::rpc::{self, Protocol};
 use zeroize::Zeroizing;
 
 use super::{SecretService, secret_in, sites};
-use crate::peers::{call_header, contract};
-
-/// The contract of re-seal requests.
-const RESEAL_CONTRACT: &str = "wattle:secrets/handover";
 
 /// Timeout of a re-seal request to one node.
 const SECRET_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,6 +31,15 @@ const MAX_HOLDERS_ASKED: usize = 3;
 struct ResealRequest {
     about: ConfigKey,
     version: Version,
+}
+
+impl rpc::Request for ResealRequest {
+    const PROTOCOL: Protocol = Protocol::Secrets;
+    type Response = Secret;
+
+    fn decode(response: Bytes) -> Result<Secret, WireError> {
+        wire::decode(&response)
+    }
 }
 
 impl SecretService {
@@ -97,9 +102,7 @@ impl SecretService {
             "it is not sealed to this node, and no node that could re-seal it is reachable"
                 .to_string();
         for holder in holders.into_iter().take(MAX_HOLDERS_ASKED) {
-            let within = self.state.timeout(holder, SECRET_REQUEST_TIMEOUT);
-            let asked = timeout(within, self.ask_for(holder, about, version)).await;
-            let asked = asked.unwrap_or_else(|_| Err(format!("no response within {within:.0?}")));
+            let asked = self.ask_for(holder, about, version).await.map_err(|error| error.message);
             let opened = asked.and_then(|resealed| Ok((open(&resealed)?, resealed)));
             match opened {
                 Ok((opened, resealed)) if is_offline => {
@@ -131,16 +134,10 @@ impl SecretService {
         holder: NodeId,
         about: &ConfigKey,
         version: Version,
-    ) -> Result<Secret, String> {
-        let until = Instant::now() + self.state.timeout(holder, SECRET_REQUEST_TIMEOUT);
-        let context = CallContext::new(Source::Secrets, until);
-        let contract = contract(RESEAL_CONTRACT).map_err(|error| error.message)?;
-        let header = call_header(&context, &about.component, &contract, "seal", Encoding::Message);
-        let asks = ResealRequest { about: about.clone(), version };
-        let payload = wire::encode(&asks).map_err(|error| error.to_string())?;
-        let reply = self.peers.send_to(holder, header, payload.into(), None).await;
-        let reply = reply.map_err(|error| error.message)?;
-        wire::decode(&reply.payload).map_err(|error| error.to_string())
+    ) -> Result<Secret, CallError> {
+        let request = ResealRequest { about: about.clone(), version };
+        let client = self.state.client()?.about(&about.component);
+        client.call(holder, &request, SECRET_REQUEST_TIMEOUT).await
     }
 
     /// Seals a secret to the node `from`, if that may run its component. Whichever node asked

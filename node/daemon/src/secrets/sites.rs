@@ -17,10 +17,10 @@ use wattle_contracts::secret::SecretError;
 use wattle_mesh_core::bundles::recipients;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_net::{Mesh, NodeView};
+use wattle_node_base::pace::Pace;
+use wattle_node_base::refresh::StateRefresher;
 
 use super::{SecretService, owner};
-use crate::pace::Pace;
-use crate::refresh::StateRefresher;
 
 /// Maximum number of custodians of a secret, besides the node through which it is put.
 const CUSTODIANS: usize = 2;

@@ -8,8 +8,7 @@ use wattle_mesh_core::deployment::{DataLocation, SiteRef, StoreLocations};
 use wattle_mesh_core::homes::{HomeDirectory, HomeState, HomeWait};
 use wattle_mesh_net::View;
 use wattle_node_api::HOME_IS_GONE;
-
-use crate::state::NodeState;
+use wattle_node_base::state::NodeState;
 
 /// The location of each instance of the stores of `apps`.
 pub(super) fn locate(

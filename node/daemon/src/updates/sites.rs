@@ -10,8 +10,8 @@ use wattle_mesh_core::health::{FindingLevel, HealthFinding};
 use wattle_mesh_core::rollout::{SiteUpdate, SitesPhase, UnitNode, UnitStatus};
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
+use wattle_node_base::updates::Updates;
 
-use crate::apps::Updates;
 use crate::snapshot::of_closed_sites;
 
 /// The nodes that an update of `app` concerns. A site whose nodes were all stopped is one without contact.

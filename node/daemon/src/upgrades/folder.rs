@@ -10,9 +10,9 @@ use wattle_contracts::id::Digest;
 use wattle_mesh_core::upgrade::{Programs, Release, UpgradingNode};
 use wattle_node_local::data_dir::{PROGRAM, make_private_folder, replace_file};
 use wattle_node_local::input::variable;
+use wattle_node_stores::backup::has_digest;
 
 use super::own_version;
-use crate::backup::has_digest;
 
 /// The environment variable in which the launcher passes the digest of the release that it has started.
 pub(crate) const RELEASE_VARIABLE: &str = "WATTLE_LAUNCHED_RELEASE";

@@ -86,7 +86,7 @@ impl<B: BackendSource> ServedDatabases<'_, B> {
 
 /// The databases of `provider` on its `backend`.
 pub async fn open_databases(
-    backends: &impl BackendSource,
+    backends: &(impl BackendSource + ?Sized),
     provider: &ComponentId,
     backend: &Backend,
 ) -> Result<Arc<dyn Databases>, SqlError> {

@@ -12,12 +12,12 @@ use axum::{Json, Router};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use wattle_node_api::{BackupLine, BackupRequest};
+use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::state::Database;
+use wattle_node_stores::backup;
 
 use super::{Shared, ndjson};
-use crate::backup;
-use crate::state::NodeState;
 
 pub(in crate::api) fn routes() -> Router<Shared> {
     Router::new().route("/v1/backup", post(make))

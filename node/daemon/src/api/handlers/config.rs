@@ -11,11 +11,11 @@ use axum::response::{IntoResponse, Response};
 use wattle_contracts::id::{ComponentId, IdError};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_api::{ChangeReply, ConfigInfo, ConfigReply, ConfigRequest, SettingOrigin};
+use wattle_node_base::state::NodeState;
 
 use super::failure;
 use super::links::change_failure;
 use crate::deploy::Deployer;
-use crate::state::NodeState;
 
 pub(super) async fn list(State(state): State<Arc<NodeState>>) -> Json<ConfigReply> {
     Json(all(&state))

@@ -19,16 +19,18 @@ use wattle_node_api::{
     MemberStatus, MetricsReply, NodeInfo, NodesReply, RefusalInfo, TimerInfo, TimerOutcome,
     TimerRunInfo, UpdateInfo, UpdateState,
 };
+use wattle_node_base::running::Running;
+use wattle_node_base::state::NodeState;
+use wattle_node_base::updates::Updates;
 use wattle_node_local::system::resident_memory;
 use wattle_runtime::Allocator;
 
 use super::link_warnings::link_warnings;
 use crate::api::caller::Caller;
-use crate::apps::{Replicas, Running, Updates, call_stats};
+use crate::apps::{Replicas, call_stats};
 use crate::artifacts::ArtifactLoader;
 use crate::exporters::{self, MetricSources};
 use crate::snapshot::{MeshSnapshot, SnapshotSources};
-use crate::state::NodeState;
 use crate::timers::{LastRun, last_runs};
 use crate::updates::{NodeNamer, describe_sites, placed, progress};
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use wattle_contracts::record::{App, AppVersion, Record, RecordBody, RecordKey, VersionHealth};
 use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_node_api::{Change, HistoryReply, VersionInfo};
+use wattle_node_base::state::NodeState;
 
 use crate::apps::signer;
 use crate::deploy::{Deployer, counts_versions};
-use crate::state::NodeState;
 
 pub(super) async fn history(
     state: &NodeState,

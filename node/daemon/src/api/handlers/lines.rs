@@ -8,11 +8,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_mesh_net::{ByteCount, Traffic, TrafficKind};
 use wattle_node_api::{TrafficInfo, TrafficReply};
+use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDir;
 
 use super::failure;
 use crate::diagnosis::diagnose;
-use crate::state::NodeState;
 
 pub(super) async fn traffic(State(state): State<Arc<NodeState>>) -> Response {
     let Some(mesh) = state.mesh() else { return starting() };

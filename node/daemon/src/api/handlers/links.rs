@@ -9,12 +9,12 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_contracts::record::LinkKey;
 use wattle_node_api::{ChangeReply, LinkInfo, LinkRequest, LinksReply};
+use wattle_node_base::change_error::ChangeError;
+use wattle_node_base::state::NodeState;
 
 use super::failure;
-use crate::apps::ChangeError;
 use crate::deploy::Deployer;
 use crate::snapshot::serving;
-use crate::state::NodeState;
 
 /// The path parameters of a link: app, component, name, contract.
 type At = Path<(String, String, String, String)>;

@@ -20,6 +20,7 @@ use wattle_node_api::{
     ApiError, OutboxChange, OutboxChangeRequest, OutboxHolder, OutboxReply, ParkedQuery,
     ParkedReply, PublishMessageReply, PublishMessageRequest,
 };
+use wattle_node_base::state::NodeState;
 use wattle_runtime::PublishError;
 
 use super::{Shared, failure};
@@ -27,7 +28,6 @@ use crate::api::caller::Caller;
 use crate::calls::CallRouter;
 use crate::calls::messaging::Publication;
 use crate::outbox::OutboxAdmin;
-use crate::state::NodeState;
 
 /// The routes for messages.
 pub(super) fn routes() -> Router<Shared> {

@@ -10,10 +10,10 @@ use axum::response::{IntoResponse, Response};
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::OfflineSite;
 use wattle_node_api::ChangeReply;
+use wattle_node_base::change_error::ChangeError;
 
 use super::failure;
 use super::links::change_failure;
-use crate::apps::ChangeError;
 use crate::deploy::Deployer;
 
 pub(super) async fn put(

@@ -9,13 +9,13 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_contracts::id::PublisherKey;
 use wattle_node_api::{ChangeReply, PublisherInfo, PublisherRequest, PublishersReply};
+use wattle_node_base::change_error::ChangeError;
+use wattle_node_base::publishers::PublisherPolicy;
+use wattle_node_base::state::NodeState;
 
 use super::failure;
 use super::links::change_failure;
-use crate::apps::ChangeError;
-use crate::artifacts::PublisherPolicy;
 use crate::deploy::Deployer;
-use crate::state::NodeState;
 
 pub(super) async fn list(
     State(state): State<Arc<NodeState>>,

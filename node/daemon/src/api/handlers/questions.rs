@@ -19,10 +19,10 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, OperatorKey};
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{AnswerLine, LogLine, LogQuery, MAX_QUESTIONS, QuestionRequest, json_lines};
+use wattle_node_base::question::Question;
 
 use super::{call_failure, failure, ndjson};
 use crate::api::caller::Caller;
-use crate::peers::Question;
 use crate::questions::QuestionService;
 use crate::telemetry::Logs;
 

@@ -11,13 +11,13 @@ use axum::{Json, Router};
 use wattle_contracts::id::{ComponentId, IdError};
 use wattle_contracts::record::{ConfigKey, ProviderKind, Record, RecordBody, RecordKey};
 use wattle_node_api::{ChangeReply, SecretInfo, SecretNodes, SecretRequest, SecretsReply};
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::NodeState;
 
 use super::links::change_failure;
 use super::{Shared, failure};
 use crate::deploy::Deployer;
-use crate::refresh::StateRefresher;
 use crate::secrets::SecretService;
-use crate::state::NodeState;
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()

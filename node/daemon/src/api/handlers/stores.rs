@@ -11,13 +11,13 @@ use axum::{Extension, Json};
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, IdError};
 use wattle_node_api::{DeclaredStore, PlanCopy, PlanMove, StoresQuery};
+use wattle_node_base::change_error::ChangeError;
+use wattle_node_stores::admin::StoreAdmin;
 
 use super::failure;
 use super::links::change_failure;
 use crate::api::caller::Caller;
-use crate::apps::ChangeError;
 use crate::deploy::Deployer;
-use crate::stores::StoreAdmin;
 
 pub(super) async fn list(
     State(stores): State<Arc<StoreAdmin>>,

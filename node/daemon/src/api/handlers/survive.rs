@@ -8,9 +8,9 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use serde::Deserialize;
 use wattle_contracts::id::{AppName, CellName};
+use wattle_node_base::refresh::StateRefresher;
 
 use super::failure;
-use crate::refresh::StateRefresher;
 use crate::snapshot::SnapshotSources;
 
 #[derive(Deserialize)]

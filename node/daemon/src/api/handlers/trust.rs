@@ -22,11 +22,11 @@ use wattle_node_api::{
     OperatorInfo, OperatorsReply, RecordReply, RecordRequest, RenewerInfo, RevokedInfo,
     WITH_VERSIONS,
 };
+use wattle_node_base::state::NodeState;
 
 use super::{Shared, apply_failure, failure};
 use crate::api::caller::Caller;
 use crate::deploy::{ApplyError, Deployer, drafting};
-use crate::state::NodeState;
 
 /// The routes for members and operators.
 pub(super) fn routes() -> Router<Shared> {

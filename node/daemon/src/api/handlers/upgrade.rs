@@ -6,9 +6,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use wattle_node_base::state::NodeState;
 
 use super::failure;
-use crate::state::NodeState;
 use crate::upgrades;
 
 pub(super) async fn status(State(state): State<Arc<NodeState>>) -> Response {

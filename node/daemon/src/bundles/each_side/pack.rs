@@ -10,11 +10,11 @@ use tokio::task::spawn_blocking;
 use wattle_mesh_core::merge::Vector;
 use wattle_node_providers::each_side::{MergingBlobs, Stored};
 use wattle_node_providers::error::BackendError;
+use wattle_node_stores::each_side::LocalReplica;
 
 use super::spool::{Spool, Spools, new_blobs};
 use super::{Piece, Position, wait_for};
 use crate::bundles::store_frames::{FRAME_BYTES, FrameSender};
-use crate::each_side::LocalReplica;
 
 /// Sends the blobs that were lost at `theirs`, the rest of the difference that it is receiving, and all later changes.
 pub(super) async fn pack(

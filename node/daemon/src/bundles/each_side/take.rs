@@ -8,13 +8,14 @@ use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use wattle_mesh_core::merge::{Difference, Head, Part, Stage};
+use wattle_node_base::lock;
 use wattle_node_providers::each_side::{MergingBlobs, Stored};
 use wattle_node_providers::error::BackendError;
+use wattle_node_stores::each_side::{LocalReplica, MAX_PART_BYTES, enter};
 
 use super::{Piece, wait_for};
 use crate::bundles::cargo::{Frames, Taken};
 use crate::bundles::store_frames::receive;
-use crate::each_side::{LocalReplica, MAX_PART_BYTES, enter, lock};
 
 /// Maximum number of blobs that are being written at once, so that their syncs overlap.
 const MAX_WRITES: usize = 8;

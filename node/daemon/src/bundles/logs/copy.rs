@@ -11,11 +11,11 @@ use wattle_contracts::record::OfflineSite;
 use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Mesh};
 use wattle_node_api::{LogLine, OfflineLogLine, OfflineLogQuery};
+use wattle_node_base::question::{Question, json_line};
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 
 use super::LogFrame;
 use crate::bundles::journal::{from_disk, on_disk};
-use crate::peers::{Question, json_line};
 use crate::telemetry::spool::{LinePosition, MAX_SPOOL_BYTES, Spool, SpooledLine, names_in};
 
 /// The file with the time up to which a copy has all lines. No app has this name.

@@ -10,11 +10,11 @@ use wattle_contracts::id::{ComponentId, Digest};
 use wattle_node_api::DataLine;
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 use wattle_node_local::timestamp;
+use wattle_node_stores::data_access::DataAccess;
+use wattle_node_stores::office_copies::{MAX_PIECE, Splitter, generation_path, generations};
 
 use super::Step;
 use crate::bundles::store_frames::{FRAME_BYTES, FrameSender};
-use crate::data_access::DataAccess;
-use crate::office_copies::{MAX_PIECE, Splitter, generation_path, generations};
 
 /// Maximum number of pieces of one copy that are remembered: about 10 GiB. The others are sent each time.
 const MAX_REMEMBERED: usize = 450_000;

@@ -4,11 +4,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tokio::runtime::Handle;
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::StoreInstance;
+use wattle_node_stores::office_copies::{About, OfficeCopies};
 
 use super::Step;
 use crate::bundles::cargo::{Frames, Taken};
 use crate::bundles::store_frames::receive;
-use crate::office_copies::{About, OfficeCopies};
 
 const NO_BASE: &str = "it has only the changes since a copy that this node no longer has: carry this side's answer back, \
      and the next bundle has the whole store";

@@ -18,12 +18,13 @@ use wattle_mesh_core::authorization::Granted;
 use wattle_mesh_core::authorization::ingress::{self, OperatorAccess, RecentCallers};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::ImportTarget;
+use wattle_node_base::rpc::Protocol;
+use wattle_node_base::state::homes;
 
 use super::{CallAuthorizer, End};
 use crate::calls::import_route::is;
 use crate::calls::provider_calls::Provided;
-use crate::peers::{is_question, not_running};
-use crate::state::homes;
+use crate::peers::not_running;
 
 /// Lifetime of a cached decision, after which placement is checked again.
 const DECISION_LIFETIME: Duration = Duration::from_secs(1);
@@ -172,7 +173,7 @@ impl CallAuthorizer {
                     is_local: origin == self.state.id(),
                     accepts_remote: self.remote_operators,
                     has_operators: self.state.has_operators(),
-                    is_question: is_question(route),
+                    is_question: Protocol::of(route) == Some(Protocol::Questions),
                 };
                 access.check(&desired, route)?;
                 Arc::default()

@@ -10,6 +10,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
 use wattle_mesh_core::routing::RemoteNode;
 use wattle_mesh_net::{BodyStream, Reply};
+use wattle_node_base::state::upgrade;
 use wattle_node_providers::keyvalue::granted;
 use wattle_runtime::{Actor, CallContext, KeyValue, KeyValueError};
 
@@ -17,7 +18,6 @@ use super::receive;
 use crate::calls::CallRouter;
 use crate::calls::grants::AuthorizedCall;
 use crate::calls::provider_calls::{encode, nested, reply_in_parts};
-use crate::state::upgrade;
 
 /// A component as the store of another one.
 pub(super) struct ComponentStore {

@@ -16,6 +16,7 @@ use wattle_contracts::message::GroupSite;
 use wattle_contracts::record::Backend;
 use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom, PublishedThrough};
 use wattle_mesh_net::{Mesh, Messenger, WallClock};
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::{BackendSource as _, Service};
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::messaging::{Broker, Incoming, MAX_INCOMING, Session, SessionReporter};
@@ -25,7 +26,6 @@ use super::intake::Intake;
 use super::live::LiveQueue;
 use super::{removal, turns};
 use crate::providers::ProviderHost;
-use crate::state::NodeState;
 
 /// Delay before reconnecting: at first, and at most.
 const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);

@@ -11,12 +11,12 @@ use wattle_contracts::id::{ComponentId, SubjectPattern};
 use wattle_contracts::message::GroupSite;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_net::{Mesh, Messenger};
+use wattle_node_base::pace::Pace;
 use wattle_node_providers::messaging::patterns::subscribed_for;
 
 use super::history::History;
 use super::removal;
 use super::session::{Keeper, Purpose, session_name};
-use crate::pace::Pace;
 use crate::providers::{ProviderHost, without_home};
 
 /// Interval between checks for changes that are not records: this node's labels, and its turn in an update.

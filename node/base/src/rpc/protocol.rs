@@ -1,0 +1,165 @@
+//! The protocols between the services of two nodes, and the routes by which their calls are recognised.
+
+use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, Source};
+use wattle_contracts::id::{ComponentId, ContractId};
+
+/// The namespace of every protocol's contract.
+const NAMESPACE: &str = "wattle";
+
+/// The package of every contract except that of secrets.
+const PACKAGE: &str = "node";
+
+/// A protocol between the services of two nodes. Its calls follow no link, so the serving end decides who may make them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protocol {
+    /// The parts of a bundle that other nodes on the same side of an air gap pack and take.
+    Bundles,
+    /// Merges between the replicas of an `each-side` store.
+    EachSide,
+    /// The slices of a bulk transfer.
+    Parcels,
+    /// Operators' queries about a node and its data.
+    Questions,
+    /// Consensus between the replicas of `majority` stores.
+    Replicas,
+    /// Requests to re-seal a secret.
+    Secrets,
+    /// Moving a store, copying into one, and finding its home.
+    Stores,
+    /// The progress of a node's transfers.
+    Transfers,
+}
+
+impl Protocol {
+    /// The protocol of a call that has arrived; `None` for a call along a link.
+    pub fn of(route: &CallRoute) -> Option<Self> {
+        let CallRoute { source, target, contract, .. } = route;
+        if *source == Source::Secrets {
+            return Some(Self::Secrets);
+        }
+        if contract.package() != PACKAGE || contract.namespace() != NAMESPACE {
+            return None;
+        }
+
+        let is_from_itself = matches!(source, Source::Component(source) if source == target);
+        let named = [Self::Bundles, Self::EachSide, Self::Parcels, Self::Replicas, Self::Transfers]
+            .into_iter()
+            .chain(is_from_itself.then_some(Self::Stores))
+            .find(|protocol| contract.interface() == Some(protocol.interface()))
+            .filter(|_| contract.version().is_none());
+        named.or((*source == Source::Operator).then_some(Self::Questions))
+    }
+
+    /// The route of a call about `subject`. Released nodes read it, so it never changes.
+    pub fn route(self, subject: &ComponentId) -> CallRoute {
+        let source = match self {
+            // An operator's call opens no connection where a relay exists.
+            Self::Bundles | Self::Questions | Self::Transfers => Source::Operator,
+            // Relays pass on a call from a store to itself without knowing the protocol.
+            Self::EachSide | Self::Parcels | Self::Replicas | Self::Stores => {
+                Source::Component(subject.clone())
+            }
+            Self::Secrets => Source::Secrets,
+        };
+        let package = if self == Self::Secrets { "secrets" } else { PACKAGE };
+        CallRoute {
+            source,
+            target: subject.clone(),
+            contract: ContractId::fixed(NAMESPACE, package, self.interface()),
+            function: self.function().into(),
+            encoding: Encoding::Message,
+        }
+    }
+
+    /// The id that stands for the service itself, in calls that are not about one store or component.
+    pub fn service_id(self) -> Result<ComponentId, CallError> {
+        format!("{NAMESPACE}/{}", self.interface())
+            .parse()
+            .map_err(|error| CallError::new(ErrorKind::Internal, format!("{error}")))
+    }
+
+    fn interface(self) -> &'static str {
+        match self {
+            Self::Bundles => "bundles",
+            Self::EachSide => "each-side",
+            Self::Parcels => "parcels",
+            Self::Questions => "questions",
+            Self::Replicas => "replicas",
+            Self::Secrets => "handover",
+            Self::Stores => "stores",
+            Self::Transfers => "transfers",
+        }
+    }
+
+    fn function(self) -> &'static str {
+        match self {
+            Self::Bundles => "bundle",
+            Self::EachSide => "merge",
+            Self::Parcels => "slice",
+            // The sender replaces it with the name of its question.
+            Self::Questions => "",
+            Self::Replicas => "send",
+            Self::Secrets => "seal",
+            Self::Stores => "move",
+            Self::Transfers => "list",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn route(source: Source, contract: &str, function: &str) -> CallRoute {
+        CallRoute {
+            source,
+            target: store(),
+            contract: contract.parse().unwrap(),
+            function: function.into(),
+            encoding: Encoding::Message,
+        }
+    }
+
+    fn store() -> ComponentId {
+        "shop/stock".parse().unwrap()
+    }
+
+    #[test]
+    fn each_protocol_has_its_released_route_and_is_recognised_by_it() {
+        let itself = || Source::Component(store());
+        for (protocol, released) in [
+            (Protocol::Bundles, route(Source::Operator, "wattle:node/bundles", "bundle")),
+            (Protocol::EachSide, route(itself(), "wattle:node/each-side", "merge")),
+            (Protocol::Parcels, route(itself(), "wattle:node/parcels", "slice")),
+            (Protocol::Questions, route(Source::Operator, wattle_node_api::QUESTIONS, "")),
+            (Protocol::Replicas, route(itself(), "wattle:node/replicas", "send")),
+            (Protocol::Secrets, route(Source::Secrets, "wattle:secrets/handover", "seal")),
+            (Protocol::Stores, route(itself(), "wattle:node/stores", "move")),
+            (Protocol::Transfers, route(Source::Operator, "wattle:node/transfers", "list")),
+        ] {
+            assert_eq!(protocol.route(&store()), released);
+            assert_eq!(Protocol::of(&released), Some(protocol));
+        }
+    }
+
+    #[test]
+    fn services_have_their_released_ids() {
+        let ids = [Protocol::Bundles, Protocol::Replicas, Protocol::Transfers]
+            .map(|protocol| protocol.service_id().unwrap().to_string());
+        assert_eq!(ids, ["wattle/bundles", "wattle/replicas", "wattle/transfers"]);
+    }
+
+    #[test]
+    fn a_call_that_only_resembles_a_protocol_needs_a_link() {
+        let other = || Source::Component("shop/till".parse().unwrap());
+        for call in [
+            route(other(), "wattle:node/stores", "move"),
+            route(other(), "wattle:node/questions", "logs"),
+            route(other(), "wattle:secrets/handover", "seal"),
+            route(other(), "wattle:node/replicas@0.1.0", "send"),
+            route(Source::Operator, "shop:node/replicas", "send"),
+        ] {
+            assert_eq!(Protocol::of(&call), None, "{call:?}");
+        }
+    }
+}

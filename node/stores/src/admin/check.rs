@@ -1,0 +1,190 @@
+//! Integrity checks and repairs on a running node: in the background, and at an operator's request.
+
+mod folder;
+mod replicas;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use wattle_contracts::id::{AppName, ComponentId};
+use wattle_contracts::record::ReplicationMode;
+use wattle_mesh_core::desired_state::Target;
+use wattle_node_api::Findings;
+use wattle_node_providers::backends::repair_files;
+use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen, note_damage};
+
+pub use self::folder::check_folder;
+use self::folder::{is_of, key_value_stores};
+use super::StoreAdmin;
+
+/// The delay of the first check, which leaves the disk to the apps while they start.
+const START_DELAY: Duration = Duration::from_secs(3);
+
+/// The time between two background checks, unless a read finds damage.
+const CHECK_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// The time between two checks while something is damaged or could not be checked.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The time between two checks while a damaged replica waits for a new copy.
+const REPLICA_RECHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Checks all stores after the start, daily, and soon after a read has found damage.
+pub async fn check_stores(stores: Arc<StoreAdmin>, stop: CancellationToken) {
+    let checks = async {
+        if let Err(error) = stores.keyvalue.separate_stores().await {
+            tracing::debug!(error = format!("{error:#}"), "some stores may share pages");
+        }
+        loop {
+            sleep(START_DELAY).await;
+            let mut interval = RECHECK_INTERVAL;
+            match stores.check_stores(None).await {
+                Ok(found) if found.damaged.is_empty() && found.unchecked.is_empty() => {
+                    tracing::debug!(stores = found.checked.len(), "all stores are intact");
+                    _ = timeout(CHECK_INTERVAL, damage_seen()).await;
+                    continue;
+                }
+                Ok(found) => {
+                    let damaged = stores.damaged_replicas(&found);
+                    for replica in &damaged {
+                        if let Err(error) = stores.repair_replica(replica).await {
+                            tracing::warn!(
+                                error = format!("{error:#}"),
+                                "can't repair a replica yet"
+                            );
+                        }
+                    }
+                    if !damaged.is_empty() {
+                        interval = REPLICA_RECHECK_INTERVAL;
+                    }
+                }
+                Err(_) if stores.state.stopping().is_cancelled() => return,
+                Err(error) => {
+                    tracing::warn!(error = format!("{error:#}"), "can't check the stores")
+                }
+            }
+            _ = timeout(interval, stores.known_damage.cleared()).await;
+        }
+    };
+    stop.run_until_cancelled(checks).await;
+}
+
+impl StoreAdmin {
+    /// Checks the stores of one app, or all data, and publishes the result. Dropping the future cancels the check.
+    async fn check_stores(self: &Arc<Self>, app: Option<AppName>) -> Result<Findings> {
+        self.maintain(move |stores, is_cancelled| stores.check_now(app.as_ref(), is_cancelled))
+            .await
+    }
+
+    /// Checks like [`Self::check_stores`], and also compares replicas.
+    pub(super) async fn check_for_operator(
+        self: &Arc<Self>,
+        app: Option<AppName>,
+    ) -> Result<Findings> {
+        let mut findings = self.check_stores(app.clone()).await?;
+        if !self.damaged_replicas(&findings).is_empty() {
+            // The background check repairs them.
+            note_damage();
+        }
+        self.compare_replicas(app.as_ref(), &mut findings).await;
+        Ok(findings)
+    }
+
+    /// Repairs `store`, and returns the damage that is left. A replica is copied again from the other ones.
+    pub(super) async fn repair_store(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
+        if self.replaceable_replicas().iter().any(|one| one.storage == store) {
+            let findings = self.check_stores(Some(store.app.clone())).await?;
+            if let Some(replica) =
+                self.damaged_replicas(&findings).iter().find(|one| one.storage == store)
+            {
+                return self.repair_replica(replica).await;
+            }
+        }
+        self.discard_damaged(store).await
+    }
+
+    /// Removes the damaged data of `store`, and checks its app again.
+    pub(crate) async fn discard_damaged(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
+        self.maintain(move |stores, is_cancelled| {
+            let (name, database) = (store.to_string(), &stores.database);
+            let damage =
+                database.inspect(&**is_cancelled)?.damage(&key_value_stores(&stores.data_dir)?);
+            if damage.iter().any(|damage| damage.store == name) {
+                database.repair(&name, &**is_cancelled)?;
+            }
+            if name == ARTIFACTS {
+                stores.artifacts.remove_damaged(&**is_cancelled)?;
+            }
+            let repaired = repair_files(&name, &stores.provider_files.of(&store), is_cancelled);
+            // Its connections may lead to a database that was set aside.
+            stores.providers.backends().retain(|provider| *provider != store);
+            repaired?;
+            tracing::warn!(%store, "discarded the damaged data");
+            // A rebuild affects the other stores in the database too.
+            let mut findings = stores.check_now(None, is_cancelled)?;
+            database.delete_damaged_copy()?;
+            findings.checked.retain(|store| *store == name);
+            findings.damaged.retain(|damage| damage.store == name);
+            findings.unchecked.retain(|(store, _)| *store == name || store == DATABASE);
+            Ok(findings)
+        })
+        .await
+    }
+
+    /// Runs one check or repair at a time, on a thread that may block.
+    async fn maintain(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self, &IsCancelled) -> Result<Findings> + Send + 'static,
+    ) -> Result<Findings> {
+        let (stores, cancel) = (Arc::clone(self), self.state.stopping().child_token());
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let is_cancelled: IsCancelled = Arc::new(move || cancel.is_cancelled());
+        let turn = self.known_damage.turn().await;
+        let work = move || {
+            let _turn = turn;
+            work(&stores, &is_cancelled)
+        };
+        tokio::task::spawn_blocking(work).await.context("the check was aborted")?
+    }
+
+    fn check_now(&self, app: Option<&AppName>, is_cancelled: &IsCancelled) -> Result<Findings> {
+        let replicas = self.replaceable_replicas();
+        let mut findings = check_folder(&self.data_dir, &self.database, app, is_cancelled)?;
+        self.account_for_replicas(replicas, &mut findings);
+        ensure!(!is_cancelled(), "the check was cancelled");
+        for (store, why) in &findings.unchecked {
+            tracing::warn!(store, why, "can't check a store");
+        }
+        if app.is_none() && findings.unchecked.is_empty() {
+            let known = &key_value_stores(&self.data_dir)? | &findings.checked;
+            let files = &self.provider_files;
+            // An each-side blob store has the names of its files in the database.
+            let desired = self.refresher.fresh_desired_state();
+            let is_only_files = |store: ComponentId| {
+                let merges = matches!(desired.target(&store), Ok(Target::Provider(spec))
+                    if spec.replication_mode() == Some(ReplicationMode::EachSide));
+                files.of(&store).exists() && !merges
+            };
+            let known =
+                known.into_iter().filter(|store| !store.parse().is_ok_and(is_only_files)).collect();
+            if let Err(error) = self.database.narrow_losses(&known) {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "new stores may be reported as damaged"
+                );
+            }
+        }
+        // Damage stays known until a complete check no longer finds it.
+        let is_settled = |store: &str| {
+            is_of(store, app)
+                && findings.unchecked.iter().all(|(name, _)| name != store && name != DATABASE)
+        };
+        if self.known_damage.update(is_settled, &findings.damaged) {
+            self.state.wake_scheduler();
+        }
+        Ok(findings)
+    }
+}

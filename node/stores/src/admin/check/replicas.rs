@@ -1,0 +1,219 @@
+//! The checks and repairs that only replicated stores have.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use tokio::time::{Instant, sleep};
+use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
+use wattle_contracts::id::{AppName, ComponentId, NodeId};
+use wattle_contracts::record::StoreInstance;
+use wattle_node_api::{Findings, ReplicaSet};
+use wattle_node_local::store_report::Damage;
+
+use super::folder::is_of;
+use crate::admin::StoreAdmin;
+use crate::admin::replica_sets::{POLL_INTERVAL, has_majority};
+use crate::replicas::LocalReplica;
+
+/// Timeout for the replicas of one store to compare or copy all their data.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Number of consecutive queries in which two each-side replicas must differ. Writes in flight cause shorter differences.
+const STABLE_QUERIES: usize = 20;
+
+/// Timeout for the leader to take the vote of a detached replica.
+const DEMOTION_TIMEOUT: Duration = Duration::from_secs(15);
+
+const REMEDY: &str = "the node gets a new copy by itself if the other replicas have a quorum without it; if they never \
+     will, stop this node and run wattle store take-over";
+
+impl StoreAdmin {
+    /// The local replicas that the store has other copies of.
+    pub(super) fn replaceable_replicas(&self) -> Vec<LocalReplica> {
+        let mut all = self.providers.replicas().statuses();
+        all.retain(|one| one.status.members.len() > 1 || one.status.state == ReplicaState::Copying);
+        all
+    }
+
+    /// Corrects `findings` for replicas: an unfinished copy is no damage, and other replicas repair one. `before` are the
+    /// replicas at the start of the check.
+    pub(super) fn account_for_replicas(&self, before: Vec<LocalReplica>, findings: &mut Findings) {
+        for LocalReplica { storage, status, .. } in
+            before.into_iter().chain(self.replaceable_replicas())
+        {
+            let name = storage.to_string();
+            let is_unfinished =
+                matches!(status.state, ReplicaState::Copying | ReplicaState::Fenced)
+                    && self.provider_files.of(&storage).exists();
+            findings.damaged.retain(|damage| damage.store != name || !is_unfinished);
+            let damaged =
+                findings.damaged.iter_mut().filter(|one| one.store == name && one.is_lossy);
+            damaged.for_each(|damage| damage.remedy = REMEDY.into());
+        }
+        for (StoreInstance { store, .. }, status) in self.providers.each_side().statuses() {
+            let name = store.to_string();
+            let damaged =
+                findings.damaged.iter_mut().filter(|one| one.store == name && one.is_lossy);
+            for damage in damaged.filter(|_| !status.peers.is_empty()) {
+                damage.remedy = format!(
+                    "the node gets the data from another replica once it reaches one; if none is left, {}",
+                    damage.remedy
+                );
+            }
+        }
+    }
+
+    /// The replicas that have lost data according to `findings`.
+    pub(super) fn damaged_replicas(&self, findings: &Findings) -> Vec<LocalReplica> {
+        let mut all = self.replaceable_replicas();
+        all.retain(|one| {
+            findings
+                .damaged
+                .iter()
+                .any(|found| found.is_lossy && found.store == one.storage.to_string())
+        });
+        all
+    }
+
+    /// Gives up the data of a damaged replica, so that it is copied again. Most of a store is better than none, so the
+    /// others must be able to serve without it.
+    async fn discard_replica(self: &Arc<Self>, replica: &LocalReplica) -> Result<()> {
+        let (LocalReplica { instance, storage, .. }, me) = (replica, self.state.id());
+        let mut set = self.replica_set(instance).await.context("its store is not declared")?;
+        let own = set.members.iter_mut().filter(|one| one.node == me);
+        own.for_each(|one| one.reachable = false);
+        ensure!(
+            has_majority(&set),
+            "{instance} has no quorum without this replica: start its other nodes, or stop this one and run: {}",
+            instance.take_over_command()
+        );
+        self.providers.replicas().detach(storage).await;
+        // The copy deletes files by itself, but damaged pages of the node's database would refuse it.
+        if self.provider_files.of(storage).exists() {
+            return Ok(());
+        }
+        // Once the leader knows, the detachment is on disk, and no crash brings back a voter that lacks keys.
+        let is_demoted =
+            |set: &ReplicaSet| set.members.iter().all(|one| one.node != me || !one.voter);
+        self.wait_for(instance, DEMOTION_TIMEOUT, is_demoted).await?;
+        self.discard_damaged(storage.clone()).await.map(drop)
+    }
+
+    /// Discards a damaged replica, waits for its new copy, and returns the damage that is left.
+    pub(super) async fn repair_replica(
+        self: &Arc<Self>,
+        replica: &LocalReplica,
+    ) -> Result<Findings> {
+        self.discard_replica(replica).await?;
+        // The replica needs a moment to report that it is detached.
+        sleep(POLL_INTERVAL).await;
+        self.wait_for(&replica.instance, COMPARISON_TIMEOUT, |set| set.settled).await?;
+        let mut findings = self.check_stores(Some(replica.storage.app.clone())).await?;
+        findings.damaged.retain(|damage| damage.store == replica.storage.to_string());
+        Ok(findings)
+    }
+
+    /// Waits until `instance` has a quorum, and `is_done`.
+    async fn wait_for(
+        &self,
+        instance: &StoreInstance,
+        timeout: Duration,
+        is_done: impl Fn(&ReplicaSet) -> bool,
+    ) -> Result<()> {
+        let until = Instant::now() + timeout;
+        loop {
+            let set = self.replica_set(instance).await.filter(|set| set.quorum);
+            if is_done(&set.with_context(|| format!("{instance} has lost its quorum"))?) {
+                return Ok(());
+            }
+            ensure!(
+                Instant::now() < until,
+                "{instance} has not replaced this replica yet; see: wattle store ls"
+            );
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Compares the replicas of the stores that this node leads, and its each-side replicas with their peers.
+    pub(super) async fn compare_replicas(&self, app: Option<&AppName>, findings: &mut Findings) {
+        for LocalReplica { instance, status, .. } in self.replaceable_replicas() {
+            let name = instance.store.to_string();
+            if status.state == ReplicaState::Leader && is_of(&name, app) {
+                let outcome =
+                    self.compare_members(&instance, &status, &mut findings.differing).await;
+                findings.add(&name, outcome);
+            }
+        }
+        for (StoreInstance { store, .. }, status) in self.providers.each_side().statuses() {
+            if is_of(&store.to_string(), app) {
+                let peers: Vec<NodeId> = status.peers.iter().map(|peer| peer.node).collect();
+                findings.damaged.extend(self.compare_peers(&store, peers).await);
+            }
+        }
+    }
+
+    async fn compare_members(
+        &self,
+        instance: &StoreInstance,
+        before: &ReplicaStatus,
+        differing: &mut Vec<(String, NodeId)>,
+    ) -> Result<Vec<Damage>> {
+        let (host, until) = (self.providers.replicas(), Instant::now() + COMPARISON_TIMEOUT);
+        host.verify(instance).await;
+        let after = loop {
+            let status = host.status_of(self.state.id(), instance).await?;
+            let status = status.context("its replica was removed during the comparison")?;
+            if status.verified > before.verified {
+                break status;
+            }
+            if status.state != ReplicaState::Leader || Instant::now() >= until {
+                bail!("its leader has not finished comparing the replicas");
+            }
+            sleep(POLL_INTERVAL).await;
+        };
+        if let Some(problem) = after.problem {
+            return Ok(vec![difference(&instance.store, problem, "see: wattle store ls")]);
+        }
+        // A replica that differs gives up its id.
+        sleep(POLL_INTERVAL).await;
+        let set = self.replica_set(instance).await.context("it is no longer declared")?;
+        let now = host.status_of(self.state.id(), instance).await?.map(|status| status.members);
+        let mut members = before.members.iter().map(|one| one.member).filter(|one| one.is_voter);
+        let differs = members.find(|member| {
+            now.iter().flatten().all(|one| one.member.id != member.id)
+                || set.members.iter().any(|one| one.node == member.node && !one.role.works())
+        });
+        differing.extend(differs.map(|member| (instance.store.to_string(), member.node)));
+        Ok(Vec::new())
+    }
+
+    async fn compare_peers(&self, store: &ComponentId, mut peers: Vec<NodeId>) -> Option<Damage> {
+        let (host, me) = (self.providers.each_side(), self.state.id());
+        for _ in 0..STABLE_QUERIES {
+            let reports = self.ask(&peers, |node| host.status_of(node, store)).await;
+            let own = host.status_of(me, store).await.ok()??;
+            peers.retain(|peer| {
+                let other = reports.get(peer).and_then(Option::as_ref);
+                other.is_some_and(|other| {
+                    other.writes == own.writes && other.checksum != own.checksum
+                })
+            });
+            peers.first()?;
+            sleep(POLL_INTERVAL).await;
+        }
+        let problem = format!(
+            "it has seen the same writes as node {}, and has other data",
+            peers.first()?.short()
+        );
+        Some(difference(
+            store,
+            problem,
+            "check the disks of both nodes, and replace the faulty one",
+        ))
+    }
+}
+
+fn difference(store: &ComponentId, problem: String, remedy: &str) -> Damage {
+    Damage { store: store.to_string(), problem, remedy: remedy.into(), is_lossy: false }
+}

@@ -1,0 +1,192 @@
+//! Executes the steps of [`Copier`] to copy a store.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+use wattle_contracts::id::ComponentId;
+use wattle_node_api::CopyStatus;
+use wattle_node_base::store_homes::home_in;
+use wattle_node_local::store_report::StoreSize;
+use wattle_node_storage::state::{Departure, KeyOf};
+
+use super::batches::Batches;
+use super::steps::{Copier, End, Event, Step};
+use crate::admin::StoreAdmin;
+use crate::admin::move_task::{MAX_HOLD, too_slow};
+
+/// The parameters of a copy.
+pub(super) struct CopyTask {
+    pub(super) stores: Arc<StoreAdmin>,
+    pub(super) from: ComponentId,
+    pub(super) to: ComponentId,
+    /// Whether keys that only the destination has are deleted.
+    pub(super) deletes: bool,
+    /// Whether the destination replaces the source.
+    pub(super) switches: bool,
+}
+
+/// One copy.
+pub(super) struct Copy {
+    task: CopyTask,
+    batches: Batches,
+    departure: Option<Departure>,
+    held_until: Option<Instant>,
+    of: Option<StoreSize>,
+    not_compared: Option<String>,
+    status: mpsc::Sender<CopyStatus>,
+}
+
+impl Copy {
+    pub(super) fn new(task: CopyTask, batches: Batches, status: mpsc::Sender<CopyStatus>) -> Self {
+        let (departure, held_until, of, not_compared) = Default::default();
+        Self { task, batches, departure, held_until, of, not_compared, status }
+    }
+
+    /// Runs the copy until it ends or the operator disconnects.
+    pub(super) async fn run(mut self) {
+        let mut copier = Copier::new(self.task.switches);
+        let (status, mut why) = (self.status.clone(), String::new());
+        let end = loop {
+            let step = copier.step();
+            if let Step::Over(end) = step {
+                break end;
+            }
+            let is_cancellable = copier.is_cancellable();
+            let outcome = tokio::select! {
+                outcome = self.perform(step) => outcome,
+                () = status.closed(), if is_cancellable => {
+                    Err(anyhow::anyhow!("the operator who requested the copy has disconnected"))
+                }
+            };
+            copier.handle(outcome.map_or_else(
+                |error| {
+                    why = format!("{error:#}");
+                    Event::Failed
+                },
+                |keys| Event::Done { keys },
+            ));
+        };
+        // Callers that have waited go on, here or in the second store.
+        self.departure = None;
+        let CopyTask { from, to, .. } = &self.task;
+        tracing::info!(%from, %to, ?end, why, "the copy of a store has ended");
+        let last = match end {
+            End::Copied | End::Switched => CopyStatus::Copied {
+                count: self.batches.count(),
+                not_compared: self.not_compared,
+                switched: end == End::Switched,
+            },
+            End::Failed => CopyStatus::Failed { why: format!("`{from}` was not copied: {why}") },
+        };
+        let _ = status.send(last).await;
+    }
+
+    /// Executes a step, and returns the number of keys processed.
+    async fn perform(&mut self, step: Step) -> Result<usize> {
+        match step {
+            Step::Compare => self.compare().await?,
+            Step::CopyAll => {
+                let mut next = None;
+                loop {
+                    next = self.batches.copy_page(next).await?;
+                    self.report_progress();
+                    if next.is_none() {
+                        break;
+                    }
+                }
+                // Otherwise, an empty store could be copied to one that does not work.
+                if self.not_compared.is_some() && self.batches.count().read.entries == 0 {
+                    self.batches.reach_second().await?;
+                }
+            }
+            Step::CopyChanges => {
+                let changes = self.departure()?.changes().await?;
+                return self.copy_changes(changes).await;
+            }
+            Step::CopyRest => {
+                let until = Instant::now() + MAX_HOLD;
+                self.held_until = Some(until);
+                let copy = async {
+                    let changes = self.departure()?.hold().await?;
+                    self.copy_changes(changes).await
+                };
+                return timeout_at(until, copy).await.with_context(too_slow)?;
+            }
+            Step::Switch => self.switch().await?,
+            Step::Over(_) => {}
+        }
+        Ok(0)
+    }
+
+    /// Finds the keys that only the destination has. The apps must not see those after a switch.
+    async fn compare(&mut self) -> Result<()> {
+        let CopyTask { stores, from, to, deletes, switches } = &self.task;
+        let (tables, name) = (&stores.keyvalue, stores.providers.handoff_name(from));
+        if *switches {
+            // Start tracking writes. Those already in flight finish before anything is read.
+            self.departure.insert(tables.depart(&name)?).changes().await?;
+        }
+        if home_in(&stores.state.desired(), from) == Some(stores.state.id()) {
+            self.of = Some(tables.size(&name).await?);
+        }
+        let (mut next, mut entries) = (None, 0);
+        loop {
+            let page = match self.batches.compare_page(next, *deletes).await {
+                // A destination whose buckets can't be listed can still be written.
+                Err(error) if entries == 0 && !deletes && !switches => {
+                    self.not_compared = Some(format!("{error:#}"));
+                    return Ok(());
+                }
+                page => page?,
+            };
+            entries += page.1 as u64;
+            next = page.0;
+            if next.is_none() {
+                break;
+            }
+            let _ = self.status.try_send(CopyStatus::Comparing { entries });
+        }
+        let kept = self.batches.count().kept;
+        ensure!(
+            !switches || kept == 0,
+            "`{to}` has {kept} keys that `{from}` lacks, perhaps from an earlier copy, and apps \
+             would see them; to delete them, pass --delete"
+        );
+        Ok(())
+    }
+
+    async fn copy_changes(&mut self, changes: Vec<KeyOf>) -> Result<usize> {
+        let count = changes.len();
+        self.batches.copy(changes, true).await?;
+        self.report_progress();
+        Ok(count)
+    }
+
+    /// Records that the destination serves the store from now on.
+    async fn switch(&self) -> Result<()> {
+        let CopyTask { stores, from, to, .. } = &self.task;
+        let desired = stores.refresher.fresh_desired_state();
+        ensure!(
+            stores.alone_serves(&desired, from) && stores.providers.serves_key_value(&desired, to),
+            "its app, or the nodes that serve it, have changed meanwhile; try again"
+        );
+        ensure!(
+            stores.providers.switched_to(to).is_none(),
+            "`{to}` was itself switched; try again"
+        );
+        ensure!(self.held_until.is_some_and(|until| Instant::now() < until), too_slow());
+        self.departure()?.switch(to.clone()).await
+    }
+
+    fn departure(&self) -> Result<&Departure> {
+        self.departure.as_ref().context("the store is not being copied")
+    }
+
+    fn report_progress(&self) {
+        // A slow reader misses some progress updates.
+        let (done, of) = (self.batches.count().read, self.of);
+        let _ = self.status.try_send(CopyStatus::Copying { done, of });
+    }
+}

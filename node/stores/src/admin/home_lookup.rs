@@ -1,0 +1,176 @@
+//! Finds the home of an undeclared store. If it was removed before this node joined, only other nodes know it.
+
+use std::time::Duration;
+
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
+use wattle_contracts::wire;
+use wattle_mesh_core::placement;
+use wattle_node_base::state::{NodeState, homes};
+use wattle_node_base::store_homes::home_in;
+use wattle_node_storage::state::Handoff;
+
+use super::StoreAdmin;
+use super::transfer_protocol::{Answer, Transfer};
+use crate::ProviderAccess;
+
+/// Timeout of the request to each node.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum number of nodes tried as the home of an empty store.
+const MAX_TRIED: usize = 8;
+
+impl StoreAdmin {
+    /// The node that has the data of `store`, or had it last. If this node does not know, it asks the reachable nodes,
+    /// except those of version 0.1.
+    pub async fn find_home(&self, store: &ComponentId) -> Option<NodeId> {
+        if let Some(home) = self.knows_home(store).await.ok().flatten() {
+            // The store may have moved again, and its previous home knows where.
+            let is_there = home != self.state.id() && answers_transfers(&self.state, home);
+            let next = if is_there { self.ask_for_home(home, store).await } else { None };
+            return Some(next.unwrap_or(home));
+        }
+        let view = self.state.view().ok()?;
+        let mut others: Vec<NodeId> = view.nodes.keys().copied().collect();
+        others.retain(|node| answers_transfers(&self.state, *node));
+
+        let client = self.state.client().ok()?.about(store);
+        let answers = client.call_many(others, &Transfer::Home, ANSWER_TIMEOUT).await;
+        let homes = answers.into_iter().filter_map(|(node, answer)| match answer {
+            Ok(Answer::Home(Some(home))) => Some((home == node, home)),
+            _ => None,
+        });
+        // Prefer the answer of the home itself.
+        homes.max().map(|(_, home)| home)
+    }
+
+    /// Chooses the home of an empty store, avoiding nodes that hold old data of it.
+    pub async fn new_home(&self, store: &ComponentId, on: &LabelSelector) -> Option<NodeId> {
+        let first = self.choose_home(store, on, &[])?;
+        let (mut home, mut tried) = (first, Vec::new());
+        while tried.len() < MAX_TRIED {
+            let is_empty = if home == self.state.id() {
+                self.can_start_empty(store).await.unwrap_or(false)
+            } else if answers_transfers(&self.state, home) {
+                look_up(&self.state, home, store, &Transfer::StartEmpty).await
+                    != Some(Answer::Is(false))
+            } else {
+                true
+            };
+            if is_empty {
+                return Some(home);
+            }
+            tried.push(home);
+            let Some(next) = self.choose_home(store, on, &tried) else { break };
+            home = next;
+        }
+        Some(first)
+    }
+
+    /// Whether this node has no data of `store`. Forgets that the store has moved away: requesting an empty store
+    /// gives up the moved data.
+    pub(super) async fn can_start_empty(&self, store: &ComponentId) -> anyhow::Result<bool> {
+        let (tables, name) = (&self.keyvalue, store.to_string());
+        let home = home_in(&self.refresher.fresh_desired_state(), store);
+        if self.has_data(store).await? || home.is_some_and(|home| !self.state.is_gone(home)) {
+            return Ok(false);
+        }
+        match tables.handoff(&name)? {
+            None => Ok(true),
+            Some(Handoff::Moved { record: None, .. }) => tables.forget(&name).await.map(|()| true),
+            Some(_) => Ok(false),
+        }
+    }
+
+    /// Whether `node` has data of `store`, or does not tell.
+    pub async fn may_have_data(&self, node: NodeId, store: &ComponentId) -> bool {
+        if node == self.state.id() {
+            return self.has_data_or_log(store).await.unwrap_or(true);
+        }
+        look_up(&self.state, node, store, &Transfer::HasData).await != Some(Answer::Is(false))
+    }
+
+    /// A replica of an empty store has only its log.
+    pub(super) async fn has_data_or_log(&self, store: &ComponentId) -> anyhow::Result<bool> {
+        Ok(self.providers.replicas().has(store) || self.has_data(store).await?)
+    }
+
+    pub(super) async fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
+        let has_files = self.provider_files.of(store).exists();
+        Ok(has_files || self.keyvalue.has_values(&store.to_string()).await?)
+    }
+
+    async fn ask_for_home(&self, node: NodeId, store: &ComponentId) -> Option<NodeId> {
+        match look_up(&self.state, node, store, &Transfer::Home).await? {
+            Answer::Home(home) => home,
+            _ => None,
+        }
+    }
+
+    /// The node that has the data of `store`, as far as this one knows: the one that it went to, the home that it had last,
+    /// or this one.
+    pub(super) async fn knows_home(&self, store: &ComponentId) -> anyhow::Result<Option<NodeId>> {
+        let (tables, name, mesh) = (&self.keyvalue, store.to_string(), self.state.mesh_started()?);
+        let handoff = tables.handoff(&name)?;
+        let known = match &handoff {
+            Some(Handoff::Moved { to, .. }) => Some(*to),
+            _ => self.homes.of(store),
+        };
+        match known {
+            Some(home) => Ok(Some(mesh.present(home))),
+            None if handoff.is_none() && self.has_data(store).await? => Ok(Some(self.state.id())),
+            None => Ok(None),
+        }
+    }
+
+    /// Chooses the home of a provider when its app is declared, excluding the nodes in `but`.
+    fn choose_home(
+        &self,
+        provider: &ComponentId,
+        on: &LabelSelector,
+        but: &[NodeId],
+    ) -> Option<NodeId> {
+        let view = self.state.mesh()?.view();
+        let mut homes = homes(&view);
+        homes.retain(|home| !but.contains(&home.node));
+        placement::choose_home(provider, on, &homes)
+    }
+}
+
+fn answers_transfers(state: &NodeState, other: NodeId) -> bool {
+    let view = state.view();
+    view.is_ok_and(|view| {
+        let found = view.node(other).filter(|node| !node.is_self && node.is_reachable());
+        found.is_some_and(|node| node.reads > wire::VERSION)
+    })
+}
+
+/// The provider that `store` was switched to, according to its home; `None` if it was not switched or the home does
+/// not respond.
+pub async fn find_switched(
+    state: &NodeState,
+    providers: &dyn ProviderAccess,
+    home: NodeId,
+    store: &ComponentId,
+) -> Option<ComponentId> {
+    let home = state.mesh()?.present(home);
+    if home == state.id() {
+        return providers.switched_to(store);
+    }
+    if !answers_transfers(state, home) {
+        return None;
+    }
+    match look_up(state, home, store, &Transfer::SwitchedTo).await? {
+        Answer::SwitchedTo(to) => to,
+        _ => None,
+    }
+}
+
+/// The answer of `node`, if it gives one quickly.
+async fn look_up(
+    state: &NodeState,
+    node: NodeId,
+    store: &ComponentId,
+    what: &Transfer,
+) -> Option<Answer> {
+    state.client().ok()?.about(store).call(node, what, ANSWER_TIMEOUT).await.ok()
+}

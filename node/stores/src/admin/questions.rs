@@ -1,0 +1,147 @@
+//! Operators' queries about a node's stores.
+
+use std::future::{pending, ready};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt as _, stream};
+use serde::Serialize;
+use tokio::sync::mpsc;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::StoreInstance;
+use wattle_mesh_net::BodyStream;
+use wattle_node_api::{
+    AssignStatus, CheckStatus, CopyStatus, DeleteStatus, MoveStatus, OpenStatus, STORES_OF_ALL,
+};
+use wattle_node_base::question::{Question, json_line};
+
+use super::StoreAdmin;
+
+impl StoreAdmin {
+    /// Lists this node's stores of an app, or of all apps for [`STORES_OF_ALL`].
+    pub fn answer_stores(self: &Arc<Self>, question: &Question) -> BodyStream {
+        let (stores, target) = (Arc::clone(self), question.target.clone());
+        let is_all = target.to_string() == STORES_OF_ALL;
+        let wanted = move |store: &ComponentId| is_all || store.app == target.app;
+        // Counting is slow, and the response must begin before it ends.
+        lines(stream::once(async move { stores.stores_here(wanted).await }).flat_map(|stores| {
+            let lines = match stores {
+                Ok(stores) => stores.into_iter().map(Ok).collect(),
+                Err(error) => vec![Err(internal(&error))],
+            };
+            stream::iter(lines)
+        }))
+    }
+
+    /// Checks the stores of an app, or all data for [`STORES_OF_ALL`].
+    pub fn answer_check(self: &Arc<Self>, question: &Question) -> BodyStream {
+        let (stores, target) = (Arc::clone(self), question.target.clone());
+        let app = (target.to_string() != STORES_OF_ALL).then_some(target.app);
+        lines(stream::once(
+            async move { Ok(CheckStatus::from(stores.check_for_operator(app).await)) },
+        ))
+    }
+
+    /// Repairs a store, and reports the damage that is left.
+    pub fn answer_repair(self: &Arc<Self>, question: &Question) -> BodyStream {
+        let (stores, store) = (Arc::clone(self), question.target.clone());
+        lines(stream::once(async move { Ok(CheckStatus::from(stores.repair_store(store).await)) }))
+    }
+
+    /// Moves a store, and streams the progress.
+    pub async fn answer_move(
+        self: &Arc<Self>,
+        question: &Question,
+    ) -> Result<BodyStream, CallError> {
+        let status = match self.move_store(&question.target, question.read()?).await {
+            Ok(status) => status,
+            Err(error) => {
+                let why = format!("{error:#}");
+                return Ok(lines(stream::iter([Ok(MoveStatus::Failed { why })])));
+            }
+        };
+        Ok(lines(told(status)))
+    }
+
+    /// Lets another node use a store of this one, as long as the answer is read.
+    pub fn answer_open(self: &Arc<Self>, question: &Question) -> Result<BodyStream, CallError> {
+        let (stores, store, request) =
+            (Arc::clone(self), question.target.clone(), question.read()?);
+        let open = async move {
+            match stores.open_store(&store, &request).await {
+                Ok(session) => (OpenStatus::Open { session: session.id() }, Some(session)),
+                Err(error) => (OpenStatus::Failed { why: format!("{error:#}") }, None),
+            }
+        };
+        Ok(lines(stream::once(open).flat_map(|(status, session)| {
+            let held = stream::iter(session).then(async |_session| pending().await);
+            stream::once(ready(Ok(status))).chain(held)
+        })))
+    }
+
+    /// Copies a store, and streams the progress.
+    pub fn answer_copy(self: &Arc<Self>, question: &Question) -> Result<BodyStream, CallError> {
+        Ok(match self.copy_store(&question.target, question.read()?) {
+            Ok(status) => lines(told(status)),
+            Err(error) => {
+                let why = format!("{error:#}");
+                lines(stream::iter([Ok(CopyStatus::Failed { why })]))
+            }
+        })
+    }
+
+    /// Takes part in the assignment of an elected store's home.
+    pub fn answer_assign(self: &Arc<Self>, question: &Question) -> Result<BodyStream, CallError> {
+        let (stores, store, request) =
+            (Arc::clone(self), question.target.clone(), question.read()?);
+        Ok(lines(stream::once(async move {
+            Ok(match stores.assign_store(&store, request).await {
+                Ok(()) => AssignStatus::Done,
+                Err(error) => AssignStatus::Failed { why: format!("{error:#}") },
+            })
+        })))
+    }
+
+    /// Makes this node's replica the only one of a store.
+    pub fn answer_take_over(self: &Arc<Self>, instance: StoreInstance) -> BodyStream {
+        let stores = Arc::clone(self);
+        lines(stream::once(async move {
+            Ok(match stores.take_over(&instance).await {
+                Ok(()) => AssignStatus::Done,
+                Err(error) => AssignStatus::Failed { why: format!("{error:#}") },
+            })
+        }))
+    }
+
+    /// Deletes this node's data of a store.
+    pub fn answer_delete(self: &Arc<Self>, question: &Question) -> Result<BodyStream, CallError> {
+        let (stores, store, request) =
+            (Arc::clone(self), question.target.clone(), question.read()?);
+        let delete = async move {
+            Ok(match stores.delete_store(&store, &request).await {
+                Ok(size) => DeleteStatus::Deleted { size },
+                Err(error) => DeleteStatus::Failed { why: format!("{error:#}") },
+            })
+        };
+        Ok(lines(stream::once(delete)))
+    }
+}
+
+/// Streams the status updates of a task until it ends.
+fn told<T>(status: mpsc::Receiver<T>) -> impl Stream<Item = Result<T, CallError>> {
+    stream::unfold(status, async |mut status| {
+        let line = status.recv().await?;
+        Some((Ok(line), status))
+    })
+}
+
+fn lines<T: Serialize>(
+    values: impl Stream<Item = Result<T, CallError>> + Send + 'static,
+) -> BodyStream {
+    BodyStream::new(values.map(|value| -> Result<Bytes, CallError> { json_line(&value?) }))
+}
+
+fn internal(error: &anyhow::Error) -> CallError {
+    CallError::new(ErrorKind::Internal, format!("{error:#}"))
+}

@@ -1,0 +1,260 @@
+//! Queries the replicas of stores, for operators.
+
+mod judge;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt as _, stream};
+use tokio::time::{Instant, sleep, timeout};
+use wattle_contracts::call::CallError;
+use wattle_contracts::consensus::{MemberStatus, ReplicaStatus};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
+use wattle_mesh_core::consensus::Placement;
+use wattle_mesh_core::routing::carries;
+use wattle_mesh_net::{NodeStatus, NodeView};
+use wattle_node_api::{DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, ReplicaSet, StoresQuery};
+
+use self::judge::Judge;
+pub(super) use self::judge::has_majority;
+use super::StoreAdmin;
+
+/// Timeout for a replica's report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum wait for replicas that have a majority to elect a leader, and the interval of the queries.
+const ELECTION_TIME: Duration = Duration::from_secs(3);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Maximum number of nodes that are asked about one store, and of stores that are queried at once.
+const MAX_ASKED: usize = 64;
+
+/// The reports of the nodes that have responded; `None` from one that has no replica.
+pub(super) type Reports<T> = BTreeMap<NodeId, Option<T>>;
+
+/// A replicated store at one site, with the known nodes that have a replica or could have one.
+pub(super) struct Group<'a> {
+    instance: StoreInstance,
+    spec: &'a ProviderSpec,
+    nodes: Vec<&'a NodeView>,
+}
+
+impl Group<'_> {
+    fn announcers(&self) -> impl Iterator<Item = &NodeView> {
+        let nodes =
+            self.nodes.iter().copied().filter(|n| self.instance.is_used_by(&n.about.labels));
+        nodes.filter(|node| node.runs.components.contains_key(&self.instance.store))
+    }
+
+    /// Whether `node` is eligible as a tiebreaker or as a replica; `None` if as neither.
+    fn role(&self, node: &NodeView) -> Option<bool> {
+        Placement::role(&self.instance, self.spec, &node.about.labels)
+    }
+}
+
+impl StoreAdmin {
+    /// The declared stores that `query` selects, of those that are elected or replicated.
+    pub async fn declared_stores(&self, query: &StoresQuery) -> Vec<DeclaredStore> {
+        let is_wanted = |StoreInstance { store, site }: &StoreInstance| {
+            let named = query.site.as_ref().and_then(|site| site.split_once('='));
+            query.app.as_ref().is_none_or(|app| store.app == *app)
+                && query.store.as_ref().is_none_or(|wanted| store == wanted)
+                && named
+                    .zip(site.as_ref())
+                    .is_none_or(|((label, value), site)| site.label != label || site.value == value)
+        };
+        let (declared, view) = (self.declared_providers(), self.state.view().unwrap_or_default());
+        let (mut all, mut groups) = (Vec::new(), Vec::new());
+        for (store, spec) in &declared {
+            let first = all.len();
+            if spec.replication.is_none() && spec.is_elected() {
+                all.extend(self.elected_homes(store, spec));
+            }
+            if query.replicas == Some(false) || !spec.kind.is_stateful() {
+                continue;
+            }
+            // A store that has lost its `replicas` is replicated until only its home has it.
+            let homes = all.iter().skip(first).flat_map(|one: &DeclaredStore| &one.homes);
+            let homes: BTreeSet<NodeId> = homes.copied().chain(spec.node).collect();
+            let is_extra = |node: &NodeView| {
+                !homes.contains(&node.id) && node.runs.components.contains_key(store)
+            };
+            if spec.replication.is_some() || view.alive().any(is_extra) {
+                groups.extend(self.groups(store, spec, view.nodes.values()));
+            }
+        }
+        all.retain(|one| is_wanted(&one.instance));
+        groups.retain(|group| {
+            is_wanted(&group.instance)
+                && query.node.is_none_or(|id| group.nodes.iter().any(|node| node.id == id))
+        });
+        // Replicas across an air gap are neither missing nor behind: bundles bring their changes.
+        for group in &mut groups {
+            let merges = group.spec.replication_mode() == Some(ReplicationMode::EachSide);
+            if merges && !group.nodes.iter().all(|node| view.is_offline(node)) {
+                group.nodes.retain(|node| !view.is_offline(node));
+            }
+        }
+        let described: Vec<_> = groups.iter().map(|group| self.describe(group)).collect();
+        let described: Vec<_> = stream::iter(described).buffered(MAX_ASKED).collect().await;
+        for (group, mut one) in groups.iter().zip(described) {
+            if group.spec.replication.is_none() {
+                let Some(set) = one.replication.as_mut().filter(|set| set.quorum) else { continue };
+                (set.settled, set.complete) = (false, false);
+                one.problem =
+                    Some(format!("{} serves, and is returning to its home", one.instance));
+                all.retain(|other| other.instance != one.instance);
+            }
+            all.push(one);
+        }
+        all
+    }
+
+    /// The replicated store `instance`, if it is declared.
+    pub(super) async fn replica_set(&self, instance: &StoreInstance) -> Option<ReplicaSet> {
+        let site = instance.site.as_ref().map(ToString::to_string);
+        let query = StoresQuery { store: Some(instance.store.clone()), site, ..Default::default() };
+        let all = self.declared_stores(&query).await;
+        all.into_iter().find(|one| one.instance == *instance)?.replication
+    }
+
+    /// The groups of `store` at each site of which this node knows a node or a replica.
+    fn groups<'a>(
+        &self,
+        store: &ComponentId,
+        spec: &'a ProviderSpec,
+        nodes: impl Iterator<Item = &'a NodeView>,
+    ) -> Vec<Group<'a>> {
+        let per = spec.per.as_deref();
+        let shared = per.is_none().then(|| StoreInstance { store: store.clone(), site: None });
+        let local = self.providers.replicas().statuses().into_iter().map(|one| one.instance);
+        let local = local
+            .filter(|one| one.store == *store && one.site.as_ref().map(|site| &*site.label) == per);
+        let mut sites: BTreeMap<_, Vec<&NodeView>> =
+            local.chain(shared).map(|instance| (instance, Vec::new())).collect();
+        let tiebreaker = spec.replication.as_ref().and_then(|one| one.tiebreaker.as_ref());
+        let mut everywhere = Vec::new();
+        for node in nodes {
+            let labels = &node.about.labels;
+            let is_near = carries(labels, &spec.on) || node.runs.components.contains_key(store);
+            let instance = is_near.then(|| StoreInstance::of(store.clone(), per, labels)).flatten();
+            let near = instance.map(|instance| sites.entry(instance).or_default());
+            if tiebreaker.is_some_and(|on| carries(labels, on)) {
+                everywhere.push(node);
+            } else if let Some(near) = near {
+                near.push(node);
+            }
+        }
+        let group = |(instance, mut nodes): (_, Vec<_>)| {
+            nodes.extend(&everywhere);
+            Group { instance, spec, nodes }
+        };
+        sites.into_iter().map(group).collect()
+    }
+
+    async fn describe(&self, group: &Group<'_>) -> DeclaredStore {
+        let (instance, view) = (&group.instance, self.state.view().unwrap_or_default());
+        let judge = Judge { group, view: &view, is_gone: &|node| self.state.is_gone(node) };
+        let set = if group.spec.replication_mode() == Some(ReplicationMode::EachSide) {
+            let mut nodes: Vec<&NodeView> = group.nodes.clone();
+            nodes.sort_by_key(|node| {
+                (!node.runs.components.contains_key(&instance.store), node.from_summary)
+            });
+            let asked: Vec<NodeId> = nodes.iter().take(MAX_ASKED).map(|node| node.id).collect();
+            let ask = |node| self.providers.each_side().status_of(node, &instance.store);
+            judge.each_side(&self.ask(&asked, ask).await, &asked)
+        } else {
+            let until = Instant::now() + ELECTION_TIME;
+            loop {
+                // A query may wait for a dead leader until the election is over, and then has old reports of the others.
+                let is_last = Instant::now() >= until;
+                let set = judge.majority(&self.reports(group).await);
+                if set.quorum || !has_majority(&set) || is_last {
+                    break set;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let problem = if !set.quorum && self.state.is_told_revoked() {
+            Some(format!("{instance} does not serve here: {NODE_IS_REVOKED}"))
+        } else if set.members.is_empty() {
+            Some(self.why_unfounded(group))
+        } else if set
+            .members
+            .iter()
+            .all(|one| view.node(one.node).is_some_and(|node| view.is_offline(node)))
+        {
+            None
+        } else {
+            judge.problem(&set)
+        };
+        let (instance, per) = (instance.clone(), group.spec.per.clone());
+        DeclaredStore { instance, per, homes: Vec::new(), problem, replication: Some(set) }
+    }
+
+    /// Asks the nodes that announce a replica, and then the members that they name. Without a leader, it asks every node
+    /// that could have one.
+    async fn reports(&self, group: &Group<'_>) -> Reports<ReplicaStatus> {
+        let first: Vec<NodeId> = group.announcers().map(|node| node.id).collect();
+        let mut reports = self.ask_replicas(&group.instance, &first).await;
+        let members = reports.values().flatten().flat_map(|status| &status.members);
+        let mut rest: BTreeSet<NodeId> = members.map(|one| one.member.node).collect();
+        if reports.values().flatten().all(|status| status.leader.is_none()) {
+            rest.extend(group.nodes.iter().take(MAX_ASKED).map(|node| node.id));
+        }
+        rest.retain(|node| !first.contains(node));
+        reports.extend(self.ask_replicas(&group.instance, &Vec::from_iter(rest)).await);
+        reports
+    }
+
+    /// The reports of `nodes` about a store in `majority` mode, with the ids that its members have now.
+    pub(super) async fn ask_replicas(
+        &self,
+        instance: &StoreInstance,
+        nodes: &[NodeId],
+    ) -> Reports<ReplicaStatus> {
+        let mut reports =
+            self.ask(nodes, |node| self.providers.replicas().status_of(node, instance)).await;
+        for status in reports.values_mut().flatten() {
+            for MemberStatus { member, .. } in &mut status.members {
+                member.node =
+                    self.state.mesh().map_or(member.node, |mesh| mesh.present(member.node));
+            }
+        }
+        reports
+    }
+
+    /// Asks those of `nodes` that are not known to be down.
+    pub(super) async fn ask<T, F: Future<Output = Result<Option<T>, CallError>>>(
+        &self,
+        nodes: &[NodeId],
+        ask: impl Fn(NodeId) -> F,
+    ) -> Reports<T> {
+        let view = self.state.view().unwrap_or_default();
+        let mut asked = nodes.to_vec();
+        asked.retain(|node| view.node(*node).is_some_and(|node| node.status == NodeStatus::Alive));
+        let answers: Vec<_> = asked
+            .iter()
+            .map(|node| timeout(self.state.timeout(*node, REPORT_TIMEOUT), ask(*node)))
+            .collect();
+        let answers = asked.into_iter().zip(join_all(answers).await);
+        answers.filter_map(|(node, answer)| Some((node, answer.ok()?.ok()?))).collect()
+    }
+
+    /// The reason why a store has no replica. Until it has one, it depends on its home.
+    fn why_unfounded(&self, Group { instance, spec, nodes }: &Group<'_>) -> String {
+        let elected =
+            spec.is_elected().then(|| self.state.desired().homes().state(instance, &spec.on));
+        let why = match spec.node {
+            Some(home) if self.state.is_gone(home) => HOME_IS_GONE.into(),
+            Some(home) => format!("it waits for node {}", home.short()),
+            None if nodes.is_empty() => "it waits for a node with its labels".into(),
+            None => "it is starting".into(),
+        };
+        elected
+            .and_then(|state| state.problem(instance))
+            .unwrap_or_else(|| format!("{instance} has no replica: {why}"))
+    }
+}

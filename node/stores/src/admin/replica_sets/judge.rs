@@ -1,0 +1,258 @@
+//! Combines the reports of a store's replicas.
+
+use std::collections::BTreeSet;
+
+use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::merge::{MergeState, MergeStatus};
+use wattle_contracts::record::{Replication, ReplicationMode};
+use wattle_mesh_core::health::list;
+use wattle_mesh_net::{NodeStatus, NodeView, View};
+use wattle_node_api::{ReplicaInfo, ReplicaRole, ReplicaSet};
+
+use super::{Group, Reports};
+
+pub(super) struct Judge<'a> {
+    pub(super) group: &'a Group<'a>,
+    pub(super) view: &'a View,
+    /// Whether a node is revoked.
+    pub(super) is_gone: &'a (dyn Fn(NodeId) -> bool + Sync),
+}
+
+impl Judge<'_> {
+    pub(super) fn majority(&self, reports: &Reports<ReplicaStatus>) -> ReplicaSet {
+        let all = || reports.iter().filter_map(|(node, status)| Some((*node, status.as_ref()?)));
+        let current = |status: &ReplicaStatus| {
+            status.state != ReplicaState::Fenced
+                && all().all(|(_, other)| !other.lineage.fences(&status.lineage))
+        };
+        let best = all().max_by_key(|(_, status)| {
+            let takes_part = matches!(status.state, ReplicaState::Leader | ReplicaState::Follower);
+            (
+                current(status),
+                takes_part,
+                status.last.term,
+                status.state == ReplicaState::Leader,
+                status.commit,
+            )
+        });
+        let listed = best.map_or(&[][..], |(_, status)| &status.members);
+        let mut nodes: BTreeSet<NodeId> = listed.iter().map(|one| one.member.node).collect();
+        nodes.extend(all().map(|(node, _)| node));
+        let silent = self.group.announcers().filter(|node| !reports.contains_key(&node.id));
+        nodes.extend(silent.filter(|_| listed.is_empty()).map(|node| node.id));
+        let describe = |node: NodeId| {
+            let member = listed.iter().find(|one| one.member.node == node);
+            let status = reports.get(&node).and_then(Option::as_ref);
+            let is_tiebreaker = member.map(|one| one.member.is_tiebreaker);
+            let is_tiebreaker = status.map(|own| own.is_tiebreaker).or(is_tiebreaker) == Some(true);
+            let voter = member.is_some_and(|one| one.member.is_voter);
+            let role = match status.map(|status| (current(status), status.state)) {
+                Some((false, _)) => ReplicaRole::Fenced,
+                Some((_, ReplicaState::Detached)) => ReplicaRole::Detached,
+                Some((_, ReplicaState::Copying)) => ReplicaRole::Learner,
+                // It has lost its replica.
+                None if reports.contains_key(&node) => ReplicaRole::Learner,
+                Some((_, ReplicaState::Leader)) if best.is_some_and(|(id, _)| id == node) => {
+                    ReplicaRole::Leader
+                }
+                _ if is_tiebreaker => ReplicaRole::Tiebreaker,
+                _ if member.is_some() && !voter => ReplicaRole::Learner,
+                _ => ReplicaRole::Follower,
+            };
+            let log = status.filter(|status| status.has_data && current(status));
+            ReplicaInfo {
+                node,
+                role,
+                voter,
+                reachable: reports.contains_key(&node),
+                lag: member.and_then(|one| one.lag),
+                log: log
+                    .map(|status| (status.lineage.generation, status.last.term, status.last.index)),
+                problem: status.and_then(|status| status.problem.clone()),
+            }
+        };
+        let mut set = self.set(nodes.into_iter().map(describe).collect());
+        let leader = set.members.iter().find(|one| one.role == ReplicaRole::Leader);
+        set.leader = leader.map(|one| one.node).filter(|_| has_majority(&set));
+        set.quorum = set.leader.is_some();
+        set.generation = best.map_or(0, |(_, status)| status.lineage.generation);
+        let members: Vec<Member> = listed.iter().map(|one| one.member).collect();
+        let is_placed = self.is_placed(&members, false) && self.is_placed(&members, true);
+        finish(set, is_placed)
+    }
+
+    /// A node that was not `asked` is taken at its announcement.
+    pub(super) fn each_side(&self, reports: &Reports<MergeStatus>, asked: &[NodeId]) -> ReplicaSet {
+        let reporting =
+            reports.iter().filter(|(_, status)| status.is_some()).map(|(node, _)| *node);
+        // A store that is on all nodes does not miss one that has left.
+        let is_on_all = self.replication().is_some_and(|one| one.replicas == Replication::ALL);
+        let silent =
+            self.group.announcers().filter(|node| !is_on_all || node.status != NodeStatus::Left);
+        let silent = silent.map(|node| node.id);
+        let nodes: BTreeSet<NodeId> =
+            silent.filter(|node| !reports.contains_key(node)).chain(reporting).collect();
+        let most = reports.values().flatten().map(|status| status.writes).max().unwrap_or(0);
+        let describe = |node: &NodeId| {
+            let status = reports.get(node).and_then(Option::as_ref);
+            let is_copying = status.is_some_and(|status| status.state == MergeState::Copying);
+            ReplicaInfo {
+                node: *node,
+                role: if is_copying { ReplicaRole::Learner } else { ReplicaRole::Replica },
+                voter: false,
+                reachable: status.is_some()
+                    || (!asked.contains(node) && self.view.node(*node).is_some_and(is_alive)),
+                lag: status.map(|status| most - status.writes),
+                log: None,
+                problem: status.and_then(|status| status.problem.clone()),
+            }
+        };
+        let mut set = self.set(nodes.iter().map(describe).collect());
+        set.quorum = set.members.iter().any(|one| one.reachable && one.role.works());
+        let fits = |node: &&&NodeView| self.group.role(node).is_some() && nodes.contains(&node.id);
+        let is_placed = self.group.nodes.iter().filter(fits).count() >= set.declared as usize
+            || !self.has_free_node(false, |node| nodes.contains(&node));
+        finish(set, is_placed)
+    }
+
+    /// The reason why a store that has replicas does not serve or needs attention.
+    pub(super) fn problem(&self, set: &ReplicaSet) -> Option<String> {
+        let instance = &self.group.instance;
+        let named = |is_one: &dyn Fn(&ReplicaInfo) -> bool| {
+            let names: Vec<String> = set
+                .members
+                .iter()
+                .filter(|one| is_one(one))
+                .map(|one| self.name(one.node))
+                .collect();
+            (!names.is_empty()).then(|| list(&names))
+        };
+        let mut all = Vec::from_iter(
+            named(&|one| !one.reachable).map(|names| format!("{names} can't be reached")),
+        );
+        let learning =
+            if set.quorum { "the data is being copied to" } else { "the data is missing on" };
+        for (role, state) in [
+            (ReplicaRole::Learner, learning),
+            (ReplicaRole::Detached, "a restored or damaged replica is on"),
+            (ReplicaRole::Fenced, "a fenced replica is on"),
+        ] {
+            all.extend(
+                named(&|one| one.reachable && one.role == role)
+                    .map(|names| format!("{state} {names}")),
+            );
+        }
+        let reported = set.members.iter().find_map(|one| Some((one.node, one.problem.as_ref()?)));
+        all.extend(reported.map(|(node, why)| format!("on {}, {why}", self.name(node))));
+        if !set.quorum {
+            if !set.has_contact() && set.members.iter().any(|one| !one.reachable) {
+                let has_tiebreaker = set.members.iter().any(|one| one.reachable);
+                all.extend(has_tiebreaker.then(|| {
+                    format!(
+                        "if its site has lost these nodes for good: {}",
+                        instance.take_over_command()
+                    )
+                }));
+                return Some(format!("there is no contact with {instance}: {}", all.join("; ")));
+            }
+            if set.mode == ReplicationMode::EachSide {
+                return Some(format!("{instance} has no replica that serves: {}", all.join("; ")));
+            }
+            if has_majority(set) {
+                all.push("its replicas are electing one".into());
+                return Some(format!("{instance} has no leader: {}", all.join("; ")));
+            }
+            all.push(format!(
+                "to continue without the missing nodes: {}",
+                instance.take_over_command()
+            ));
+            return Some(format!("{instance} has no quorum: {}", all.join("; ")));
+        }
+        let ties = set.members.iter().filter(|one| one.role == ReplicaRole::Tiebreaker).count();
+        let count = set.members.len() - ties;
+        if count < set.declared as usize {
+            all.push(format!("it has {count} of {} replicas", set.declared));
+        }
+        // An offline site does without a tiebreaker in the office.
+        let mut able = self.group.nodes.iter().filter(|node| self.group.role(node) == Some(true));
+        let is_out_of_reach = able.next().is_some_and(|node| self.view.is_offline(node));
+        let wants_one = self.replication().is_some_and(|one| one.tiebreaker.is_some());
+        if ties == 0 && wants_one && !is_out_of_reach {
+            all.push("it has no tiebreaker".into());
+        }
+        (!all.is_empty()).then(|| format!("{instance} serves, but {}", all.join("; ")))
+    }
+
+    fn replication(&self) -> Option<&Replication> {
+        self.group.spec.replication.as_deref()
+    }
+
+    /// The set of these `members`, before it is judged.
+    fn set(&self, mut members: Vec<ReplicaInfo>) -> ReplicaSet {
+        members.sort_by_key(|one| one.role);
+        let eligible = self.group.nodes.iter().filter(|node| node.status != NodeStatus::Left);
+        ReplicaSet {
+            mode: self.replication().map_or(ReplicationMode::Majority, |one| one.mode),
+            declared: match self.replication().map_or(1, |one| one.replicas) {
+                Replication::ALL => u32::try_from(eligible.count()).unwrap_or(u32::MAX),
+                count => count,
+            },
+            leader: None,
+            quorum: false,
+            settled: false,
+            complete: false,
+            generation: 0,
+            members,
+        }
+    }
+
+    /// Whether the leader has nothing left to change about the tiebreakers, or about the other members.
+    fn is_placed(&self, members: &[Member], is_tiebreaker: bool) -> bool {
+        let wanted = match self.replication() {
+            Some(one) if is_tiebreaker => one.tiebreaker.iter().count(),
+            declared => declared.map_or(1, |one| one.replicas as usize),
+        };
+        let kind = || members.iter().filter(|one| one.is_tiebreaker == is_tiebreaker);
+        let node = |one: &Member| self.view.node(one.node);
+        let fits = |one: &&Member| {
+            node(one).is_none_or(|node| self.group.role(node) == Some(is_tiebreaker))
+        };
+        let voters = members.iter().filter(|one| one.is_voter && !one.is_tiebreaker).count();
+        let votes = !is_tiebreaker || voters.is_multiple_of(2);
+        let is_final = |one: &Member| {
+            !(self.is_gone)(one.node) && (one.is_voter == votes || !node(one).is_some_and(is_alive))
+        };
+        let is_member = |node| members.iter().any(|one| one.node == node);
+        kind().count() <= wanted
+            && kind().all(is_final)
+            && (kind().filter(fits).count() == wanted
+                || !self.has_free_node(is_tiebreaker, is_member))
+    }
+
+    fn has_free_node(&self, is_tiebreaker: bool, is_member: impl Fn(NodeId) -> bool) -> bool {
+        let mut nodes =
+            self.group.nodes.iter().filter(|node| is_alive(node) && !is_member(node.id));
+        nodes.any(|node| self.group.role(node) == Some(is_tiebreaker))
+    }
+
+    fn name(&self, node: NodeId) -> String {
+        self.view.node(node).and_then(|node| node.name.clone()).unwrap_or_else(|| node.short())
+    }
+}
+
+/// Whether more than half of the voters respond and work.
+pub(in crate::admin) fn has_majority(set: &ReplicaSet) -> bool {
+    let voters = || set.members.iter().filter(|one| one.voter);
+    2 * voters().filter(|one| one.reachable && one.role.works()).count() > voters().count()
+}
+
+fn finish(set: ReplicaSet, is_placed: bool) -> ReplicaSet {
+    let settled =
+        set.quorum && is_placed && set.members.iter().all(|one| !one.reachable || one.role.works());
+    ReplicaSet { settled, complete: settled && set.members.iter().all(|one| one.reachable), ..set }
+}
+
+fn is_alive(node: &NodeView) -> bool {
+    node.status == NodeStatus::Alive
+}

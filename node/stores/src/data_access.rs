@@ -1,0 +1,86 @@
+//! Serves `wattle sql`, `wattle kv` and the backups of single stores on the node that has the store, and audits them.
+
+mod conflicts;
+mod keyvalue;
+mod office_copy;
+mod sql;
+mod store_backup;
+
+use std::sync::Arc;
+
+use futures::{Stream, StreamExt as _, stream};
+use tokio::sync::mpsc::Receiver;
+use wattle_contracts::audit::AuditEvent;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_mesh_net::BodyStream;
+use wattle_node_api::DataLine;
+use wattle_node_base::question::{Question, json_line};
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_storage::audit::Audit;
+
+pub use self::store_backup::Uploads;
+pub(crate) use self::store_backup::format::{
+    Head as BackupHead, Section, VERSION as BACKUP_VERSION,
+};
+use crate::ProviderAccess;
+use crate::office_copies::OfficeCopies;
+
+/// Reads and changes the data of this node's stores for operators, whose rights the caller has checked.
+#[derive(Clone)]
+pub struct DataAccess {
+    /// The source of the desired state.
+    pub refresher: Arc<StateRefresher>,
+    /// The providers that this node serves.
+    pub providers: Arc<dyn ProviderAccess>,
+    /// The log in which each access is recorded.
+    pub audit: Arc<Audit>,
+    /// The backups that are being uploaded for a restore.
+    pub uploads: Arc<Uploads>,
+    /// The read-only copies of offline sites' stores.
+    pub copies: OfficeCopies,
+    /// Whether operators may reach this node other than through its own socket.
+    pub remote_operators: bool,
+}
+
+impl DataAccess {
+    /// Reports the status of a provider's migrations.
+    pub fn answer_migrations(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let providers = Arc::clone(&self.providers);
+        let status = providers.migration_status(question.target.clone(), question.read()?);
+        let status = async move { json_line(&status.await) };
+        Ok(BodyStream::new(stream::once(status)))
+    }
+
+    /// Admits an access to the database or bucket `part`, and records it before it begins.
+    pub fn admit(
+        &self,
+        question: &Question,
+        part: &str,
+        operation: String,
+    ) -> Result<(), CallError> {
+        let Question { target, operator, from, .. } = question;
+        if operator.is_some() && !self.remote_operators {
+            let why =
+                "this node accepts operators' calls only through its own socket (rule: operator)";
+            return Err(CallError::new(ErrorKind::NotAllowed, why));
+        }
+        let (store, part, operator, from) = (target.clone(), part.to_owned(), *operator, *from);
+        self.audit.note(AuditEvent::StoreAccessed { store, part, operation, operator, from });
+        Ok(())
+    }
+}
+
+/// The response with these groups of lines. The work that produces them ends when the operator disconnects.
+fn response(groups: impl Stream<Item = Vec<DataLine>> + Send + 'static) -> BodyStream {
+    BodyStream::new(groups.flat_map(stream::iter).map(|line| json_line(&line)))
+}
+
+/// The response with the lines of a task.
+fn channel_response(mut lines: Receiver<DataLine>) -> BodyStream {
+    response(stream::poll_fn(move |context| lines.poll_recv(context)).map(|line| vec![line]))
+}
+
+/// The error for a request that can't be executed as it is.
+fn invalid(why: impl ToString) -> CallError {
+    CallError::new(ErrorKind::NotLinked, why.to_string())
+}

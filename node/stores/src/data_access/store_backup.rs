@@ -1,0 +1,205 @@
+//! Backs up and restores one store, through the operations of its contract. So it works alike with and without replicas.
+//!
+//! A backup is streamed. For a restore, the node first receives the whole file in parts, and verifies it.
+
+mod dump;
+pub(super) mod format;
+mod load;
+mod uploads;
+
+use std::sync::Arc;
+
+use anyhow::{Result, anyhow};
+use futures::FutureExt as _;
+use tokio::sync::mpsc;
+use wattle_contracts::call::CallError;
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::provider::{KeyValueOperation, KeyValueReply};
+use wattle_contracts::record::Backend;
+use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_net::BodyStream;
+use wattle_node_api::{DataLine, RestoreStep};
+use wattle_node_base::question::Question;
+use wattle_node_local::timestamp;
+use wattle_node_providers::backends::Service;
+use wattle_node_providers::blobstore::Containers;
+use wattle_node_providers::sql::Databases;
+
+use self::format::{Head, VERSION, Writer};
+pub use self::uploads::Uploads;
+use super::keyvalue::OperatorBucket;
+use super::{DataAccess, channel_response, invalid, response};
+use crate::ProviderAccess;
+
+/// The name of all buckets, databases or containers in the audit log.
+pub(super) const ALL_PARTS: &str = "*";
+
+/// The number of lines that wait for a slow operator.
+const QUEUED_LINES: usize = 4;
+
+/// The number of keys or objects that are read or written at the same time.
+const CONCURRENCY: usize = 16;
+
+/// The precision of expiry times in a copy. They are computed from the time that is left, which varies between two reads.
+const COPY_EXPIRY_MILLIS: u64 = 10_000;
+
+/// A store that this node serves.
+struct ServedStore {
+    providers: Arc<dyn ProviderAccess>,
+    id: ComponentId,
+    contract: String,
+    /// `None` for a key-value store.
+    backend: Option<Backend>,
+}
+
+/// The data of a [`ServedStore`].
+enum Contents {
+    Keys,
+    Databases(Arc<dyn Databases>),
+    Containers(Arc<dyn Containers>),
+}
+
+impl DataAccess {
+    /// Streams the backup of a store.
+    pub fn answer_backup(&self, question: &Question) -> Result<BodyStream, CallError> {
+        if let Some(copy) = self.copies.current(&question.target) {
+            return self.answer_backup_of_copy(question, copy);
+        }
+        let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
+        self.admit(question, ALL_PARTS, "backup".into())?;
+        Ok(channel_response(lines_of(move |out| async move {
+            let (contract, taken_at) =
+                (store.contract.clone(), timestamp::rfc3339(timestamp::now().0));
+            let mut out = Writer::new(out);
+            out.head(&Head { version: VERSION, contract, store: store.id.clone(), taken_at })
+                .await?;
+            Ok(Some(DataLine::Entries(dump::dump(&store, &uploads, out, 1).await?)))
+        })))
+    }
+
+    /// The lines of the backup of `store` without its head. They are the same for as long as the store is.
+    pub fn records_of(&self, store: &ComponentId) -> Result<mpsc::Receiver<DataLine>> {
+        let store = self.served_store(store).map_err(|error| anyhow!(error.message))?;
+        let uploads = Arc::clone(&self.uploads);
+        Ok(lines_of(move |out| async move {
+            let count = dump::dump(&store, &uploads, Writer::new(out), COPY_EXPIRY_MILLIS).await?;
+            Ok(Some(DataLine::Entries(count)))
+        }))
+    }
+
+    /// Executes one [`RestoreStep`].
+    pub fn answer_restore(&self, question: &Question) -> Result<BodyStream, CallError> {
+        let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
+        let step: RestoreStep = question.read()?;
+        if let RestoreStep::Begin { replace, .. } = step {
+            self.admit(
+                question,
+                ALL_PARTS,
+                if replace { "restore, replace" } else { "restore" }.into(),
+            )?;
+        }
+        // A restore that has begun to write continues if the operator disconnects.
+        let task = tokio::spawn(async move {
+            match step {
+                RestoreStep::Begin { size, replace } => {
+                    if !replace {
+                        load::ensure_empty(&store, &store.open().await?).await?;
+                    }
+                    Ok(Some(DataLine::Upload(uploads.begin(&store.id, size, replace)?)))
+                }
+                RestoreStep::Part { upload, data } => {
+                    uploads.append(&store.id, upload, data.0).await.map(|()| None)
+                }
+                RestoreStep::Finish { upload, digest } => {
+                    let (file, replace) = uploads.finish(&store.id, upload, digest).await?;
+                    Ok(Some(DataLine::Entries(load::load(&store, &uploads, file, replace).await?)))
+                }
+            }
+        });
+        Ok(response(
+            task.map(|outcome| ending(outcome.unwrap_or_else(|error| Err(error.into()))))
+                .into_stream(),
+        ))
+    }
+
+    fn served_store(&self, id: &ComponentId) -> Result<ServedStore, CallError> {
+        let desired = self.refresher.fresh_desired_state();
+        let (spec, backend) = match desired.target(id)? {
+            Target::Provider(spec) if spec.kind.is_key_value() => {
+                self.providers.check_key_value(id, spec)?;
+                (spec, None)
+            }
+            Target::Provider(spec) if spec.kind.is_stateful() => {
+                (spec, Some(self.providers.served_backend(id, spec)?.clone()))
+            }
+            _ => {
+                return Err(invalid(format!(
+                    "`{id}` is neither a key-value store nor an embedded SQL or blob store: use the tools of its backend"
+                )));
+            }
+        };
+        let contract = spec.kind.contract().to_owned();
+        Ok(ServedStore {
+            providers: Arc::clone(&self.providers),
+            id: id.clone(),
+            contract,
+            backend,
+        })
+    }
+}
+
+impl ServedStore {
+    async fn open(&self) -> Result<Contents> {
+        let Some(backend) = &self.backend else { return Ok(Contents::Keys) };
+        match self.providers.open(&self.id, backend).await? {
+            Service::Sql(databases) => Ok(Contents::Databases(databases)),
+            Service::Blobs(containers) => Ok(Contents::Containers(containers)),
+            _ => Err(anyhow!("`{}` keeps no data", self.id)),
+        }
+    }
+
+    /// Executes an operation on a key-value store.
+    async fn ask(&self, bucket: &str, operation: KeyValueOperation) -> Result<KeyValueReply> {
+        let bucket = OperatorBucket {
+            providers: Arc::clone(&self.providers),
+            store: self.id.clone(),
+            name: bucket.into(),
+        };
+        match bucket.ask(operation).await.map_err(anyhow::Error::msg)? {
+            KeyValueReply::NoSuchStore | KeyValueReply::AccessDenied => {
+                Err(anyhow!("the store refuses the bucket `{}`", bucket.name))
+            }
+            reply => Ok(reply),
+        }
+    }
+}
+
+/// The lines that `task` sends, followed by its outcome. It ends at its next line once the receiver is dropped.
+pub(super) fn lines_of<F>(
+    task: impl FnOnce(mpsc::Sender<DataLine>) -> F,
+) -> mpsc::Receiver<DataLine>
+where
+    F: Future<Output = Result<Option<DataLine>>> + Send + 'static,
+{
+    let (sender, lines) = mpsc::channel(QUEUED_LINES);
+    let task = task(sender.clone());
+    tokio::spawn(async move {
+        for line in ending(task.await) {
+            _ = sender.send(line).await;
+        }
+    });
+    lines
+}
+
+/// The last lines of a response.
+fn ending(outcome: Result<Option<DataLine>>) -> Vec<DataLine> {
+    match outcome {
+        Ok(line) => line.into_iter().chain([DataLine::Done]).collect(),
+        Err(error) => vec![DataLine::Failed(format!("{error:#}"))],
+    }
+}
+
+/// The names of the databases.
+fn names_of(databases: &dyn Databases) -> Result<Vec<String>> {
+    databases.names().ok_or_else(|| anyhow!("the store's databases can't be listed"))
+}

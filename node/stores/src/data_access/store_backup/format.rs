@@ -1,0 +1,200 @@
+//! The backup of one store: a line of JSON for the [`Head`], and for each [`Record`] a line that its bytes follow.
+//!
+//! The command line ends the file with the digest of all that.
+
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use wattle_contracts::id::ComponentId;
+use wattle_node_api::{Base64Bytes, DataLine};
+
+/// The version of the format.
+pub(crate) const VERSION: u32 = 1;
+
+/// The size of one read, and of the bytes in one line of a response.
+const PART_BYTES: usize = 256 << 10;
+
+/// Maximum length of a line, in bytes: enough for the longest key with each byte escaped.
+const MAX_LINE: u64 = 64 << 10;
+
+/// The number of records that are read at once.
+const RECORDS_PER_READ: usize = 256;
+
+/// The first line.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Head {
+    #[serde(rename = "wattle-store-backup")]
+    pub(crate) version: u32,
+    pub(crate) contract: String,
+    pub(crate) store: ComponentId,
+    pub(crate) taken_at: String,
+}
+
+/// An entry of a store.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Record {
+    /// Its bytes are the value. `expires_at` is in milliseconds since the Unix epoch.
+    Key {
+        bucket: String,
+        key: String,
+        expires_at: Option<u64>,
+    },
+    /// Its bytes are an SQLite file.
+    Database(String),
+    /// It has no bytes.
+    Container(String),
+    Object {
+        container: String,
+        name: String,
+    },
+}
+
+/// Sends a backup to the operator.
+pub(crate) struct Writer {
+    lines: mpsc::Sender<DataLine>,
+    buffer: Vec<u8>,
+}
+
+impl Writer {
+    pub(crate) fn new(lines: mpsc::Sender<DataLine>) -> Self {
+        Self { lines, buffer: Vec::new() }
+    }
+
+    pub(crate) async fn head(&mut self, head: &Head) -> Result<()> {
+        serde_json::to_writer(&mut self.buffer, head)?;
+        self.write(b"\n").await
+    }
+
+    /// Writes a record whose `data` has `size` bytes.
+    pub(crate) async fn record(&mut self, record: Record, size: u64, mut data: Data) -> Result<()> {
+        serde_json::to_writer(&mut self.buffer, &(record, size))?;
+        self.write(b"\n").await?;
+        let mut written = 0;
+        while let Some(part) = data.try_next().await.map_err(anyhow::Error::msg)? {
+            written += part.len() as u64;
+            self.write(&part).await?;
+        }
+        ensure!(written == size, "the store has returned {written} bytes instead of {size}");
+        Ok(())
+    }
+
+    pub(crate) async fn flush(&mut self) -> Result<()> {
+        let line = DataLine::Value(Base64Bytes(std::mem::take(&mut self.buffer)));
+        self.lines.send(line).await.map_err(|_| anyhow!("the operator has disconnected"))
+    }
+
+    pub(crate) async fn write(&mut self, bytes: &[u8]) -> Result<()> {
+        for part in bytes.chunks(PART_BYTES) {
+            self.buffer.extend_from_slice(part);
+            if self.buffer.len() >= PART_BYTES {
+                self.flush().await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The bytes of a record.
+pub(crate) type Data = BoxStream<'static, Result<Bytes, String>>;
+
+/// A range of a file. Reading it blocks, and advances it.
+#[derive(Clone)]
+pub struct Section {
+    file: Arc<File>,
+    start: u64,
+    end: u64,
+}
+
+impl Section {
+    /// All of `file`.
+    pub(crate) fn of(file: File) -> io::Result<Self> {
+        Ok(Self { end: file.metadata()?.len(), file: Arc::new(file), start: 0 })
+    }
+
+    pub(crate) fn size(&self) -> u64 {
+        self.end - self.start
+    }
+
+    /// A part of it.
+    pub fn range(&self, start: u64, length: u64) -> Result<Self> {
+        ensure!(
+            start.saturating_add(length) <= self.size(),
+            "a range is beyond the end of its file"
+        );
+        let start = self.start + start;
+        Ok(Self { file: Arc::clone(&self.file), start, end: start + length })
+    }
+
+    /// The next bytes; `None` at the end.
+    pub fn next_part(&mut self) -> io::Result<Option<Bytes>> {
+        let mut part = vec![0; self.size().min(PART_BYTES as u64) as usize];
+        self.read_exact(&mut part)?;
+        Ok((!part.is_empty()).then(|| part.into()))
+    }
+
+    pub(crate) fn data(self) -> Data {
+        let next = |mut rest: Self| async move {
+            if rest.size() == 0 {
+                return Ok(None);
+            }
+            let read =
+                spawn_blocking(move || rest.next_part().map(|part| part.map(|part| (part, rest))));
+            read.await.unwrap_or_else(|error| Err(error.into()))
+        };
+        stream::try_unfold(self, next).map_err(|error: io::Error| error.to_string()).boxed()
+    }
+
+    /// Reads the first line of a backup.
+    pub(crate) fn head(&mut self) -> Result<Head> {
+        let head: Head = self.line().context("the file is not the backup of a store")?;
+        ensure!(
+            head.version == VERSION,
+            "a later version of Wattle has written the backup: update this node"
+        );
+        Ok(head)
+    }
+
+    /// The records after the first line, each with its bytes.
+    pub(crate) fn records(self) -> BoxStream<'static, Result<(Record, Self)>> {
+        let read = |mut rest: Self| -> Result<Option<(Vec<_>, Self)>> {
+            let mut records = Vec::new();
+            while rest.size() > 0 && records.len() < RECORDS_PER_READ {
+                let (record, size): (Record, u64) =
+                    rest.line().context("the backup has an invalid record")?;
+                ensure!(size <= rest.size(), "the backup ends within a record");
+                records.push(anyhow::Ok((record, Self { end: rest.start + size, ..rest.clone() })));
+                rest.start += size;
+            }
+            Ok((!records.is_empty()).then_some((records, rest)))
+        };
+        let next = move |rest: Self| async move { spawn_blocking(move || read(rest)).await? };
+        stream::try_unfold(self, next).map_ok(stream::iter).try_flatten().boxed()
+    }
+
+    fn line<T: DeserializeOwned>(&mut self) -> Result<T> {
+        let mut line = Vec::new();
+        BufReader::with_capacity(512, self.clone().take(MAX_LINE)).read_until(b'\n', &mut line)?;
+        self.start += line.len() as u64;
+        Ok(serde_json::from_slice(&line)?)
+    }
+}
+
+impl Read for Section {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.size().min(buffer.len() as u64) as usize;
+        let count = self.file.read_at(buffer.split_at_mut(length).0, self.start)?;
+        self.start += count as u64;
+        Ok(count)
+    }
+}

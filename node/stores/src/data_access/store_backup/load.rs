@@ -1,0 +1,245 @@
+//! Writes a backup into a store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use futures::{FutureExt as _, TryStreamExt as _, future};
+use tokio::task::spawn_blocking;
+use wattle_contracts::provider::{
+    BlobOperation, BlobRequest, KeyValueOperation as Op, KeyValueRequest, SqlErrorKind, SqlReply,
+    SqlRequest, SqlStatement, SqlValue,
+};
+use wattle_node_local::timestamp;
+use wattle_node_providers::sql::Databases;
+
+use super::format::{Record, Section};
+use super::{CONCURRENCY, Contents, ServedStore, Uploads, names_of};
+
+/// The tables of an app. Those of Wattle have rows as soon as it is deployed.
+const TABLES: &str = "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type IN ('table', 'virtual') \
+                      AND name NOT GLOB 'sqlite_*' AND name NOT GLOB 'wattle_*'";
+
+/// Restores `backup`, and returns the number of keys, databases or objects that it has written.
+pub(super) async fn load(
+    store: &ServedStore,
+    uploads: &Uploads,
+    mut backup: Section,
+    replace: bool,
+) -> Result<u64> {
+    let (head, contents) = (backup.head()?, store.open().await?);
+    ensure!(
+        head.contract == store.contract,
+        "the file is a backup of `{}` ({}), but `{}` provides {}",
+        head.store,
+        head.contract,
+        store.id,
+        store.contract
+    );
+    let parts = check(backup.clone(), &contents)
+        .await
+        .context("the backup is invalid, so nothing was changed")?;
+    if !replace {
+        ensure_empty(store, &contents).await?;
+    }
+    let written = async {
+        clear(store, &contents, &parts, uploads).await?;
+        // A database is copied as a whole first.
+        let at_once = if matches!(contents, Contents::Databases(_)) { 1 } else { CONCURRENCY };
+        let writes = backup
+            .records()
+            .map_ok(|(record, bytes)| write(store, &contents, uploads, record, bytes));
+        let count = |count: u64, is_entry: bool| future::ok(count + u64::from(is_entry));
+        writes.try_buffer_unordered(at_once).try_fold(0, count).boxed().await
+    };
+    let written = written.await;
+    if matches!(contents, Contents::Databases(_)) {
+        store.providers.forget_schema(&store.id);
+    }
+    written.map_err(|error| {
+        anyhow!("{error:#}; `{}` may have only a part of the backup now: restore it again with --replace", store.id)
+    })
+}
+
+/// Fails if the store has a key, a row or an object.
+pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Result<()> {
+    let mut has_data = false;
+    match contents {
+        Contents::Keys => {
+            let mut cursor = None;
+            loop {
+                let page = store.providers.keys(&store.id, cursor).await?;
+                (has_data, cursor) = (!page.keys.is_empty(), page.next);
+                if has_data || cursor.is_none() {
+                    break;
+                }
+            }
+        }
+        Contents::Databases(all) => {
+            for database in names_of(&**all)? {
+                has_data |= has_rows(&**all, &database).await?;
+            }
+        }
+        Contents::Containers(all) => {
+            for container in all.names().await? {
+                has_data |= !all.list(&container, None).await?.0.is_empty();
+            }
+        }
+    }
+    ensure!(
+        !has_data,
+        "`{}` has data, so nothing was restored; to delete that data, add --replace",
+        store.id
+    );
+    Ok(())
+}
+
+async fn has_rows(all: &dyn Databases, database: &str) -> Result<bool> {
+    let query = |text: String| {
+        all.run(database, SqlStatement { text, parameters: Vec::new(), returns_rows: true })
+    };
+    let SqlReply::Rows(tables) = query(TABLES.into()).await? else {
+        bail!("the tables of `{database}` can't be listed")
+    };
+    for table in tables.rows.into_iter().flatten() {
+        let SqlValue::Text(table) = table else { continue };
+        match query(format!("SELECT 1 FROM \"{}\" LIMIT 1", table.replace('"', "\"\""))).await {
+            Ok(SqlReply::Rows(found)) if found.rows.is_empty() => {}
+            // A virtual table that can't be scanned may have rows.
+            Err(error) if error.kind != SqlErrorKind::Syntax => return Err(error.into()),
+            _ => return Ok(true),
+        }
+    }
+    Ok(false)
+}
+
+/// Checks all records against the contract's limits, and returns the names of the databases or containers.
+async fn check(backup: Section, contents: &Contents) -> Result<BTreeSet<String>> {
+    let (mut records, mut parts) = (backup.records(), BTreeSet::new());
+    while let Some(found) = records.try_next().await? {
+        match (found, contents) {
+            ((Record::Key { bucket, key, .. }, value), Contents::Keys) => {
+                KeyValueRequest { bucket, operation: Op::Get(key) }.check()?;
+                KeyValueRequest::check_values(usize::try_from(value.size())?)?;
+            }
+            ((Record::Database(name), _), Contents::Databases(_)) => {
+                SqlRequest::check_name(&name)?;
+                parts.insert(name);
+            }
+            ((Record::Container(name), _), Contents::Containers(_)) => {
+                BlobRequest { container: name.clone(), operation: BlobOperation::CreateContainer }
+                    .check()?;
+                parts.insert(name);
+            }
+            ((Record::Object { container, name }, _), Contents::Containers(_))
+                if parts.contains(&container) =>
+            {
+                BlobRequest::check_object(&name)?;
+            }
+            _ => bail!("a record does not belong to this kind of store"),
+        }
+    }
+    Ok(parts)
+}
+
+/// Deletes all data that the backup does not replace as a whole, and creates its containers.
+async fn clear(
+    store: &ServedStore,
+    contents: &Contents,
+    parts: &BTreeSet<String>,
+    uploads: &Uploads,
+) -> Result<()> {
+    match contents {
+        Contents::Keys => {
+            let mut cursor = None;
+            loop {
+                let page = store.providers.keys(&store.id, cursor).await?;
+                let mut buckets = BTreeMap::<String, Vec<String>>::new();
+                page.keys
+                    .into_iter()
+                    .for_each(|(bucket, key)| buckets.entry(bucket).or_default().push(key));
+                for (bucket, keys) in buckets {
+                    for keys in keys.chunks(KeyValueRequest::MAX_KEYS) {
+                        store.ask(&bucket, Op::DeleteMany(keys.to_vec())).await?;
+                    }
+                }
+                cursor = page.next;
+                if cursor.is_none() {
+                    break;
+                }
+            }
+        }
+        Contents::Databases(all) => {
+            for name in names_of(&**all)? {
+                if !parts.contains(&name) {
+                    import(store, &**all, uploads, &name, None).await?;
+                }
+            }
+        }
+        Contents::Containers(all) => {
+            for name in all.names().await? {
+                let deleted =
+                    if parts.contains(&name) { all.clear(&name) } else { all.remove(&name) };
+                deleted.await?;
+            }
+            for name in parts {
+                all.create(name).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Writes one record, and returns whether it counts as an entry.
+async fn write(
+    store: &ServedStore,
+    contents: &Contents,
+    uploads: &Uploads,
+    record: Record,
+    bytes: Section,
+) -> Result<bool> {
+    match (record, contents) {
+        (Record::Key { bucket, key, expires_at }, _) => {
+            let value =
+                bytes.data().try_collect::<Vec<_>>().await.map_err(anyhow::Error::msg)?.concat();
+            let operation = match expires_at.map(|at| at.saturating_sub(timestamp::now().0)) {
+                None => Op::Set(key, value),
+                Some(0) => return Ok(false),
+                Some(left) => Op::SetExpiring {
+                    key,
+                    value,
+                    ttl_millis: left.min(KeyValueRequest::MAX_TTL_MILLIS),
+                },
+            };
+            store.ask(&bucket, operation).await?;
+        }
+        (Record::Database(name), Contents::Databases(all)) => {
+            import(store, &**all, uploads, &name, Some(bytes)).await?
+        }
+        (Record::Object { container, name }, Contents::Containers(all)) => {
+            all.write(&container, &name, bytes.data()).await?
+        }
+        _ => return Ok(false),
+    }
+    Ok(true)
+}
+
+/// Replaces the database `name` with the file in `bytes`, or with an empty one.
+async fn import(
+    store: &ServedStore,
+    all: &dyn Databases,
+    uploads: &Uploads,
+    name: &str,
+    bytes: Option<Section>,
+) -> Result<()> {
+    let folder = uploads.scratch()?;
+    let path = folder.path().join("database");
+    let mut file = File::create(&path)?;
+    if let Some(mut bytes) = bytes {
+        spawn_blocking(move || io::copy(&mut bytes, &mut file)).await??;
+    }
+    all.import(name, path, &store.id)
+        .await
+        .with_context(|| format!("can't restore the database `{name}`"))
+}

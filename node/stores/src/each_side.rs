@@ -1,0 +1,297 @@
+//! The replicas of stores in `each-side` mode that this node has. It drives `wattle_mesh_core::merge`.
+
+mod exchange;
+mod lifecycle;
+mod plan;
+mod protocol;
+mod replica;
+mod task;
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::merge::MergeStatus;
+use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::merge::Stage;
+use wattle_mesh_core::sites;
+use wattle_mesh_net::{BodyStream, Mesh, Reply};
+use wattle_node_base::lock;
+use wattle_node_base::pace::Pace;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::NodeState;
+use wattle_node_providers::backends::Service;
+use wattle_node_providers::each_side::MergingStore;
+use wattle_node_storage::state::{KeyValueTables, KnownDamage, MergeSnapshot, ProviderFiles};
+
+pub use self::lifecycle::enter;
+pub use self::plan::Plan;
+pub use self::protocol::MAX_PART_BYTES;
+use self::protocol::{Request, Response, ask, unexpected};
+pub use self::replica::LocalReplica;
+use crate::admin::StoreAdmin;
+
+/// Maximum time between two plans. No event reports damage, or that another version of an app has come into force.
+const PLAN_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Keeps this node's replicas, and merges them with their peers.
+pub struct EachSideHost {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    keyvalue: KeyValueTables,
+    files: ProviderFiles,
+    /// One for each declared store that this node's site has. Only those that it is chosen for get data.
+    replicas: RwLock<BTreeMap<ComponentId, Arc<LocalReplica>>>,
+}
+
+impl EachSideHost {
+    /// A host without replicas. [`run`] opens them.
+    pub fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        keyvalue: KeyValueTables,
+        files: ProviderFiles,
+    ) -> Self {
+        Self { state, refresher, keyvalue, files, replicas: RwLock::default() }
+    }
+
+    /// The local replica of `store`, if it serves.
+    pub fn service(&self, store: &ComponentId) -> Option<Service> {
+        self.replicas()
+            .get(store)
+            .filter(|replica| replica.serves())
+            .map(|replica| replica.service())
+    }
+
+    /// This node's part in `store`, if that is declared.
+    pub fn replica(&self, store: &ComponentId) -> Option<Arc<LocalReplica>> {
+        self.replicas().get(store).cloned()
+    }
+
+    /// This node's part in each declared store.
+    pub fn all(&self) -> Vec<Arc<LocalReplica>> {
+        self.replicas().values().cloned().collect()
+    }
+
+    /// The stores that this node serves.
+    pub fn stores(&self) -> Vec<ComponentId> {
+        self.replicas()
+            .iter()
+            .filter(|(_, replica)| replica.serves())
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+
+    /// The replicas that need an operator, each with the reason.
+    pub fn problems(&self) -> Vec<(ComponentId, String)> {
+        self.replicas()
+            .iter()
+            .filter_map(|(id, replica)| Some((id.clone(), lock(&replica.problem).clone()?)))
+            .collect()
+    }
+
+    /// The reports of the local replicas.
+    pub fn statuses(&self) -> Vec<(StoreInstance, MergeStatus)> {
+        self.replicas()
+            .values()
+            .filter_map(|replica| Some((replica.instance.clone(), replica.status()?)))
+            .collect()
+    }
+
+    /// The report of the replica of `store` on `node`, which may be this one.
+    pub(crate) async fn status_of(
+        &self,
+        node: NodeId,
+        store: &ComponentId,
+    ) -> Result<Option<MergeStatus>, CallError> {
+        match ask(&self.state, node, store, &Request::Status).await? {
+            (Response::Status(status), _) => Ok(status),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// The local replica of `store` as it is now, which must serve.
+    pub fn snapshot(&self, store: &ComponentId) -> Result<MergeSnapshot, CallError> {
+        let replica = self.replicas().get(store).filter(|replica| replica.serves()).cloned();
+        replica
+            .ok_or_else(|| no_replica(store))?
+            .store
+            .tables()
+            .snapshot()
+            .map_err(protocol::failed)
+    }
+
+    /// Whether this node's data of `store` is a replica, also if no app declares it.
+    pub fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
+        Ok(MergingStore::new(self.keyvalue.clone(), store.clone()).tables().head()?.is_some())
+    }
+
+    /// Deletes the replica of an undeclared store, or an unused copy.
+    pub async fn remove(&self, store: &ComponentId) -> anyhow::Result<()> {
+        let open = self.replicas().get(store).map(|replica| Arc::clone(&replica.store));
+        let replica = open
+            .unwrap_or_else(|| Arc::new(MergingStore::new(self.keyvalue.clone(), store.clone())));
+        if replica.tables().head()?.is_some() {
+            enter(&replica, Stage::Erasing).await?;
+            self.keyvalue.clear(&store.to_string()).await?;
+            replica.erase(false).await?;
+        }
+        Ok(())
+    }
+
+    /// Answers another node's replica.
+    pub async fn serve(
+        &self,
+        caller: NodeId,
+        store: &ComponentId,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> Result<Reply, CallError> {
+        protocol::serve(
+            &self.replica(store).ok_or_else(|| no_replica(store))?,
+            caller,
+            payload,
+            body,
+        )
+        .await
+    }
+
+    fn replicas(&self) -> RwLockReadGuard<'_, BTreeMap<ComponentId, Arc<LocalReplica>>> {
+        self.replicas.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_replica(&self, store: &ComponentId, replica: Option<Arc<LocalReplica>>) {
+        let mut replicas = self.replicas.write().unwrap_or_else(PoisonError::into_inner);
+        match replica {
+            Some(replica) => _ = replicas.insert(store.clone(), replica),
+            None => _ = replicas.remove(store),
+        }
+    }
+
+    /// Notes that `store` is written to as an unreplicated one, if it has a replica here, as after a rollback of its app. Those
+    /// writes become the replica's when it is declared again.
+    async fn suspend(&self, store: &ComponentId) -> anyhow::Result<()> {
+        let replica = MergingStore::new(self.keyvalue.clone(), store.clone());
+        if replica.tables().head()?.is_some_and(|head| head.stage == Stage::Ready) {
+            enter(&replica, Stage::Adopting).await?;
+        }
+        Ok(())
+    }
+}
+
+fn no_replica(store: &ComponentId) -> CallError {
+    CallError::new(
+        ErrorKind::Unreachable,
+        format!("this node has no each-side replica of `{store}`"),
+    )
+}
+
+/// The embedded stores of all apps, as they apply at this node's site. Those that an update adds count at once, since the
+/// node that tries the new version may need this one's replica.
+fn declared(desired: &DesiredState) -> BTreeMap<ComponentId, Cow<'_, ProviderSpec>> {
+    let mut stores = BTreeMap::new();
+    let updates = desired.updates().filter(|update| update.outcome.is_mixed());
+    let added = updates.map(|update| (update.tried(), false));
+    for (app, is_confined) in desired.apps().map(|app| (app, true)).chain(added) {
+        for (name, spec) in app.providers.iter().filter(|(_, spec)| spec.kind.is_stateful()) {
+            let mut confined = Cow::Borrowed(spec);
+            if !is_confined {
+                sites::confine(&mut confined.to_mut().on, spec.per.as_deref(), desired.labels());
+            }
+            stores.entry(ComponentId::new(app.name.clone(), name.clone())).or_insert(confined);
+        }
+    }
+    stores
+}
+
+/// Runs a task for each declared store, and gives it its [`Plan`], until `stop`.
+pub async fn run(
+    host: Arc<EachSideHost>,
+    admin: Arc<StoreAdmin>,
+    damage: Arc<KnownDamage>,
+    mesh: Mesh,
+    stop: CancellationToken,
+) {
+    let (mut view, mut records) = (mesh.watch_view(), mesh.watch_records());
+    let mut tasks = BTreeMap::<ComponentId, JoinHandle<()>>::new();
+    let (mut pace, mut others) = (Pace::new(), BTreeSet::new());
+    loop {
+        view.mark_unchanged();
+        records.mark_unchanged();
+        let desired = pace.run_throttled(|| host.refresher.fresh_desired_state()).await;
+        let (merging, plain): (BTreeMap<_, _>, BTreeMap<_, _>) = declared(&desired)
+            .into_iter()
+            .partition(|(_, spec)| spec.replication_mode() == Some(ReplicationMode::EachSide));
+        let instance = |id: &ComponentId| {
+            StoreInstance::of(id.clone(), merging.get(id)?.per.as_deref(), desired.labels())
+        };
+        let open = host.replicas().clone();
+        for (id, replica) in open {
+            let is_same = instance(&id).as_ref() == Some(&replica.instance)
+                && merging
+                    .get(&id)
+                    .is_some_and(|spec| spec.kind.is_blob_store() == replica.blobs.is_some());
+            if !is_same {
+                host.set_replica(&id, None);
+                if let Some(task) = tasks.remove(&id) {
+                    task.abort();
+                    _ = task.await;
+                }
+                replica.store.tables().claim(false);
+                host.state.wake_scheduler();
+            }
+        }
+        others.retain(|id| plain.contains_key(id));
+        for id in plain.into_keys() {
+            if !others.contains(&id) && host.suspend(&id).await.is_ok() {
+                others.insert(id);
+            }
+        }
+        let plan_all = || {
+            let damaged = damage.stores();
+            for (id, spec) in &merging {
+                let Some(instance) = instance(id) else { continue };
+                let plan = Plan::new(
+                    &mesh,
+                    &desired,
+                    (&instance, spec.as_ref()),
+                    damaged.contains_key(id),
+                );
+                let known = host.replica(id);
+                if let Some(replica) = known {
+                    replica.set_plan(plan);
+                    continue;
+                }
+                match LocalReplica::open(&host, instance, spec, plan) {
+                    Ok(replica) => {
+                        host.set_replica(id, Some(replica.clone()));
+                        tasks.insert(id.clone(), tokio::spawn(task::run(replica, admin.clone())));
+                    }
+                    Err(error) => {
+                        tracing::debug!(store = %id, %error, "this build can't have a replica")
+                    }
+                }
+            }
+        };
+        pace.run_throttled(plan_all).await;
+        let is_updating = desired.updates().next().is_some();
+        tokio::select! {
+            () = stop.cancelled() => break,
+            changed = records.changed() => if changed.is_err() { break },
+            changed = view.changed(), if !merging.is_empty() => if changed.is_err() { break },
+            () = sleep(PLAN_INTERVAL), if !merging.is_empty() || is_updating => {}
+        }
+    }
+    for task in tasks.into_values() {
+        task.abort();
+        _ = task.await;
+    }
+}

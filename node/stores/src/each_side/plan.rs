@@ -1,0 +1,100 @@
+//! What the records and the view of the mesh mean for one replica.
+
+use std::collections::BTreeSet;
+
+use wattle_contracts::id::{LabelSelector, NodeId};
+use wattle_contracts::record::{OfflineSite, ProviderSpec, RecordKey, StoreInstance};
+use wattle_mesh_core::bundles::Route;
+use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::merge::{Eligible, Layout};
+use wattle_mesh_core::routing::carries;
+use wattle_mesh_net::{Mesh, NodeStatus, NodeView};
+
+/// Maximum number of nodes that are asked whether they have the data, before a store is created.
+const MAX_WITNESSES: usize = 16;
+
+/// The inputs of a replica's task.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// This node's place; `None` if it is not eligible.
+    pub layout: Option<Layout>,
+    /// The labels of the nodes that may have a replica.
+    pub on: LabelSelector,
+    /// Those of them on this side of any air gap, which may exchange data with it.
+    pub eligible: BTreeSet<NodeId>,
+    /// Whether a node has the data with which this cell exchanges bundles.
+    pub(super) has_holder_across_gap: bool,
+    /// The homes that the store had before it was replicated, unless they are revoked.
+    pub(super) former_homes: BTreeSet<NodeId>,
+    /// Some other nodes that have announced a replica.
+    pub(super) holders: BTreeSet<NodeId>,
+    /// Other nodes that may have the data without having announced it yet.
+    pub(super) witnesses: BTreeSet<NodeId>,
+    /// Whether a check has found damage in the local data.
+    pub(super) is_damaged: bool,
+}
+
+impl Plan {
+    /// The plan for `instance`, whose `spec` is confined to this node's site.
+    pub(super) fn new(
+        mesh: &Mesh,
+        desired: &DesiredState,
+        (instance, spec): (&StoreInstance, &ProviderSpec),
+        is_damaged: bool,
+    ) -> Self {
+        let (view, rights, me, homes) =
+            (mesh.view(), mesh.rights(), mesh.node_id(), desired.homes());
+        let is_eligible = |node: &&NodeView| {
+            carries(&node.about.labels, &spec.on)
+                && !rights.is_revoked(node.id)
+                && mesh.present(node.id) == node.id
+        };
+        // Each side of an air gap has its own replicas, and bundles are their only link.
+        let (far, near): (Vec<&NodeView>, Vec<_>) =
+            view.nodes.values().filter(is_eligible).partition(|node| view.is_offline(node));
+        let (records, own) = (mesh.records(), view.node(me));
+        // A new site has the summary of its office a moment before its view shows those nodes.
+        let office =
+            own.and_then(|own| OfflineSite::of(records.get(&OfflineSite::key(&own.cell))?));
+        let is_office_pending = office.is_some_and(|(_, OfflineSite { via, .. })| {
+            view.nodes.values().all(|node| node.cell != via)
+                && records.get(&RecordKey::Cell(via)).is_some()
+        });
+        let has_holder_across_gap = is_office_pending
+            || far.iter().any(|node| {
+                node.runs.components.contains_key(&instance.store)
+                    && own.is_some_and(|own| {
+                        Route::between(&own.cell, &node.cell, |key| records.get(key)).is_some()
+                    })
+            });
+        let eligible = near.into_iter().map(|node| Eligible {
+            node: node.id,
+            labels: &node.about.labels,
+            cell: &node.cell,
+            is_leaf: view.leaves.contains(&node.cell)
+                || (view.is_partial && view.node(me).is_some_and(|own| own.cell == node.cell)),
+            is_alive: node.is_self || node.status == NodeStatus::Alive,
+            serves: node.runs.components.contains_key(&instance.store),
+        });
+        let eligible: Vec<_> = eligible.collect();
+        let replication =
+            spec.replication.as_ref().filter(|_| eligible.iter().any(|one| one.node == me));
+        let elected = homes.holders().filter(|(held, _)| *held == instance).map(|(_, home)| home);
+        let former_homes = spec.node.into_iter().chain(elected).map(|home| mesh.present(home));
+        let former_homes: BTreeSet<_> =
+            former_homes.filter(|home| !rights.is_revoked(*home)).collect();
+        let alive = eligible.iter().filter(|one| one.is_alive).map(|one| one.node);
+        let witnesses = alive.take(MAX_WITNESSES).chain(former_homes.iter().copied());
+        let holders = eligible.iter().filter(|one| one.serves && one.node != me);
+        Self {
+            holders: holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
+            layout: replication.map(|it| Layout::new(&instance.store, it, me, &eligible)),
+            on: spec.on.clone(),
+            has_holder_across_gap,
+            witnesses: witnesses.filter(|node| *node != me).collect(),
+            eligible: eligible.iter().map(|one| one.node).collect(),
+            former_homes,
+            is_damaged,
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! One replica on this node: the state that its task shares with requests.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Result, bail, ensure};
+use tokio::sync::Notify;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::merge::MergeStatus;
+use wattle_contracts::record::{ProviderKind, ProviderSpec, StoreInstance};
+use wattle_mesh_core::merge::{Peers, Summary};
+use wattle_node_base::lock;
+use wattle_node_base::state::NodeState;
+use wattle_node_providers::backends::Service;
+use wattle_node_providers::blobstore;
+use wattle_node_providers::each_side::{MergingBlobs, MergingStore, Stored};
+use wattle_node_storage::state::{KeyValueTables, MergeSnapshot};
+
+use super::EachSideHost;
+use super::plan::Plan;
+use super::protocol::Offers;
+
+/// This node's part in one store. It has data only if the node is, or was, chosen for a replica.
+pub struct LocalReplica {
+    pub(super) state: Arc<NodeState>,
+    /// The store, at its site.
+    pub instance: StoreInstance,
+    /// Its keys and values; for a blob store, the names of the blobs.
+    pub store: Arc<MergingStore>,
+    /// Its blobs, if it is a blob store.
+    pub blobs: Option<Arc<MergingBlobs>>,
+    pub(super) keyvalue: KeyValueTables,
+    pub(super) folder: PathBuf,
+    pub(super) offers: Mutex<Offers>,
+    /// Held while a difference of several steps is received.
+    pub staging: tokio::sync::Mutex<()>,
+    plan: Mutex<Arc<Plan>>,
+    pub(super) peers: Mutex<Peers>,
+    pub(super) status: Mutex<Option<MergeStatus>>,
+    /// Also a node without a replica can have one.
+    pub(super) problem: Mutex<Option<String>>,
+    /// Some blobs whose bytes no linked replica has.
+    pub missing: Mutex<Vec<Stored>>,
+    serves: AtomicBool,
+    pub(super) woken: Notify,
+}
+
+impl LocalReplica {
+    pub(super) fn open(
+        host: &EachSideHost,
+        instance: StoreInstance,
+        spec: &ProviderSpec,
+        plan: Plan,
+    ) -> Result<Arc<Self>> {
+        let (keyvalue, id, folder) =
+            (host.keyvalue.clone(), &instance.store, host.files.of(&instance.store));
+        let (store, blobs) = match &spec.kind {
+            ProviderKind::Backend(backend) => {
+                ensure!(
+                    backend.is_embedded() && spec.kind.is_blob_store(),
+                    "only key-value and blob stores can be merged"
+                );
+                let files = blobstore::embedded(&folder)?;
+                let blobs = MergingBlobs::new(keyvalue.clone(), id.clone(), files);
+                (Arc::clone(blobs.store()), Some(Arc::new(blobs)))
+            }
+            _ => (Arc::new(MergingStore::new(keyvalue.clone(), id.clone())), None),
+        };
+        store.tables().claim(true);
+        Ok(Arc::new(Self {
+            state: Arc::clone(&host.state),
+            instance,
+            store,
+            blobs,
+            keyvalue,
+            folder,
+            offers: Mutex::default(),
+            staging: tokio::sync::Mutex::default(),
+            plan: Mutex::new(Arc::new(plan)),
+            peers: Mutex::default(),
+            status: Mutex::default(),
+            problem: Mutex::default(),
+            missing: Mutex::default(),
+            serves: AtomicBool::new(false),
+            woken: Notify::new(),
+        }))
+    }
+
+    /// Whether it answers calls.
+    pub fn serves(&self) -> bool {
+        self.serves.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn service(&self) -> Service {
+        match &self.blobs {
+            Some(blobs) => Service::Blobs(blobs.clone()),
+            None => Service::KeyValue(self.store.clone()),
+        }
+    }
+
+    pub(super) fn status(&self) -> Option<MergeStatus> {
+        lock(&self.status).clone()
+    }
+
+    /// The latest plan for the replicas of its store.
+    pub fn plan(&self) -> Arc<Plan> {
+        Arc::clone(&lock(&self.plan))
+    }
+
+    pub(super) fn set_plan(&self, plan: Plan) {
+        let mut known = lock(&self.plan);
+        if **known != plan {
+            *known = Arc::new(plan);
+            self.wake();
+        }
+    }
+
+    pub(super) fn wake(&self) {
+        self.woken.notify_one();
+    }
+
+    pub(super) fn heard(&self, node: NodeId, summary: Summary) {
+        lock(&self.peers).heard(node, summary);
+        self.wake();
+    }
+
+    /// The data as it is now. Refused if it is that of another site.
+    pub fn snapshot(&self) -> Result<MergeSnapshot> {
+        let snapshot = self.store.tables().snapshot()?;
+        let site = snapshot.read(|replica| Ok(replica.head().site.clone()))?;
+        if let Some(site) = site.filter(|site| Some(site) != self.instance.site.as_ref()) {
+            let store = &self.instance.store;
+            bail!(
+                "this node has the data of `{store}` of {site}, and is no longer there: give it that label again, or \
+                 delete the data with `wattle store rm {store} --copies`"
+            );
+        }
+        Ok(snapshot)
+    }
+
+    pub(super) fn summary(&self) -> Result<Summary> {
+        let head = self.snapshot()?.read(|replica| Ok(replica.head().clone()))?;
+        let checksum = head.is_settled().then_some(head.checksum);
+        Ok(Summary {
+            vector: head.vector,
+            checksum,
+            serves: self.serves() && !self.plan().is_damaged,
+        })
+    }
+
+    pub(super) fn set_serves(&self, serves: bool) {
+        if self.serves.swap(serves, Ordering::Relaxed) != serves {
+            self.state.wake_scheduler();
+        }
+    }
+}

@@ -1,0 +1,339 @@
+//! The task that keeps one replica merged with its peers, and in good repair.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::merge::{MergePeer, MergeState, MergeStatus};
+use wattle_mesh_core::merge::{Exchange, Head, Layout, Stage, Summary};
+use wattle_mesh_net::WallClock;
+use wattle_node_base::lock;
+use wattle_node_storage::state::MergeStep;
+
+use super::protocol::Holding;
+use super::replica::LocalReplica;
+use crate::admin::StoreAdmin;
+
+/// Minimum time between two steps, so that a stream of writes does not cause a step for each.
+const STEP_PAUSE: Duration = Duration::from_millis(5);
+
+/// The time after which a step is repeated that has failed, or that waits for other nodes.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Minimum time between two repairs, and between two searches for missing blobs that have found none.
+const REPAIR_PAUSE: Duration = Duration::from_secs(30);
+
+/// The time for which pulls can fail before that is reported.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The time for which a chosen node can have neither data nor a source of it before that is reported.
+const DATA_PATIENCE: Duration = Duration::from_secs(4);
+
+/// Keeps `replica` in line with its plan and its peers.
+pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
+    let now = Instant::now();
+    let mut task = Task {
+        replica: Arc::clone(&replica),
+        admin,
+        exchanges: JoinSet::new(),
+        head: None,
+        due: None,
+        next_repair: now,
+        next_audit: Some(now),
+        is_first_audit: true,
+        has_started_over: false,
+        waits_since: None,
+        failing: None,
+        missing: 0,
+    };
+    loop {
+        task.due = None;
+        let problem = task.step().await.err().map(|error| format!("{error:#}"));
+        if problem.is_some() {
+            task.again_in(RETRY_PAUSE);
+        }
+        task.report(problem);
+        sleep(STEP_PAUSE).await;
+        tokio::select! {
+            () = replica.woken.notified() => {}
+            () = replica.store.changed() => {}
+            () = sleep_until(task.due.unwrap_or(now)), if task.due.is_some() => {}
+            Some(Ok(ended)) = task.exchanges.join_next() => task.ended(ended),
+        }
+        while let Some(Ok(ended)) = task.exchanges.try_join_next() {
+            task.ended(ended);
+        }
+    }
+}
+
+type Ended = (NodeId, Exchange, Result<()>);
+
+struct Task {
+    replica: Arc<LocalReplica>,
+    admin: Arc<StoreAdmin>,
+    exchanges: JoinSet<Ended>,
+    head: Option<Head>,
+    /// The time of the next step, unless something happens before.
+    due: Option<Instant>,
+    next_repair: Instant,
+    /// The time of the next search for missing blobs.
+    next_audit: Option<Instant>,
+    is_first_audit: bool,
+    /// Whether the data was copied again because its checksum differed. That is done once.
+    has_started_over: bool,
+    /// The time since which it is chosen, and has no data.
+    waits_since: Option<Instant>,
+    /// The time since which all pulls have failed, and the last error.
+    failing: Option<(Instant, String)>,
+    /// The number of blobs whose bytes no linked replica has.
+    missing: usize,
+}
+
+impl Task {
+    async fn step(&mut self) -> Result<()> {
+        let (replica, plan) = (Arc::clone(&self.replica), self.replica.plan());
+        let offer_ends = lock(&replica.offers).prune();
+        self.due = offer_ends;
+        if let Some(layout) = plan.layout.as_ref().filter(|_| plan.is_damaged) {
+            self.repair(layout).await?;
+        }
+        let head = replica
+            .snapshot()
+            .and_then(|it| it.read(|step| Ok(step.exists().then(|| step.head().clone()))));
+        self.head = head.inspect_err(|_| replica.set_serves(false))?;
+        let stage = self.head.as_ref().map(|head| head.stage);
+        let Some(layout) = &plan.layout else {
+            replica.set_serves(false);
+            return Ok(());
+        };
+        replica.set_serves(stage == Some(Stage::Ready) && !layout.is_surplus);
+        let is_waiting = stage != Some(Stage::Ready) && (layout.is_chosen || stage.is_some());
+        self.waits_since = is_waiting.then(|| self.waits_since.unwrap_or_else(Instant::now));
+        if self.head.as_ref().is_some_and(|head| head.is_merging) && stage != Some(Stage::Erasing) {
+            // A pull finishes its own merge, unless the node has restarted.
+            return match replica.staging.try_lock() {
+                Ok(_staging) => replica.store.merge().await,
+                Err(_) => Ok(()),
+            };
+        }
+        if stage != Some(Stage::Ready) {
+            self.next_audit = Some(Instant::now());
+            if self.exchanges.is_empty()
+                && replica.prepare(self.head.as_ref(), &plan, layout).await?
+            {
+                self.again_in(Duration::ZERO);
+                return Ok(());
+            }
+            if is_waiting || replica.holding().await? != Holding::Nothing {
+                self.again_in(RETRY_PAUSE);
+            }
+            return if stage == Some(Stage::Copying) {
+                self.exchange(&layout.links)
+            } else {
+                Ok(())
+            };
+        }
+        let tended = self.tend_blobs(layout).await;
+        self.exchange(&layout.links)?;
+        if layout.is_surplus {
+            self.again_in(RETRY_PAUSE);
+            if let Some(theirs) = replica.sound_peer(layout).await {
+                replica.abandon(theirs.vector).await?;
+            }
+        }
+        self.compare(layout).await?;
+        self.clean(layout).await.and(tended)
+    }
+
+    /// Begins the exchanges that are due.
+    fn exchange(&mut self, links: &BTreeSet<NodeId>) -> Result<()> {
+        let (replica, now) = (Arc::clone(&self.replica), self.replica.state.now());
+        let own = replica.summary()?;
+        let mut peers = lock(&replica.peers);
+        peers.update(own, links);
+        let (begun, next) = peers.advance(now);
+        for (node, exchange) in begun {
+            let promised =
+                peers.summary(node).map(|theirs| theirs.vector.clone()).unwrap_or_default();
+            let replica = Arc::clone(&replica);
+            self.exchanges.spawn(async move {
+                let outcome = match exchange {
+                    Exchange::Greet => {
+                        replica.greet(node).await.map(|theirs| replica.heard(node, theirs))
+                    }
+                    Exchange::Pull => replica.pull(node, &promised).await,
+                };
+                (node, exchange, outcome)
+            });
+        }
+        next.into_iter().for_each(|next| self.again_in(next.since(now)));
+        Ok(())
+    }
+
+    fn ended(&mut self, (node, exchange, outcome): Ended) {
+        lock(&self.replica.peers).ended(self.replica.state.now(), node, outcome.is_ok());
+        if exchange == Exchange::Pull {
+            let since = self.failing.take().map_or_else(Instant::now, |(since, _)| since);
+            self.failing = outcome
+                .err()
+                .map(|error| (since, format!("can't merge with node {}: {error:#}", node.short())));
+            self.failing.iter().for_each(
+                |(_, why)| tracing::debug!(store = %self.replica.instance.store, "{why}"),
+            );
+        }
+    }
+
+    /// Removes the damaged data if another replica is sound. Lost keys then have the replica copied again, and lost blobs are
+    /// fetched.
+    async fn repair(&mut self, layout: &Layout) -> Result<()> {
+        self.again_at(self.next_repair.max(Instant::now() + RETRY_PAUSE));
+        if Instant::now() >= self.next_repair && self.replica.sound_peer(layout).await.is_some() {
+            self.next_repair = Instant::now() + REPAIR_PAUSE;
+            self.next_audit = Some(Instant::now());
+            self.admin.discard_damaged(self.replica.instance.store.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Has the data copied again if it differs from that of the replica above it, which has seen the same writes.
+    async fn compare(&mut self, layout: &Layout) -> Result<()> {
+        let (Some(head), Some(&node)) = (&self.head, layout.upstream.first()) else {
+            return Ok(());
+        };
+        let differs = |theirs: &Summary| {
+            theirs.vector == head.vector && theirs.checksum.is_some_and(|sum| sum != head.checksum)
+        };
+        if !lock(&self.replica.peers).summary(node).is_some_and(differs) {
+            return Ok(());
+        }
+        let why =
+            format!("the checksum of this replica differs from that of node {}", node.short());
+        ensure!(!self.has_started_over, "{why}, also after a new copy: run `wattle store check`");
+        let theirs = self.replica.greet(node).await?;
+        if differs(&theirs) && theirs.serves && self.replica.abandon(theirs.vector.clone()).await? {
+            tracing::warn!(store = %self.replica.instance.store, "{why}: copying the store again");
+            self.has_started_over = true;
+        }
+        Ok(())
+    }
+
+    /// Drops old tombstones. The root also deletes expired keys.
+    async fn clean(&mut self, layout: &Layout) -> Result<()> {
+        let (store, now) = (Arc::clone(&self.replica.store), WallClock::default().now().0);
+        let writer = layout.upstream.is_empty().then(|| store.writer());
+        match self.replica.snapshot()?.read(|replica| replica.next_cleaning(writer.is_some()))? {
+            Some(due) if due <= now => {
+                store.write(0, move |step: &mut MergeStep<'_>| step.clean(writer, now)).await?
+            }
+            // Keys that expire one after another are deleted together. The upper bound allows for a clock that is set.
+            Some(due) => self.again_in(
+                Duration::from_millis(due - now)
+                    .clamp(Duration::from_secs(1), Duration::from_secs(3_600)),
+            ),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Deletes the bytes of replaced blobs, and fetches those that are missing.
+    async fn tend_blobs(&mut self, layout: &Layout) -> Result<()> {
+        let (replica, now) = (Arc::clone(&self.replica), Instant::now());
+        let Some(blobs) = &replica.blobs else { return Ok(()) };
+        if blobs.take_audit() {
+            self.next_audit.get_or_insert(now);
+        }
+        // A bundle has brought some of them.
+        if lock(&replica.missing).len() < self.missing {
+            self.next_audit = Some(now);
+        }
+        if self.next_audit.is_some_and(|due| due <= now) {
+            self.next_audit = Some(now + REPAIR_PAUSE);
+            // The bytes of a difference that is incomplete have no names yet.
+            let is_alone = std::mem::take(&mut self.is_first_audit) && self.exchanges.is_empty();
+            let staging = is_alone.then(|| replica.staging.try_lock().ok()).flatten();
+            let is_receiving = replica.snapshot()?.read(|step| step.receiving())?.is_some();
+            let wanted = blobs.audit(staging.is_some() && !is_receiving).await?;
+            drop(staging);
+            lock(&replica.missing).clone_from(&wanted);
+            self.missing = wanted.len();
+            for node in &layout.links {
+                if self.missing > 0 {
+                    self.missing = replica
+                        .fetch_all(*node, blobs, wanted.clone())
+                        .await
+                        .unwrap_or(self.missing);
+                }
+            }
+            if self.missing == 0 {
+                self.next_audit = (!wanted.is_empty()).then_some(now);
+            }
+        }
+        let collection = blobs.collect().await?;
+        collection.into_iter().chain(self.next_audit).for_each(|due| self.again_at(due));
+        Ok(())
+    }
+
+    fn report(&mut self, problem: Option<String>) {
+        let (replica, plan) = (Arc::clone(&self.replica), self.replica.plan());
+        let head = self.head.clone().unwrap_or_default();
+        let lag = |(node, theirs): (NodeId, Option<&Summary>)| MergePeer {
+            node,
+            lag: theirs.map(|theirs| theirs.vector.lacks(&head.vector)),
+        };
+        let peers: Vec<_> = lock(&replica.peers).links().map(lag).collect();
+        let is_stranded = plan.layout.is_none()
+            && self.head.is_some()
+            && !peers.is_empty()
+            && peers.iter().all(|peer| peer.lag.is_some_and(|lag| lag > 0));
+        if peers.is_empty() {
+            self.failing = None;
+        }
+        let problem = problem.or_else(|| match (&self.failing, self.waits_since) {
+            _ if is_stranded => Some("`on` no longer selects this node, which has writes that no other replica has: select it again".into()),
+            _ if self.missing > 0 && plan.has_holder_across_gap => Some(format!("this replica lacks the bytes of {} objects, and asks for them with the next bundle", self.missing)),
+            _ if self.missing > 0 => Some(format!("no reachable replica has the bytes of {} objects: write or delete them", self.missing)),
+            (Some((since, why)), _) if since.elapsed() > PATIENCE => Some(why.clone()),
+            (_, Some(since)) if since.elapsed() > DATA_PATIENCE && peers.is_empty() && head.stage != Stage::Adopting => {
+                Some(match plan.has_holder_across_gap {
+                    true => "this replica waits for the bundle that brings its data".into(),
+                    false => "this replica waits for a node that has the data: start that node, or revoke it if it is lost".into(),
+                })
+            }
+            _ => None,
+        });
+        let state = match &plan.layout {
+            _ if replica.serves() => MergeState::Serving,
+            Some(layout) if !layout.is_chosen => MergeState::Retiring,
+            _ => MergeState::Copying,
+        };
+        // The data on a node that is not eligible is an unused copy.
+        let exists = self.head.is_some() && plan.layout.is_some();
+        let Head { vector, checksum, conflicts, .. } = head;
+        let status = MergeStatus {
+            state,
+            writes: vector.total(),
+            checksum,
+            conflicts,
+            peers,
+            problem: problem.clone(),
+        };
+        *lock(&replica.status) = exists.then_some(status);
+        let before = std::mem::replace(&mut *lock(&replica.problem), problem.clone());
+        if before != problem {
+            problem.iter().for_each(|why| tracing::warn!(store = %replica.instance.store, "{why}"));
+            replica.state.wake_scheduler();
+        }
+    }
+
+    fn again_in(&mut self, pause: Duration) {
+        self.again_at(Instant::now() + pause);
+    }
+
+    fn again_at(&mut self, time: Instant) {
+        self.due = Some(self.due.map_or(time, |due| due.min(time)));
+    }
+}

@@ -1,0 +1,278 @@
+//! The replicas of `majority` stores on this node. Each is a task that drives a
+//! [`Replica`](wattle_mesh_core::consensus::Replica).
+
+mod group;
+mod inbound;
+mod locate;
+mod pieces;
+mod reconcile;
+mod room;
+mod task;
+mod transport;
+mod work;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use futures::future::join_all;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::timeout;
+use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::consensus::Standing;
+use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::NodeState;
+use wattle_node_providers::backends::{Backends, Service};
+use wattle_node_providers::replication::Tenure;
+use wattle_node_storage::state::{KeyValueTables, ProviderFiles, ReplicaLogs};
+
+use self::group::{Command, Group};
+use self::locate::Locators;
+pub use self::reconcile::run;
+use self::transport::Transport;
+
+/// The time that a stopping node waits for other replicas to take over the stores that it leads.
+const HANDOVER_TIME: Duration = Duration::from_secs(4);
+
+/// A replica on this node.
+#[derive(Debug, Clone)]
+pub struct LocalReplica {
+    /// The store, at its site.
+    pub instance: StoreInstance,
+    /// The name under which its data is kept.
+    pub storage: ComponentId,
+    /// The status that the replica last reported.
+    pub status: ReplicaStatus,
+}
+
+/// Creates and runs this node's replicas, and finds the leaders of stores.
+pub struct ReplicaHost {
+    state: Arc<NodeState>,
+    refresher: Arc<StateRefresher>,
+    backends: Arc<Backends>,
+    logs: ReplicaLogs,
+    tables: KeyValueTables,
+    files: ProviderFiles,
+    groups: RwLock<Groups>,
+    transport: Transport,
+    locators: Locators,
+    /// Changes when this node begins or ceases to serve a store.
+    leads: watch::Sender<()>,
+    /// Notified when the members or the standing of a replica have changed.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct Groups {
+    by_storage: BTreeMap<ComponentId, Arc<Group>>,
+    by_instance: BTreeMap<StoreInstance, Arc<Group>>,
+}
+
+impl Groups {
+    fn insert(&mut self, group: &Arc<Group>) {
+        self.by_storage.insert(group.name.storage.clone(), Arc::clone(group));
+        self.by_instance.insert(group.instance.clone(), Arc::clone(group));
+    }
+}
+
+impl ReplicaHost {
+    /// Reads which replicas the node has, so that the embedded backends never touch their data. [`run`] starts them.
+    pub fn new(
+        state: Arc<NodeState>,
+        refresher: Arc<StateRefresher>,
+        backends: Arc<Backends>,
+        (logs, tables, files): (ReplicaLogs, KeyValueTables, ProviderFiles),
+    ) -> Result<Self> {
+        let mut groups = Groups::default();
+        for (name, meta) in logs.list().context("can't read the logs of replicated stores")? {
+            groups.insert(&Group::new(name, meta.standing));
+        }
+        Ok(Self {
+            transport: Transport::default(),
+            state,
+            refresher,
+            backends,
+            logs,
+            tables,
+            files,
+            groups: RwLock::new(groups),
+            locators: Locators::default(),
+            leads: watch::Sender::default(),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Whether the data under the name `store` is, or was, a replica's. The embedded backend must not serve it then.
+    pub fn has(&self, store: &ComponentId) -> bool {
+        let group = self.groups().by_storage.get(store).map(|group| group.with(|it| it.owns_data));
+        group.unwrap_or(false)
+    }
+
+    /// Whether this node has had a replica of `store`, and has left the data to other nodes.
+    pub fn has_retired(&self, store: &ComponentId) -> bool {
+        self.groups().by_storage.get(store).is_some_and(|group| group.with(|it| it.is_retired))
+    }
+
+    /// The service of `store`, if this node leads that store of its own site.
+    pub fn service(&self, store: &ComponentId) -> Option<Service> {
+        self.tenure(store).map(|(service, _)| service)
+    }
+
+    /// The same, with the tenure.
+    pub fn tenure(&self, store: &ComponentId) -> Option<(Service, Tenure)> {
+        let groups = self.groups();
+        let group = groups.by_storage.get(store).filter(|group| self.is_own(group))?;
+        group.with(|shared| shared.serving.clone())
+    }
+
+    /// Changes when this node begins or ceases to serve a store.
+    pub fn watch_leads(&self) -> watch::Receiver<()> {
+        self.leads.subscribe()
+    }
+
+    /// Wakes this node's replica of `store` unless its leader `is_reachable`. An idle store elects none by itself.
+    pub fn wake_if_leaderless(&self, store: &ComponentId, is_reachable: impl Fn(NodeId) -> bool) {
+        let Some(group) = self.groups().by_storage.get(store).cloned() else { return };
+        let leader = group.with(|shared| shared.status.as_ref().and_then(|status| status.leader));
+        if !leader.is_some_and(is_reachable) {
+            group.offer(Command::Wake);
+        }
+    }
+
+    /// The stores of its own site of which this node has a replica.
+    pub fn stores(&self) -> Vec<ComponentId> {
+        let groups = self.all().into_iter();
+        let own = groups.filter(|group| self.is_own(group) && group.with(|it| it.owns_data));
+        own.map(|group| group.name.storage.clone()).collect()
+    }
+
+    /// The replicas of this node.
+    pub fn statuses(&self) -> Vec<LocalReplica> {
+        let local = |group: Arc<Group>| {
+            let status = group.with(|shared| shared.status.clone())?;
+            let (instance, storage) = (group.instance.clone(), group.name.storage.clone());
+            Some(LocalReplica { instance, storage, status })
+        };
+        self.all().into_iter().filter_map(local).collect()
+    }
+
+    /// Makes this node's replica of `instance` the only voter of a new lineage.
+    pub(crate) async fn take_over(&self, instance: &StoreInstance) -> Result<()> {
+        let group = self
+            .group(instance)
+            .with_context(|| format!("this node has no replica of {instance}"))?;
+        let (done, outcome) = oneshot::channel();
+        group.send(Command::TakeOver(done)).await;
+        Ok(outcome.await.context("the replica is restarting: try again")??)
+    }
+
+    /// Begins a comparison of the replicas' checksums, if this node leads `instance`.
+    pub async fn verify(&self, instance: &StoreInstance) {
+        if let Some(group) = self.group(instance) {
+            group.send(Command::Verify).await;
+        }
+    }
+
+    /// Reports that the data under the name `storage` is damaged, so that it is copied again.
+    pub async fn detach(&self, storage: &ComponentId) {
+        let group = self.groups().by_storage.get(storage).cloned();
+        if let Some(group) = group {
+            group.send(Command::Detach).await;
+        }
+    }
+
+    /// Forgets the replica under the name `storage`, and deletes its data.
+    pub async fn remove(&self, storage: &ComponentId) -> Result<()> {
+        let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(()) };
+        group.end().await;
+        if group.with(|shared| shared.owns_data) {
+            let machine = self.machine(&group.name.contract, storage)?;
+            machine.clear().await?;
+            machine.release();
+        }
+        self.forget(&group).await
+    }
+
+    /// Passes the leadership of all stores to other replicas, where there are any.
+    pub async fn hand_over(&self) {
+        let (groups, mut leads) = (self.all(), self.watch_leads());
+        join_all(groups.iter().map(|group| group.send(Command::Stop))).await;
+        let is_awaited = |group: &Arc<Group>| {
+            group.with(|shared| shared.status.as_ref().is_some_and(|it| self.awaits_successor(it)))
+        };
+        let handed_over = async {
+            while groups.iter().any(is_awaited) {
+                _ = timeout(Duration::from_millis(10), leads.changed()).await;
+            }
+        };
+        _ = timeout(HANDOVER_TIME, handed_over).await;
+    }
+
+    /// Whether the store needs this node until another replica leads.
+    fn awaits_successor(&self, status: &ReplicaStatus) -> bool {
+        let (Some(mesh), me) = (self.state.mesh(), self.state.id()) else { return false };
+        let view = mesh.view();
+        let voters = || status.members.iter().map(|one| one.member).filter(|one| one.is_voter);
+        let others = voters().filter(|one| {
+            let node = mesh.present(one.node);
+            node != me && view.node(node).is_some_and(reconcile::is_alive)
+        });
+        let others: Vec<_> = others.collect();
+        let is_led_by_other = status.leader.is_some_and(|leader| mesh.present(leader) != me);
+        matches!(status.state, ReplicaState::Leader | ReplicaState::Follower)
+            && !is_led_by_other
+            && 2 * (others.len() + 1) > voters().count()
+            && others.iter().any(|one| !one.is_tiebreaker)
+    }
+
+    /// Ends the task of a replica that has no data, and deletes its metadata.
+    async fn forget(&self, group: &Arc<Group>) -> Result<()> {
+        group.end().await;
+        self.logs.delete(&group.name.storage).await?;
+        let mut groups = self.groups_mut();
+        groups.by_storage.retain(|_, other| !Arc::ptr_eq(other, group));
+        groups.by_instance.retain(|_, other| !Arc::ptr_eq(other, group));
+        self.state.wake_scheduler();
+        Ok(())
+    }
+
+    /// Adds and starts a replica that is [`Standing::Absent`], unless its names are taken.
+    fn add(self: &Arc<Self>, name: wattle_node_storage::state::ReplicaName) -> Option<Arc<Group>> {
+        let (group, mut groups) = (Group::new(name, Standing::Absent), self.groups_mut());
+        if groups.by_storage.contains_key(&group.name.storage)
+            || groups.by_instance.contains_key(&group.instance)
+        {
+            return None;
+        }
+        groups.insert(&group);
+        task::spawn(self, &group);
+        self.changed.notify_one();
+        Some(group)
+    }
+
+    /// Whether `group` is the replica that this node's calls use.
+    fn is_own(&self, group: &Group) -> bool {
+        group.name.storage == group.name.store
+            && (group.instance.site.is_none()
+                || group.instance.is_used_by(self.state.published().labels()))
+    }
+
+    fn group(&self, instance: &StoreInstance) -> Option<Arc<Group>> {
+        self.groups().by_instance.get(instance).cloned()
+    }
+
+    fn all(&self) -> Vec<Arc<Group>> {
+        self.groups().by_storage.values().cloned().collect()
+    }
+
+    fn groups(&self) -> RwLockReadGuard<'_, Groups> {
+        self.groups.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn groups_mut(&self) -> RwLockWriteGuard<'_, Groups> {
+        self.groups.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}

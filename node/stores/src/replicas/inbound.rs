@@ -1,0 +1,192 @@
+//! Passes the messages of other nodes to the replicas, and answers requests for their status.
+//!
+//! Only a member of a store, or a node with the labels for one, is listened to.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::OptionFuture;
+use tokio::sync::Semaphore;
+use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::consensus::{Body, Message, ReplicaStatus};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_contracts::wire;
+use wattle_mesh_core::consensus::Placement;
+use wattle_mesh_net::{BodyStream, Mesh, Reply};
+
+use super::ReplicaHost;
+use super::group::{Command, Group, name_of};
+use super::reconcile::declaration;
+use super::transport::{self, Envelope, Request};
+
+/// The maximum size of a request, in bytes: a batch with the largest value.
+const MAX_REQUEST: usize = 28 << 20;
+
+/// Limits the requests that are too long for one frame.
+static LARGE_REQUESTS: Semaphore = Semaphore::const_new(8);
+
+/// The timeout of a request for a status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl ReplicaHost {
+    /// Answers a call from the node `caller`.
+    pub async fn serve(
+        self: &Arc<Self>,
+        caller: NodeId,
+        payload: Bytes,
+        body: Option<BodyStream>,
+    ) -> Result<Reply, CallError> {
+        let permit = if body.is_some() { LARGE_REQUESTS.acquire().await.ok() } else { None };
+        let payload = match body {
+            Some(body) => body.collect(MAX_REQUEST).await?,
+            None => payload,
+        };
+        match wire::decode_large(&payload).map_err(invalid)? {
+            Request::Status(store, site) => {
+                let status = self.local_status(&StoreInstance { store, site });
+                wire::encode(&status).map(Reply::new).map_err(invalid)
+            }
+            Request::Parcel(id) => {
+                let (parcel, _mark) = self.state.parcels().take(caller, id).await?;
+                let Envelope { store, site, message } =
+                    wire::decode_large(&parcel).map_err(invalid)?;
+                let mesh = self.state.mesh_started()?;
+                self.receive(mesh, caller, StoreInstance { store, site }, message).await;
+                Ok(Reply::new(Bytes::new()))
+            }
+            Request::Messages(envelopes) => {
+                let mesh = self.state.mesh_started()?;
+                let is_expected = envelopes.iter().any(Envelope::expects_response);
+                let response =
+                    is_expected.then(|| self.transport.next_response(mesh.first(caller)));
+                for Envelope { store, site, message } in envelopes {
+                    self.receive(mesh, caller, StoreInstance { store, site }, message).await;
+                }
+                drop(permit);
+                let response = OptionFuture::from(response).await.flatten();
+                wire::encode(&response).map(Reply::new).map_err(invalid)
+            }
+        }
+    }
+
+    /// Passes on the response in a reply of `node`, if that is a member of its store.
+    pub(super) fn receive_response(&self, node: NodeId, payload: &[u8]) {
+        if let Ok(Some(Envelope { store, site, message })) = wire::decode(payload)
+            && let Some(group) = self.group(&StoreInstance { store, site })
+            && group.has_member(node)
+        {
+            group.offer(Command::Message(node, message));
+        }
+    }
+
+    /// The status of the replica of `instance` on `node`, which may be this one. It wakes that replica.
+    pub(crate) async fn status_of(
+        &self,
+        node: NodeId,
+        instance: &StoreInstance,
+    ) -> Result<Option<ReplicaStatus>, CallError> {
+        if self.state.mesh_started()?.present(node) == self.state.id() {
+            return Ok(self.local_status(instance));
+        }
+        let request = Request::Status(instance.store.clone(), instance.site.clone());
+        let reply = transport::call(&self.state, node, request, STATUS_TIMEOUT).await?;
+        wire::decode(&reply).map_err(invalid)
+    }
+
+    fn local_status(&self, instance: &StoreInstance) -> Option<ReplicaStatus> {
+        let group = self.group(instance)?;
+        group.offer(Command::Wake);
+        let mut status = group.with(|shared| shared.status.clone())?;
+        self.report_room(&mut status);
+        Some(status)
+    }
+
+    async fn receive(
+        self: &Arc<Self>,
+        mesh: &Mesh,
+        caller: NodeId,
+        instance: StoreInstance,
+        message: Message,
+    ) {
+        let (from, mut group) = (mesh.first(caller), self.group(&instance));
+        let is_member = group.as_ref().is_some_and(|group| group.has_member(from));
+        if !is_member && self.role_of(mesh, caller, &instance).is_none() {
+            // It may be a former member that has not heard of its removal.
+            return group.iter().for_each(|group| group.offer(Command::Probe(from)));
+        }
+        if let Body::Invite { is_tiebreaker } = message.body {
+            group = self.invited_group(mesh, &instance, is_tiebreaker).await;
+        } else if group.is_none() && matches!(message.body, Body::Raft(_)) {
+            let Message { lineage, from: to, to: lost, .. } = message;
+            let reply = Message { lineage, from: lost, to, body: Body::Lost };
+            return name_of(&instance, "", false)
+                .into_iter()
+                .for_each(|name| self.send(from, &name, reply.clone()));
+        }
+        if let Some(group) = group {
+            // One replica that is stuck must not hold back the messages of the others.
+            group.offer(Command::Message(from, message));
+        }
+    }
+
+    /// Whether `node` is eligible as a tiebreaker of `instance`, or as a replica.
+    fn role_of(&self, mesh: &Mesh, node: NodeId, instance: &StoreInstance) -> Option<bool> {
+        let (desired, view) = (self.refresher.fresh_desired_state(), mesh.view());
+        Placement::role(instance, declaration(&desired, instance)?, &view.node(node)?.about.labels)
+    }
+
+    /// The replica that is to get an invitation. It is created if this node is eligible, and has room for it.
+    async fn invited_group(
+        self: &Arc<Self>,
+        mesh: &Mesh,
+        instance: &StoreInstance,
+        is_tiebreaker: bool,
+    ) -> Option<Arc<Group>> {
+        let has_data = |group: &Arc<Group>| group.with(|shared| shared.owns_data);
+        if let Some(group) = self.group(instance).filter(has_data) {
+            return Some(group);
+        }
+        let desired = self.refresher.fresh_desired_state();
+        let spec = declaration(&desired, instance)?;
+        let is_wanted = match spec.replication_mode() {
+            Some(ReplicationMode::Majority) => {
+                self.role_of(mesh, self.state.id(), instance) == Some(is_tiebreaker)
+            }
+            Some(ReplicationMode::EachSide) => false,
+            // A store that ceases to be replicated returns to its home, unless that serves it already.
+            None => self.is_home(&desired, instance) && self.has_retired(&instance.store),
+        };
+        let name = name_of(instance, spec.kind.contract(), is_tiebreaker)?;
+        if !is_wanted || self.state.stopping().is_cancelled() {
+            return None;
+        }
+        self.group_for(name).await
+    }
+
+    /// The replica with this name. Earlier ones that have no data any more make way for it.
+    pub(super) async fn group_for(
+        self: &Arc<Self>,
+        name: wattle_node_storage::state::ReplicaName,
+    ) -> Option<Arc<Group>> {
+        let others =
+            [self.group(&name.instance()), self.groups().by_storage.get(&name.storage).cloned()];
+        for other in others.into_iter().flatten() {
+            if other.name == name {
+                return Some(other);
+            }
+            if other.with(|shared| shared.owns_data) {
+                return None;
+            }
+            // The caller may be cancelled, and a replica whose task has ended must not stay.
+            let host = Arc::clone(self);
+            tokio::spawn(async move { host.forget(&other).await }).await.ok()?.ok()?;
+        }
+        self.add(name)
+    }
+}
+
+fn invalid(error: wire::WireError) -> CallError {
+    CallError::new(ErrorKind::Internal, format!("a message between replicas is invalid: {error}"))
+}

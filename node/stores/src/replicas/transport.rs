@@ -1,0 +1,228 @@
+//! Carries messages between replicas. All stores share one queue for each node, whose messages travel together as a call, so
+//! that they take the path of any call, also around a broken link. A follower's response returns in the reply to that call,
+//! which halves the number of packets.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
+use wattle_contracts::call::CallError;
+use wattle_contracts::consensus::{Body, Message, RaftKind};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::StoreSite;
+use wattle_contracts::wire::WireError;
+use wattle_node_base::rpc::{self, Protocol};
+use wattle_node_base::state::NodeState;
+use wattle_node_storage::state::ReplicaName;
+
+use super::{ReplicaHost, pieces};
+
+/// The maximum number of messages that wait for one node. More are dropped, which Raft makes up for.
+const MAX_QUEUED: usize = 8192;
+const MAX_QUEUED_PIECES: usize = 2;
+
+/// The size at which a batch is full, in bytes.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The maximum number of batches that a node has not acknowledged.
+const MAX_IN_FLIGHT: usize = 16;
+
+/// The timeout of a batch, and the rate in bytes per second at which a large one gets more time.
+const TIMEOUT: Duration = Duration::from_secs(2);
+const SLOWEST_LINE: u64 = 4000;
+
+/// The time for which a reply waits for a response to carry.
+const RESPONSE_TIME: Duration = Duration::from_millis(50);
+
+/// The time without messages after which a node's queue is dropped.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// A request to the replicas of a node.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    /// The reply is an `Option<Envelope>` with the first response.
+    Messages(Vec<Envelope>),
+    /// Wakes a replica, which responds with its `Option<ReplicaStatus>`.
+    Status(ComponentId, Option<StoreSite>),
+    /// Delivers an uploaded `Envelope`.
+    Parcel(u64),
+}
+
+impl rpc::Request for Request {
+    const PROTOCOL: Protocol = Protocol::Replicas;
+    type Response = Bytes;
+
+    fn decode(response: Bytes) -> Result<Bytes, WireError> {
+        Ok(response)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Envelope {
+    pub(super) store: ComponentId,
+    pub(super) site: Option<StoreSite>,
+    pub(super) message: Message,
+}
+
+impl Envelope {
+    /// Whether it is a leader's message that gets a response.
+    pub(super) fn expects_response(&self) -> bool {
+        matches!(self.kind(), Some(RaftKind::Append | RaftKind::Heartbeat))
+    }
+
+    /// Whether it is such a response. Only these may overtake other messages at no cost.
+    fn is_response(&self) -> bool {
+        matches!(self.kind(), Some(RaftKind::AppendResponse | RaftKind::HeartbeatResponse))
+    }
+
+    fn kind(&self) -> Option<RaftKind> {
+        match &self.message.body {
+            Body::Raft(message) => Some(message.kind),
+            _ => None,
+        }
+    }
+
+    /// Its approximate size, in bytes.
+    fn size(&self) -> usize {
+        128 + match &self.message.body {
+            Body::Raft(message) => message.entries.iter().map(|entry| 16 + entry.data.len()).sum(),
+            _ => 0,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Transport {
+    queues: Mutex<HashMap<NodeId, mpsc::Sender<Envelope>>>,
+    /// The pieces for each copy in progress.
+    copies: Mutex<HashMap<(NodeId, ComponentId), mpsc::Sender<Envelope>>>,
+    /// The reply to each node's last call, while it waits for a response.
+    replies: Mutex<HashMap<NodeId, oneshot::Sender<Envelope>>>,
+}
+
+impl Transport {
+    /// Takes the next response to `node`. It ends without one if a newer call of that node takes its place.
+    pub(super) fn next_response(
+        &self,
+        node: NodeId,
+    ) -> impl Future<Output = Option<Envelope>> + use<> {
+        let (reply, mut response) = oneshot::channel();
+        self.replies.lock().unwrap_or_else(PoisonError::into_inner).insert(node, reply);
+        async move {
+            match timeout(RESPONSE_TIME, &mut response).await {
+                Ok(response) => response.ok(),
+                Err(_) => {
+                    response.close();
+                    response.try_recv().ok()
+                }
+            }
+        }
+    }
+
+    /// Puts a response into a waiting reply. Returns any other message.
+    fn offer_to_reply(&self, node: NodeId, envelope: Envelope) -> Option<Envelope> {
+        let take = || self.replies.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        match envelope.is_response().then(take).flatten() {
+            Some(reply) => reply.send(envelope).err(),
+            None => Some(envelope),
+        }
+    }
+}
+
+impl ReplicaHost {
+    /// Queues a message for the node whose first key was `node`.
+    pub(super) fn send(self: &Arc<Self>, node: NodeId, name: &ReplicaName, message: Message) {
+        let envelope = Envelope { store: name.store.clone(), site: name.site.clone(), message };
+        if matches!(envelope.message.body, Body::Piece { .. }) {
+            return self.send_piece(node, name, envelope);
+        }
+        let Some(mut envelope) = self.transport.offer_to_reply(node, envelope) else { return };
+        let mut queues = self.transport.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(queue) = queues.get(&node) {
+            let Err(TrySendError::Closed(back)) = queue.try_send(envelope) else { return };
+            envelope = back;
+        }
+        let (queue, waiting) = mpsc::channel(MAX_QUEUED);
+        _ = queue.try_send(envelope);
+        queues.retain(|_, queue| !queue.is_closed());
+        queues.insert(node, queue);
+        tokio::spawn(deliver(Arc::downgrade(self), Arc::clone(&self.state), node, waiting));
+    }
+
+    fn send_piece(&self, node: NodeId, name: &ReplicaName, piece: Envelope) {
+        let Some(group) = self.group(&name.instance()) else { return };
+        let mut copies = self.transport.copies.lock().unwrap_or_else(PoisonError::into_inner);
+        copies.retain(|_, copy| !copy.is_closed());
+        let copy = copies.entry((node, name.storage.clone())).or_insert_with(|| {
+            let (copy, waiting) = mpsc::channel(MAX_QUEUED_PIECES);
+            tokio::spawn(pieces::send(
+                Arc::clone(&self.state),
+                group,
+                node,
+                waiting,
+                self.size_of(&name.storage),
+            ));
+            copy
+        });
+        // The receiver requests a piece again if it is dropped.
+        _ = copy.try_send(piece);
+    }
+}
+
+async fn deliver(
+    host: Weak<ReplicaHost>,
+    state: Arc<NodeState>,
+    node: NodeId,
+    mut queue: mpsc::Receiver<Envelope>,
+) {
+    let (mut calls, mut idle) = (FuturesUnordered::new(), Box::pin(sleep(IDLE_TIME)));
+    let mut was_used = false;
+    loop {
+        tokio::select! {
+            biased;
+            Some(reply) = calls.next() => {
+                if let (Ok::<Bytes, _>(payload), Some(host)) = (reply, host.upgrade()) {
+                    host.receive_response(node, &payload);
+                }
+            }
+            first = queue.recv(), if calls.len() < MAX_IN_FLIGHT => {
+                let Some(first) = first else { return };
+                let (mut bytes, mut batch) = (first.size(), vec![first]);
+                while bytes < BATCH_BYTES && let Ok(next) = queue.try_recv() {
+                    bytes += next.size();
+                    batch.push(next);
+                }
+                let time = TIMEOUT + Duration::from_secs(bytes as u64 / SLOWEST_LINE);
+                calls.push(call(&state, node, Request::Messages(batch), time));
+                was_used = true;
+            }
+            () = &mut idle => {
+                if !std::mem::take(&mut was_used) && calls.is_empty() {
+                    queue.close();
+                }
+                idle.as_mut().reset(Instant::now() + IDLE_TIME);
+            }
+        }
+    }
+}
+
+/// Sends a request to `node`, under its present key.
+pub(super) async fn call(
+    state: &NodeState,
+    node: NodeId,
+    request: Request,
+    time: Duration,
+) -> Result<Bytes, CallError> {
+    let node = state.mesh_started()?.present(node);
+    let response = state.client()?.call(node, &request, time);
+    // A batch is large, and is not kept while it travels.
+    drop(request);
+    response.await
+}
