@@ -21,6 +21,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The least and the most time to wait for calls that were sent before their caller read the drain message.
 const CROSSING_TIME: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(6));
 
+/// The bounds of [`handover_patience`]. No transaction lasts longer than the upper one.
+const MIN_HANDOVER_PATIENCE: Duration = Duration::from_secs(2);
+const MAX_HANDOVER_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Minimum time that a stopping node allows for the election of its successors.
+const MIN_ELECTION_TIME: Duration = Duration::from_secs(2);
+
 /// The time for which a node that has said goodbye waits for its peers to close their connections.
 pub const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -28,6 +35,20 @@ pub const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// reserved for the calls of peers.
 pub fn local_work_timeout(timeout: Duration) -> Duration {
     timeout * 9 / 10
+}
+
+/// The time for which the leader of a store waits for open transactions and uploads before a planned handover, on a node
+/// with this drain `timeout`.
+///
+/// New requests to the store wait meanwhile, and a stopping node still has to pass on its leadership afterwards.
+pub fn handover_patience(timeout: Duration) -> Duration {
+    (timeout / 2).clamp(MIN_HANDOVER_PATIENCE, MAX_HANDOVER_PATIENCE)
+}
+
+/// The time for which a stopping node waits until other replicas lead its stores: [`handover_patience`], and an election.
+pub fn handover_timeout(timeout: Duration) -> Duration {
+    let patience = handover_patience(timeout);
+    patience + (patience / 2).max(MIN_ELECTION_TIME)
 }
 
 /// The next action of a draining node.
@@ -88,6 +109,16 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_handover_waits_for_half_of_the_drain_time_within_its_bounds() {
+        let patience = |seconds| handover_patience(Duration::from_secs(seconds)).as_secs();
+        assert_eq!([0, 10, 40, 3600].map(patience), [2, 5, 20, 30]);
+
+        let drain = Duration::from_secs(10);
+        assert!(handover_patience(drain) < handover_timeout(drain));
+        assert!(handover_timeout(drain) < local_work_timeout(drain));
+    }
 
     /// A connection that opens at the first time, and is busy until the second, in milliseconds.
     type Lifetime = (u64, u64);

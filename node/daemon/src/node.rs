@@ -108,6 +108,8 @@ pub(crate) struct NodeSettings {
     pub(crate) remote_operators: bool,
     /// The values that it has for components.
     pub(crate) values: ValueSources,
+    /// The time that it may take to stop.
+    pub(crate) drain: Duration,
     /// The handles for exporting telemetry.
     pub(crate) telemetry: Telemetry,
 }
@@ -133,6 +135,7 @@ impl Node {
             dev,
             remote_operators,
             values,
+            drain,
             telemetry,
         } = settings;
         let database = Database::open(&data_dir.database())?;
@@ -198,8 +201,13 @@ impl Node {
             Arc::new(SecretService::new(state.clone(), keys, carried, values, audit.clone()));
         let files = ProviderFiles::new(data_dir.providers());
         let replica_data = (ReplicaLogs::new(database.clone()), keyvalue.clone(), files);
-        let store_replicas =
-            ReplicaHost::new(state.clone(), refresher.clone(), backends.clone(), replica_data)?;
+        let store_replicas = ReplicaHost::new(
+            state.clone(),
+            refresher.clone(),
+            backends.clone(),
+            replica_data,
+            drain,
+        )?;
         let providers = Arc::new(ProviderHost::new(
             state.clone(),
             refresher.clone(),

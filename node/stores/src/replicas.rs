@@ -23,6 +23,7 @@ use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::Standing;
+use wattle_mesh_core::drain::handover_timeout;
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::{Backends, Service};
@@ -33,9 +34,6 @@ use self::group::{Command, Group};
 use self::locate::Locators;
 pub use self::reconcile::run;
 use self::transport::Transport;
-
-/// The time that a stopping node waits for other replicas to take over the stores that it leads.
-const HANDOVER_TIME: Duration = Duration::from_secs(4);
 
 /// A replica on this node.
 #[derive(Debug, Clone)]
@@ -59,6 +57,8 @@ pub struct ReplicaHost {
     groups: RwLock<Groups>,
     transport: Transport,
     locators: Locators,
+    /// The time that the node may take to stop, which also limits handovers.
+    drain: Duration,
     /// Changes when this node begins or ceases to serve a store.
     leads: watch::Sender<()>,
     /// Notified when the members or the standing of a replica have changed.
@@ -85,6 +85,7 @@ impl ReplicaHost {
         refresher: Arc<StateRefresher>,
         backends: Arc<Backends>,
         (logs, tables, files): (ReplicaLogs, KeyValueTables, ProviderFiles),
+        drain: Duration,
     ) -> Result<Self> {
         let mut groups = Groups::default();
         for (name, meta) in logs.list().context("can't read the logs of replicated stores")? {
@@ -100,6 +101,7 @@ impl ReplicaHost {
             files,
             groups: RwLock::new(groups),
             locators: Locators::default(),
+            drain,
             leads: watch::Sender::default(),
             changed: Notify::new(),
         })
@@ -208,7 +210,7 @@ impl ReplicaHost {
                 _ = timeout(Duration::from_millis(10), leads.changed()).await;
             }
         };
-        _ = timeout(HANDOVER_TIME, handed_over).await;
+        _ = timeout(handover_timeout(self.drain), handed_over).await;
     }
 
     /// Whether the store needs this node until another replica leads.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use wattle_contracts::control::Control;
 use wattle_contracts::record::{RecordBody, RecordKey};
-use wattle_mesh_core::drain::{Drain, DrainStep, GOODBYE_TIMEOUT, local_work_timeout};
+use wattle_mesh_core::drain::{
+    Drain, DrainStep, GOODBYE_TIMEOUT, handover_timeout, local_work_timeout,
+};
 use wattle_mesh_core::membership::LEFT;
 use wattle_mesh_core::node::Host as _;
 use wattle_mesh_core::time::Time;
@@ -13,10 +15,7 @@ use super::{Cx, Effect, Machine, Wake};
 use crate::mutant::Mutant;
 
 /// The default of `wattle up --drain`.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The time that the leaders of stores get to hand over.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval at which the end of local work, and of the connections, is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -80,7 +79,7 @@ impl Machine {
                 let is_busy = self.calls.has_requests()
                     || !self.receiving.is_idle()
                     || !self.timers.is_idle()
-                    || (self.can_hand_over() && elapsed < HANDOVER_TIMEOUT);
+                    || (self.can_hand_over() && elapsed < handover_timeout(DRAIN_TIMEOUT));
                 if !is_busy || elapsed >= local_work_timeout(DRAIN_TIMEOUT) {
                     self.node.stop_dialling();
                     let trips = self.node.everybody().filter_map(|id| self.node.round_trip(id));

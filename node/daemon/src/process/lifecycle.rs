@@ -176,6 +176,7 @@ async fn serve(
         dev: options.dev,
         remote_operators: options.remote_operators,
         values: options.values.clone(),
+        drain: options.drain,
         telemetry,
     };
     let (node, records, kept) = Node::new(work.clone(), &data_dir, &key, settings, audit.clone())?;

@@ -13,6 +13,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 use wattle_contracts::consensus::ReplicaStatus;
 use wattle_mesh_core::consensus::{DiskWrite, Output, Replica, Standing, Work};
+use wattle_mesh_core::drain::handover_patience;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::WallClock;
 use wattle_node_providers::replication::{Machine, Request, Tenure};
@@ -24,9 +25,6 @@ use super::work::{self, Done};
 
 /// The pause before a replica is loaded again after a failure.
 const RELOAD_DELAY: Duration = Duration::from_secs(1);
-
-/// The time that a handover waits for open transactions and uploads.
-const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// The maximum number of commands and of requests that are taken before the outputs are executed.
 const MAX_BATCH: usize = 512;
@@ -241,9 +239,10 @@ impl<'a> Task<'a> {
             Output::Drain => {
                 let Some(leading) = &mut self.leading else { return };
                 let gate = Arc::clone(leading.tenure.gate());
+                let patience = handover_patience(self.host.drain);
                 // New requests wait until the tenure ends, also if the old ones take too long.
-                leading.sealing = Some(Box::pin(async move { gate.seal(100 * DRAIN_TIME).await }));
-                leading.drained_at = Some(Instant::now() + DRAIN_TIME);
+                leading.sealing = Some(Box::pin(async move { gate.seal(100 * patience).await }));
+                leading.drained_at = Some(Instant::now() + patience);
             }
             Output::Deposed => self.end_tenure(),
         }

@@ -13,9 +13,11 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{SqlOperation, SqlRequest};
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::{Recalled, Receipts, RequestTag};
+use wattle_mesh_core::drain::handover_patience;
 use wattle_mesh_core::time::Time;
 
 use crate::machine::serve::Whom;
+use crate::machine::shutdown::DRAIN_TIMEOUT;
 use crate::machine::{Cx, Machine};
 use crate::simulated_mesh::event::SimEvent;
 use crate::wasm::{CallResults, DiskStores, Input, StoreRequest};
@@ -23,9 +25,8 @@ use crate::wasm::{CallResults, DiskStores, Input, StoreRequest};
 /// The size of a write's entry besides the content of an object, in bytes.
 const EFFECT_BYTES: usize = 128;
 
-/// A handover waits until open transactions have been quiet for this time, and at most for `DRAIN_TIME`.
+/// A handover waits until open transactions have been quiet for this time, within its patience.
 const QUIET_TIME: Duration = Duration::from_millis(100);
-const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// The data of all stores in `majority` mode, by the id of their lineage. All nodes of a mesh share it.
 #[derive(Debug, Clone, Default)]
@@ -140,7 +141,7 @@ impl Machine {
 
     pub(super) fn drain_tenure(&mut self, instance: &StoreInstance, now: Time) {
         if let Some(tenure) = self.tenure_mut(instance) {
-            tenure.drain = Some((now.plus(QUIET_TIME), now.plus(DRAIN_TIME)));
+            tenure.drain = Some((now.plus(QUIET_TIME), now.plus(handover_patience(DRAIN_TIMEOUT))));
         }
     }
 

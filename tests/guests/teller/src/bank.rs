@@ -5,7 +5,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use crate::bindings::wattle::sql::database::{Connection, Transaction, Value};
-use crate::describe;
+use crate::{describe, numbers};
 
 pub(crate) fn open(accounts: i64, balance: i64) -> Result<String, String> {
     transact(|bank| {
@@ -29,6 +29,16 @@ pub(crate) fn transfer(id: i64, from: i64, to: i64, amount: i64) -> Result<Strin
             let balance = found.first().ok_or("CORRUPT: an account is missing")? + change;
             run(bank, "UPDATE accounts SET balance = $1 WHERE id = $2", &[balance, account])?;
         }
+        Ok(String::new())
+    })
+}
+
+/// Keeps a transaction open for as long as the client wants.
+pub(crate) fn hold(key: &str) -> Result<String, String> {
+    transact(|bank| {
+        run(bank, "INSERT INTO transfers VALUES (0)", &[])?;
+        numbers::set(key, "1")?;
+        while numbers::get(key)? != "2" {}
         Ok(String::new())
     })
 }

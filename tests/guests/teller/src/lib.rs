@@ -11,6 +11,7 @@
 //! | `/upload/NAME/NUMBER` | nothing |
 //! | `/open/ACCOUNTS/BALANCE` | nothing; replaces the bank with a new one |
 //! | `/transfer/ID/FROM/TO/AMOUNT` | nothing |
+//! | `/hold/KEY` | nothing; opens a transaction, sets the key to 1, and commits once the key is 2 |
 //! | `/audit` | the sum of the balances and the number of transfers |
 //! | `/books` | the balances, `/`, and the ids of the transfers |
 //!
@@ -59,6 +60,7 @@ fn route(segments: &[&str]) -> Result<String, String> {
         ["set", key, value] => numbers::set(key, value),
         ["add", key, delta] => numbers::add(key, number(delta)?),
         ["swap", key, delta] => numbers::swap(key, number(delta)?),
+        ["hold", key] => bank::hold(key),
         ["prepare"] => files::prepare(),
         ["download", name] => files::download(name),
         ["upload", name, value] => files::upload(name, number(value)?),

@@ -299,7 +299,7 @@ impl fmt::Display for Record {
 }
 
 /// Repeats a request until it succeeds.
-async fn insist(gateway: &Gateway, path: &str) -> String {
+pub(super) async fn insist(gateway: &Gateway, path: &str) -> String {
     eventually(&format!("{path} is served"), RECOVERY, async || {
         gateway.get(path).await.map_err(|failure| failure.to_string())
     })

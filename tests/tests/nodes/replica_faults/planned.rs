@@ -1,6 +1,7 @@
 //! Planned changes under load, during which no request may fail.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use wattle_tests::node::meet;
 use wattle_tests::wait::{eventually, holds};
@@ -8,10 +9,12 @@ use wattle_tests::{TestMesh, TestNode, Up};
 
 use super::cluster::{STORES, has_voters, leaders, manifest, replica_sets};
 use super::gateway::Gateway;
-use super::load::{Load, RECOVERY};
+use super::load::{Load, RECOVERY, insist};
 
 async fn start(mesh: &TestMesh) -> [TestNode; 3] {
-    let nodes = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name).http())).await;
+    // A handover then waits as long as a call may take, so a busy machine aborts no transaction.
+    let up = |name| mesh.node(name).http().args(["--drain", "60"]);
+    let nodes = Up::start_all(["a", "b", "c"].map(up)).await;
     meet(&nodes.each_ref(), RECOVERY).await;
     nodes
 }
@@ -63,6 +66,38 @@ async fn a_graceful_stop_of_the_leader_fails_no_request() {
         fails_no_request(load).await;
         nodes[leader].restart().await;
     }
+}
+
+#[tokio::test]
+async fn a_graceful_stop_of_the_leader_lets_a_slow_transaction_commit() {
+    /// Longer than the shortest wait of a handover.
+    const SLOW: Duration = Duration::from_secs(3);
+    let mesh = TestMesh::new().await;
+    let mut nodes = start(&mesh).await;
+    nodes[0].apply(&manifest(&mesh, "replicas = 3", "30s").await).await.ok();
+    gets_voters(&nodes[0], 3).await;
+    let [_, leader, _] = leaders(&nodes[0], &nodes).await;
+    let address = nodes[(leader + 1) % 3].http().await;
+    let gateway = Gateway { place: None, address, timeout: RECOVERY };
+    insist(&gateway, "/open/1/100").await;
+
+    let stop_meanwhile = async {
+        eventually("the transaction is open", RECOVERY, async || {
+            let signal = gateway.get("/get/signal").await;
+            holds(signal.as_ref().is_ok_and(|signal| signal == "1"), signal)
+        })
+        .await;
+        let release = async {
+            tokio::time::sleep(SLOW).await;
+            gateway.get("/set/signal/2").await.unwrap();
+        };
+        tokio::join!(nodes[leader].stop(RECOVERY), release).0
+    };
+    let (held, stopped) = tokio::join!(gateway.get("/hold/signal"), stop_meanwhile);
+
+    held.unwrap();
+    assert!(stopped.success());
+    assert_eq!(insist(&gateway, "/audit").await, "100 1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
