@@ -81,6 +81,24 @@ fn token(said: &str) -> &str {
 }
 
 #[tokio::test]
+async fn only_a_node_of_an_unoptimised_build_warns_at_its_start() {
+    let folder: TempDir = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
+    let machine = Machine::new(folder.path(), "a");
+    let started = machine.up(&[]).await;
+    assert_eq!(started.code, Some(0), "{started:#?}");
+
+    // The node has the profile of these tests.
+    let is_unoptimised = cfg!(debug_assertions);
+    let warns = |text: &str| text.contains("this build of Wattle is not optimised");
+    assert_eq!(warns(&started.stderr), is_unoptimised, "{started:#?}");
+    eventually("the node has logged its start", PATIENCE, async || {
+        let log = fs::read_to_string(machine.data().join("node.log")).unwrap();
+        holds(log.contains("ready") && warns(&log) == is_unoptimised, log)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn two_commands_create_a_private_mesh_of_two_machines_that_survives_restarts() {
     let folder: TempDir = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
     let [a, b] = ["a", "b"].map(|name| Machine::new(folder.path(), name));

@@ -117,7 +117,9 @@ impl Machine {
                 Some((said, _)) => (said.to_owned(), true),
                 None => (said, false),
             };
-            let lines: Vec<&str> = said.lines().collect();
+            // The reader has installed a package, which is optimised.
+            let is_of_this_build = |line: &&str| line.contains("build of Wattle is not optimised");
+            let lines: Vec<&str> = said.lines().filter(|line| !is_of_this_build(line)).collect();
             // A command that exits by itself must do so first, because the next one needs an idle terminal.
             let is_whole = ended || goes_on && said.ends_with('\n');
             if is_whole && is_shown(&step.output, &lines, ended) {

@@ -88,6 +88,10 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
             };
             // Discard this attempt's settings on failure.
             let nodes = nodes.inspect_err(|_| before.put_back_settings())?;
+            // The node logs this too, but nobody watches the log of a node in the background.
+            if let Some(warning) = process::UNOPTIMIZED_WARNING {
+                eprintln!("wattle: {warning}");
+            }
             let nodes = match &admission.invited_to {
                 None => nodes,
                 Some(invited_to) => match joining::join(&client, nodes, invited_to).await? {

@@ -401,6 +401,9 @@ fn announce(
     remote: Option<SocketAddr>,
     metrics: Option<SocketAddr>,
 ) {
+    if let Some(warning) = super::UNOPTIMIZED_WARNING {
+        tracing::warn!("{warning}");
+    }
     let addresses: Vec<String> = mesh.listen_addresses().iter().map(ToString::to_string).collect();
     tracing::info!(
         node = %id,
