@@ -11,6 +11,7 @@ mod stores;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 
 use wattle_tests::http::served;
 use wattle_tests::manifest::ManifestText;
@@ -34,20 +35,37 @@ pub(crate) const V0_2: Release = Release { version: "0.2", commit: "a9750b9b" };
 const V0_3: Release = Release { version: "0.3", commit: "352e1fcf" };
 
 impl Release {
-    /// The binary, unpacked into `folder`. Without it, `test` is reported as left out.
+    /// A copy of the binary in `folder`. Without it, `test` is reported as left out.
     pub(crate) fn binary(self, test: &str, folder: &Path) -> Option<PathBuf> {
-        let given = std::env::var_os("WATTLE_RELEASED").map(PathBuf::from);
-        let place = given.unwrap_or_else(|| paths::in_repository("../shared/released"));
-        let binary = folder.join(format!("wattle-{}", self.version));
-        // A child process writes it: a file that this process has open for writing while another thread forks can't be run.
-        let mut unpack = Command::new("sh");
-        unpack.args(["-c", r#"xz -dc "$0" >"$1" && chmod 755 "$1""#]).stderr(Stdio::null());
-        unpack.arg(place.join(format!("wattle-{}.xz", self.commit))).arg(&binary);
-        if !unpack.status().is_ok_and(|status| status.success()) {
+        let Some(unpacked) = self.unpacked() else {
             left_out(test, "the released binary is not here (WATTLE_RELEASED), or there is no xz");
             return None;
-        }
+        };
+
+        // A child process writes it: a file that this process has open for writing while another thread forks can't be run.
+        let binary = folder.join(format!("wattle-{}", self.version));
+        assert!(Command::new("cp").arg(unpacked).arg(&binary).status().unwrap().success());
         Some(binary)
+    }
+
+    /// The binary below `target`. It is unpacked only once, because that takes seconds.
+    fn unpacked(self) -> Option<PathBuf> {
+        static UNPACKING: Mutex<()> = Mutex::new(());
+        let _only_one = UNPACKING.lock().unwrap();
+
+        let given = std::env::var_os("WATTLE_RELEASED").map(PathBuf::from);
+        let place = given.unwrap_or_else(|| paths::in_repository("../shared/released"));
+        let name = format!("wattle-{}", self.commit);
+        let binary = paths::in_repository("target/released").join(&name);
+        if binary.is_file() {
+            return Some(binary);
+        }
+
+        std::fs::create_dir_all(binary.parent()?).unwrap();
+        let mut unpack = Command::new("sh");
+        unpack.args(["-c", r#"xz -dc "$0" >"$1.$$" && chmod 755 "$1.$$" && mv "$1.$$" "$1""#]);
+        unpack.arg(place.join(format!("{name}.xz"))).arg(&binary).stderr(Stdio::null());
+        unpack.status().is_ok_and(|status| status.success()).then_some(binary)
     }
 }
 

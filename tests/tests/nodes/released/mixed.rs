@@ -165,6 +165,7 @@ async fn wattle_upgrade_takes_a_node_from_0_3_to_this_version() {
     let mesh = TestMesh::new().await;
     let mut node = mesh.node("a").program(&old).http().start().await;
     declare(&mesh, &node, "shop", &STORES[2..], "replicas = 1").await;
+    reads(&node, "shop", &[("/get/count", "0")]).await;
     writes(&node, "shop", &["/add/count/7"]).await;
 
     let version = env!("CARGO_PKG_VERSION");
