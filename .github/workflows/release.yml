@@ -1,4 +1,4 @@
-# Builds the packages for a tag such as v0.3.0, and attaches them to a draft release.
+# Runs all checks for a tag such as v0.4.0, builds the packages, and attaches them to a draft release.
 name: Release
 
 on:
@@ -9,6 +9,22 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # The tests install Debian's packages, and create network namespaces and file systems.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+
+      - name: Run both tiers of checks
+        # The binaries of earlier releases are not here. The tests that need them are listed as skipped, and fail nothing.
+        run: CI=false bash .ci/run --all
+
   package:
     strategy:
       matrix:
@@ -54,7 +70,7 @@ jobs:
           if-no-files-found: error
 
   release:
-    needs: package
+    needs: [check, package]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -1,12 +1,13 @@
 //! Runs other programs, and prints each command and its failure.
 
+use std::io;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::threads;
+use crate::{processor_time, threads};
 
 /// The time that an interrupted program has to print its state and exit.
 const GRACE_PERIOD: Duration = Duration::from_secs(15);
@@ -57,17 +58,22 @@ pub(crate) fn at_low_priority(command: &Command) -> Command {
 pub(crate) fn run(command: &mut Command) -> Result<()> {
     let shown = show(command);
     eprintln!("+ {shown}");
-    let status = command.status().with_context(|| not_started(&shown))?;
-    check_status(&shown, status)
+    let mut child = command.spawn().with_context(|| not_started(&shown))?;
+    check_status(&shown, wait(&mut child)?)
 }
 
 /// Like [`run`], and returns the standard output.
 pub(crate) fn read(command: &mut Command) -> Result<String> {
     let shown = show(command);
     eprintln!("+ {shown}");
-    let output = command.stderr(Stdio::inherit()).output().with_context(|| not_started(&shown))?;
-    check_status(&shown, output.status)?;
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut child = command.spawn().with_context(|| not_started(&shown))?;
+    let mut output = Vec::new();
+    if let Some(mut stdout) = child.stdout.take() {
+        io::copy(&mut stdout, &mut output)?;
+    }
+    check_status(&shown, wait(&mut child)?)?;
+    Ok(String::from_utf8_lossy(&output).into_owned())
 }
 
 /// Like [`run`], with a timeout. After `limit`, prints the threads of every process that runs the same program, and
@@ -92,14 +98,19 @@ pub(crate) fn run_within(limit: Duration, command: &mut Command) -> Result<()> {
     bail!("`{shown}` timed out after {limit:?}")
 }
 
+/// Waits until `child` has exited, and counts its processor time.
+pub(crate) fn wait(child: &mut Child) -> Result<ExitStatus> {
+    wait_for_exit(child, Duration::MAX)?.context("it did not exit")
+}
+
 fn wait_for_exit(child: &mut Child, within: Duration) -> Result<Option<ExitStatus>> {
     let begun = Instant::now();
     loop {
-        let status = child.try_wait()?;
+        let status = processor_time::try_wait(child)?;
         if status.is_some() || begun.elapsed() > within {
             return Ok(status);
         }
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 

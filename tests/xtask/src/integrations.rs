@@ -76,6 +76,6 @@ fn binary(given: Option<&Path>) -> Result<PathBuf> {
     if let Some(binary) = given {
         return Ok(binary.into());
     }
-    command::run(command::cargo_for_tests().args(["build", "--package", "wattle-node"]))?;
+    crate::test::build_node()?;
     Ok(paths::target().join("debug/wattle"))
 }

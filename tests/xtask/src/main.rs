@@ -20,6 +20,7 @@ mod packages;
 mod page_scripts;
 mod parity;
 mod paths;
+mod processor_time;
 mod programs;
 mod python_package;
 mod sdk;
@@ -27,8 +28,10 @@ mod seeded;
 mod setup;
 mod simulations;
 mod skipped;
+mod steps;
 mod test;
 mod threads;
+mod tiers;
 
 use std::process::ExitCode;
 

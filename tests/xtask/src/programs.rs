@@ -1,15 +1,17 @@
 //! Runs test programs in parallel, unlike `cargo test`: those that mostly wait leave the processor to those that
 //! compute.
 
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
 
+use crate::steps::Outcome;
+use crate::tiers::Tier;
 use crate::{command, paths, skipped};
 
 /// The programs that mostly wait for timers, networks and other processes, each with its number of test threads. They run
@@ -20,6 +22,7 @@ const WAITING: &[(&str, usize)] = &[
     // The fault suite and the tests with real servers wait for timeouts of up to a minute.
     ("tests/providers --lib", 8),
     ("node/providers --lib", 8),
+    ("node/backends --lib", 8),
     (NETWORK_TESTS, 2),
 ];
 
@@ -54,29 +57,6 @@ impl Program {
     }
 }
 
-/// The duration and result of a test program or another step.
-pub(crate) struct Outcome {
-    pub(crate) name: String,
-    pub(crate) took: Duration,
-    pub(crate) result: Result<()>,
-}
-
-impl Outcome {
-    /// Runs and times `step`.
-    pub(crate) fn of(name: &str, step: impl FnOnce() -> Result<()>) -> Self {
-        let begun = Instant::now();
-        let result = step();
-        Self { name: name.into(), took: begun.elapsed(), result }
-    }
-
-    /// Runs and times a `step` whose value later steps need.
-    pub(crate) fn with_value<T>(name: &str, step: impl FnOnce() -> Result<T>) -> (Option<T>, Self) {
-        let mut value = None;
-        let outcome = Self::of(name, || step().map(|made| value = Some(made)));
-        (value, outcome)
-    }
-}
-
 /// A line from `cargo --message-format=json`. In other kinds of message, all of these fields are missing.
 #[derive(Deserialize)]
 struct Message {
@@ -101,7 +81,14 @@ struct Profile {
 pub(crate) fn build(mut cargo: Command, what: &[&str]) -> Result<Vec<Program>> {
     // `target/cargo-timings` records the compile time of each crate.
     cargo
-        .args(["build", "--timings", "--keep-going", "--message-format=json-render-diagnostics"])
+        .args([
+            "build",
+            "--profile",
+            "test",
+            "--timings",
+            "--keep-going",
+            "--message-format=json-render-diagnostics",
+        ])
         .args(what);
     let printed = command::read(&mut cargo)?;
     let messages = printed.lines().filter_map(|line| serde_json::from_str::<Message>(line).ok());
@@ -130,11 +117,11 @@ pub(crate) fn run_few(mut programs: Vec<Program>) -> Vec<Outcome> {
     for program in programs.iter_mut().filter(|program| program.name == NETWORK_TESTS) {
         program.waiting_threads = Some(NETWORK_THREADS_AMONG_FEW);
     }
-    run(programs)
+    run(programs, Tier::All)
 }
 
 /// Runs all programs, also after one has failed.
-pub(crate) fn run(programs: Vec<Program>) -> Vec<Outcome> {
+pub(crate) fn run(programs: Vec<Program>, tier: Tier) -> Vec<Outcome> {
     let (mut waiting, mut computing): (Vec<_>, Vec<_>) =
         programs.into_iter().partition(Program::mostly_waits);
     waiting.sort_by_key(|program| WAITING.iter().position(|(name, _)| *name == program.name));
@@ -147,8 +134,9 @@ pub(crate) fn run(programs: Vec<Program>) -> Vec<Outcome> {
         // A closure, because the loop's condition would hold the lock until the program exits.
         let next = || lock(queue).next();
         while let Some(program) = next() {
-            let outcome = Outcome::of(&program.name, || run_one(&program));
-            lock(&outcomes).push(outcome);
+            let mut output = String::new();
+            let outcome = Outcome::of(&program.name, || run_one(&program, tier, &mut output));
+            lock(&outcomes).push(outcome.with_tests(&output));
         }
     };
     std::thread::scope(|scope| {
@@ -160,26 +148,34 @@ pub(crate) fn run(programs: Vec<Program>) -> Vec<Outcome> {
     outcomes.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs a program and prints its output when it exits, so that parallel programs don't mix their lines.
-fn run_one(program: &Program) -> Result<()> {
+/// Runs a program and prints its `output` when it exits, so that parallel programs don't mix their lines.
+fn run_one(program: &Program, tier: Tier, output: &mut String) -> Result<()> {
     let mut command = Command::new(&program.executable);
     if let Some(threads) = program.waiting_threads {
         command.args(["--test-threads", &threads.to_string()]);
     } else {
         command = command::at_low_priority(&command);
     }
+    command.args(tier.left_out(&program.name).iter().flat_map(|name| ["--skip", name]));
     skipped::collect(&mut command);
     command.current_dir(&program.package).env("CARGO_MANIFEST_DIR", &program.package);
     let (variable, usual) = SEED;
     command.env(variable, std::env::var_os(variable).unwrap_or_else(|| usual.into()));
-    let output = command.stdin(Stdio::null()).output().context("failed to start it")?;
+
+    // Not a pipe, which stays open for as long as any process lives that a test has left behind.
+    let log = tempfile::NamedTempFile::new()?;
+    command
+        .stdin(Stdio::null())
+        .stdout(log.as_file().try_clone()?)
+        .stderr(log.as_file().try_clone()?);
+    let status = command::wait(&mut command.spawn().context("failed to start it")?)?;
+    *output = String::from_utf8_lossy(&fs::read(log.path())?).into_owned();
+
     let mut shown = io::stdout().lock();
-    writeln!(shown, "\n     Running {}", program.name)?;
-    shown.write_all(&output.stdout)?;
-    shown.write_all(&output.stderr)?;
+    write!(shown, "\n     Running {}\n{output}", program.name)?;
     shown.flush()?;
-    if !output.status.success() {
-        bail!("{}", output.status);
+    if !status.success() {
+        bail!("{status}");
     }
     Ok(())
 }

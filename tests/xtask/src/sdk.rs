@@ -69,5 +69,9 @@ fn in_python() -> Result<()> {
     python(&["mypy"])?;
     python(&["mypy", "../../../tests/tests/nodes/grpc/peer.py"])?;
     python(&["mypy", "--config-file", "../../../tests/integrations/mypy.ini"])?;
+    let fixtures = "../../../tests/released/make.py";
+    python(&["ruff", "format", "--check", "--no-cache", "--config", "pyproject.toml", fixtures])?;
+    python(&["ruff", "check", "--no-cache", "--config", "pyproject.toml", fixtures])?;
+    python(&["mypy", fixtures])?;
     python(&["unittest"])
 }

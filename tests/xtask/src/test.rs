@@ -6,9 +6,11 @@ use std::sync::mpsc;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
-use crate::programs::{Outcome, Program};
+use crate::programs::Program;
+use crate::steps::{Outcome, conclude};
+use crate::tiers::Tier;
 use crate::{check, command, deny, guests, package, page_scripts, paths, programs, setup, skipped};
 
 /// The packages of a full run. Every `cargo` of the run gets the same: with the features of fewer, it would
@@ -19,11 +21,15 @@ const EVERYTHING: [&str; 1] = ["--workspace"];
 const FIRST_TARGETS: [&str; 6] = ["--bin", "wattle", "--test", "attacks", "--test", "nodes"];
 
 /// Packages without default features, whose tests are compiled only with the feature that they cover.
-const WITHOUT_DEFAULT_FEATURES: [&str; 2] = ["wattle-node-providers", "wattle-node-daemon"];
+const WITHOUT_DEFAULT_FEATURES: [&str; 3] =
+    ["wattle-node-backends", "wattle-node-daemon", "wattle-node-providers"];
 
 /// Options of `cargo xtask test`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
+    /// Also check packaging, other languages, external servers and the build without features
+    #[arg(long, conflicts_with = "args")]
+    all: bool,
     /// Skip the guest that needs a C compiler, and the tests that use it
     #[arg(long)]
     without_c: bool,
@@ -38,7 +44,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     skipped::start()?;
     let guests = guests::Options::without_c(options.without_c);
     let tested = if options.args.is_empty() {
-        everything(&guests)
+        everything(&guests, if options.all { Tier::All } else { Tier::EveryChange })
     } else {
         setup::downloads();
         guests::run(&guests).and_then(|()| chosen(&options.args))
@@ -51,41 +57,45 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 ///
 /// The run is bound by the processor, so it has two lanes. One runs the steps that mostly wait and have deadlines. The other
 /// fills the rest of the processor at a low priority, with the compiler and the tests that compute.
-fn everything(guests: &guests::Options) -> Result<()> {
-    let (whole_nodes, prepared) = Outcome::with_value("compiling the node", || prepare(guests));
-    let Some(whole_nodes) = whole_nodes else { return prepared.result };
+fn everything(guests: &guests::Options, tier: Tier) -> Result<()> {
+    let (whole_nodes, mut outcomes) = prepare(guests);
+    let Some(whole_nodes) = whole_nodes else { return conclude(outcomes) };
     let (send_waiting, more_waiting) = mpsc::channel();
-    let mut outcomes = vec![prepared];
     thread::scope(|scope| {
         let started = whole_nodes.clone();
-        let computing = scope.spawn(move || compute(&started, send_waiting));
-        outcomes.extend(programs::run(whole_nodes));
-        outcomes.extend(more_waiting.into_iter().flat_map(programs::run));
+        let computing = scope.spawn(move || compute(&started, tier, send_waiting));
+        outcomes.extend(programs::run(whole_nodes, tier));
+        outcomes.extend(more_waiting.into_iter().flat_map(|more| programs::run(more, tier)));
         outcomes.push(Outcome::of("the demo", demo));
         outcomes.extend(joined(computing));
     });
     conclude(outcomes)
 }
 
-/// Builds the node, the guests and the tests of whole nodes, and downloads what tests use. Returns those tests.
-fn prepare(guests: &guests::Options) -> Result<Vec<Program>> {
+/// Builds the node, the guests and the tests of whole nodes, and downloads what tests use. Returns those tests, if they can
+/// run.
+fn prepare(guests: &guests::Options) -> (Option<Vec<Program>>, Vec<Outcome>) {
     thread::scope(|scope| {
-        let guests = scope.spawn(|| guests::run(guests));
+        let guests = scope.spawn(|| Outcome::of("compiling the guests", || guests::run(guests)));
         let downloads = scope.spawn(|| {
-            setup::downloads();
-            page_scripts::check()
+            Outcome::of("downloads, and the types of the dashboard", || {
+                setup::downloads();
+                page_scripts::check()
+            })
         });
-        let targets = [EVERYTHING.as_slice(), &FIRST_TARGETS].concat();
-        let programs = programs::build(command::cargo_for_tests(), &targets);
-        joined(guests)?;
-        joined(downloads)?;
-        programs
+        let (programs, compiled) = Outcome::with_value("compiling the node", || {
+            let targets = [EVERYTHING.as_slice(), &FIRST_TARGETS].concat();
+            programs::build(command::cargo_for_tests(), &targets)
+        });
+
+        let outcomes = vec![compiled, joined(guests), joined(downloads)];
+        (programs.filter(|_| !outcomes.iter().any(Outcome::has_failed)), outcomes)
     })
 }
 
 /// The lane that computes. It compiles the test programs that have not `started`, and sends those that mostly wait to the
 /// other lane.
-fn compute(started: &[Program], waiting: mpsc::Sender<Vec<Program>>) -> Vec<Outcome> {
+fn compute(started: &[Program], tier: Tier, waiting: mpsc::Sender<Vec<Program>>) -> Vec<Outcome> {
     let (programs, compiled) = Outcome::with_value("compiling the other tests", || {
         let targets = [EVERYTHING.as_slice(), &["--all-targets"]].concat();
         programs::build(command::at_low_priority(&command::cargo_for_tests()), &targets)
@@ -98,9 +108,12 @@ fn compute(started: &[Program], waiting: mpsc::Sender<Vec<Program>>) -> Vec<Outc
     let _ = waiting.send(mostly_waiting);
     drop(waiting);
     thread::scope(|scope| {
-        let tests = scope.spawn(|| programs::run(computing));
-        outcomes.push(Outcome::of("checking the build without features", check_without_features));
-        outcomes.push(Outcome::of("packaging", || package::test(&binary())));
+        let tests = scope.spawn(|| programs::run(computing, tier));
+        if tier == Tier::All {
+            outcomes
+                .push(Outcome::of("checking the build without features", check_without_features));
+            outcomes.push(Outcome::of("packaging", || package::test(&binary())));
+        }
         outcomes.push(Outcome::of("the SDKs", crate::sdk::run));
         outcomes.push(Outcome::of("examples in the documentation", doc_tests));
         outcomes.push(Outcome::of("linting the guests", check::lint_guests));
@@ -129,6 +142,12 @@ fn check_without_features() -> Result<()> {
 
 /// Runs the tests that these arguments of `cargo test` choose.
 fn chosen(args: &[String]) -> Result<()> {
+    // `--test` names its program, and the whole workspace has the features of a full run, whose build is then reused.
+    let args = &if args.iter().any(|arg| arg == "--test") {
+        without_packages(args)
+    } else {
+        args.to_vec()
+    };
     let named = args.windows(2).filter_map(|pair| match pair {
         [flag, name] if flag == "-p" || flag == "--package" => Some(name.as_str()),
         _ => None,
@@ -140,7 +159,7 @@ fn chosen(args: &[String]) -> Result<()> {
     let cargo = if simulates { command::cargo_for_tests } else { command::cargo };
     // Whole-node tests start the binary, a dependency that cargo does not know about.
     if packages.is_empty() || packages.contains(&"wattle-tests") {
-        command::run(cargo().args(["build", "--workspace", "--bin", "wattle"]))?;
+        build_node()?;
     }
     let needs_features = packages.iter().any(|name| WITHOUT_DEFAULT_FEATURES.contains(name))
         && !args.iter().any(|arg| arg.starts_with("--") && arg.contains("features"));
@@ -159,6 +178,26 @@ fn chosen(args: &[String]) -> Result<()> {
     command::run(skipped::collect(cargo.args(features).args(args)))
 }
 
+/// `args` without each `-p` and its value.
+fn without_packages(args: &[String]) -> Vec<String> {
+    let mut rest = Vec::new();
+    let mut args = args.iter();
+    while let Some(arg) = args.next() {
+        if arg == "-p" || arg == "--package" {
+            args.next();
+        } else {
+            rest.push(arg.clone());
+        }
+    }
+    rest
+}
+
+/// Builds the `wattle` that tests start.
+pub(crate) fn build_node() -> Result<()> {
+    let mut cargo = command::cargo_for_tests();
+    command::run(cargo.args(["build", "--profile", "test", "--bin", "wattle"]).args(EVERYTHING))
+}
+
 /// Runs each scenario of the simulator's library at its full size.
 pub(crate) fn library() -> Result<()> {
     let mut cargo = command::cargo_for_tests();
@@ -171,22 +210,6 @@ pub(crate) fn library() -> Result<()> {
         "every_scenario_of_the_library",
     ]);
     command::run(cargo.env("WATTLE_FULL_SIZE", "1"))
-}
-
-/// Number of the slowest steps that are listed.
-const SLOWEST: usize = 15;
-
-/// Lists the slowest steps, and returns an error that names the failed ones.
-fn conclude(mut outcomes: Vec<Outcome>) -> Result<()> {
-    outcomes.sort_by_key(|outcome| std::cmp::Reverse(outcome.took));
-    println!("\nThe slowest steps, some of which ran in parallel:");
-    for Outcome { name, took, .. } in outcomes.iter().take(SLOWEST) {
-        println!("{:>6.0} s  {name}", took.as_secs_f64());
-    }
-    let failure = |Outcome { name, result, .. }| Some(format!("{name}: {:#}", result.err()?));
-    let failed: Vec<String> = outcomes.into_iter().filter_map(failure).collect();
-    ensure!(failed.is_empty(), "these steps failed:\n  {}", failed.join("\n  "));
-    Ok(())
 }
 
 fn doc_tests() -> Result<()> {
