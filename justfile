@@ -7,7 +7,7 @@ default:
 check:
     cargo xtask check
 
-# Guests, all tests, licences, the demo
+# The checks of every change: guests, tests, licences, the demo
 test *args:
     cargo xtask test -- {{args}}
 

@@ -1,4 +1,4 @@
-# Runs all checks for a tag such as v0.4.0, builds the packages, and attaches them to a draft release.
+# Runs both tiers of checks for a tag such as v0.4.0, builds the packages, and attaches them to a draft release.
 name: Release
 
 on:
@@ -21,8 +21,12 @@ jobs:
         with:
           persist-credentials: false
 
+      - name: Run the demo
+        run: cargo run -- demo && cargo clean
+
       - name: Run both tiers of checks
-        # The binaries of earlier releases are not here. The tests that need them are listed as skipped, and fail nothing.
+        # This machine lacks the binaries of earlier releases, and Garage. With CI=false, a test that lacks anything is only
+        # listed as skipped, so read that list before you publish the draft.
         run: CI=false bash .ci/run --all
 
   package:

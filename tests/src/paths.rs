@@ -14,7 +14,7 @@ pub fn wattle() -> PathBuf {
     let wattle = profile.join("wattle");
     assert!(
         wattle.is_file(),
-        "there is no {}; build it: cargo build -p wattle-node",
+        "there is no {}; this builds it: cargo xtask test -- --test nodes",
         wattle.display()
     );
     wattle

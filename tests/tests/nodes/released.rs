@@ -63,7 +63,10 @@ impl Release {
 
         std::fs::create_dir_all(binary.parent()?).unwrap();
         let mut unpack = Command::new("sh");
-        unpack.args(["-c", r#"xz -dc "$0" >"$1.$$" && chmod 755 "$1.$$" && mv "$1.$$" "$1""#]);
+        unpack.args([
+            "-c",
+            r#"test -f "$0" && xz -dc "$0" >"$1.$$" && chmod 755 "$1.$$" && mv "$1.$$" "$1""#,
+        ]);
         unpack.arg(place.join(format!("{name}.xz"))).arg(&binary).stderr(Stdio::null());
         unpack.status().is_ok_and(|status| status.success()).then_some(binary)
     }

@@ -1,4 +1,4 @@
-//! `cargo xtask test`: everything that must pass.
+//! `cargo xtask test`: the checks that must pass, in two tiers.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -195,7 +195,9 @@ fn without_packages(args: &[String]) -> Vec<String> {
 /// Builds the `wattle` that tests start.
 pub(crate) fn build_node() -> Result<()> {
     let mut cargo = command::cargo_for_tests();
-    command::run(cargo.args(["build", "--profile", "test", "--bin", "wattle"]).args(EVERYTHING))
+    cargo.args(["build", "--profile", "test", "--bin", "wattle"]).args(EVERYTHING);
+    // Without a test among the targets, dependencies lack the features of a full run, and would be compiled again.
+    command::run(cargo.args(["--test", "nodes"]))
 }
 
 /// Runs each scenario of the simulator's library at its full size.
@@ -227,7 +229,7 @@ fn dependencies() -> Result<()> {
 /// Timeout of the demo. It takes seconds, and each of its steps has a shorter timeout.
 const DEMO: Duration = Duration::from_secs(600);
 
-/// Runs the README's first command.
+/// Runs the demo, with the tests' build of the node.
 fn demo() -> Result<()> {
     command::run_within(DEMO, Command::new(binary()).arg("demo"))
 }
