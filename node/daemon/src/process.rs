@@ -14,8 +14,8 @@ pub use lifecycle::{DEFAULT_PORT, Ended, UpOptions, run};
 /// The warning for whoever starts a node of an unoptimised build; `None` in any other build.
 pub const UNOPTIMIZED_WARNING: Option<&str> = if cfg!(unoptimized) {
     Some(
-        "this build of Wattle is not optimised, and many times slower than a release; for real use \
-         and for measurements, install a package or build with `cargo build --release`",
+        "this build of Wattle is not optimised, and many times slower than a release; for real \
+         use, install a package or build with `cargo build --release`",
     )
 } else {
     None

@@ -13,8 +13,7 @@ use crate::deploy::Deployer;
 
 const NO_DOWNGRADE_0_1: &str =
     "from this change on, a downgrade to Wattle 0.1 is no longer possible";
-const NO_DOWNGRADE_0_2: &str =
-    "from this change on, nodes of Wattle 0.2 or earlier can't join, and no node can be downgraded";
+const NO_DOWNGRADE_0_2: &str = "from this change on, nodes of Wattle 0.2 or earlier can't join, and no node can be downgraded to 0.2";
 
 /// Adds the notice to the response of the request that wrote the first record which an earlier release can't read.
 pub(super) async fn downgrade(
