@@ -100,7 +100,8 @@ async fn a_hundred_requests_count_to_a_hundred_and_a_killed_store_resumes() {
     // A removed app's data stays, and is found again when it is reapplied.
     site.store.verb(["rm", "counter"]).await.ok();
     eventually("it is not served any more", PATIENCE, async || {
-        let answer = get(http, "rust.example", "/").await;
+        // Not `/`, which counts until the removal has reached the gateway.
+        let answer = get(http, "rust.example", "/peek").await;
         holds(answer.error.as_deref() == Some("not-linked"), answer)
     })
     .await;

@@ -143,15 +143,21 @@ async fn a_former_home_serves_no_old_values_when_a_change_from_elsewhere_names_i
     far.verb(["apply", "--wait", "0", path.to_str().unwrap()]).await.ok();
     network.heal();
     meet(&[&gate, &old, &new, &far], PATIENCE).await;
+    // Until the change has reached the gateway, the new home still counts.
+    let mut count = 2;
     eventually("the former home says where the data is", PATIENCE, async || {
         let answer = get(http, "any.example", "/").await;
+        if answer.status == 200 {
+            count += 1;
+            assert_eq!(answer.number(), count);
+        }
         holds(answer.text.contains("its data was moved to"), answer)
     })
     .await;
     let places = places(&gate).await;
     assert!(places.contains(&(old.id().to_owned(), "disputed".to_owned())), "{places:?}");
     gate.verb(["store", "mv", STORE, "--to", new.id()]).await.ok();
-    assert_eq!(served(http, "any.example", "/").await.number(), 3);
+    assert_eq!(served(http, "any.example", "/").await.number(), count + 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
