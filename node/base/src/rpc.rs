@@ -89,19 +89,12 @@ impl<'a> NodeClient<'a> {
     pub fn send(
         self,
         node: NodeId,
-        route: CallRoute,
+        route: Arc<CallRoute>,
         payload: Bytes,
         body: Option<BodyStream>,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Reply, CallError>> {
-        let header = CallHeader {
-            time_left: self.mesh.timeout(node, timeout),
-            trace: TraceContext::default(),
-            route: Arc::new(route),
-            hops: 1,
-            relay: None,
-        };
-        Box::pin(self.mesh.call(node, header, payload, body))
+        Box::pin(self.mesh.call(node, self.header(node, route, timeout), payload, body))
     }
 
     /// Boxed and not generic, so that the call's large future is compiled once.
@@ -114,14 +107,25 @@ impl<'a> NodeClient<'a> {
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
         Box::pin(async move {
             let route = match self.subject {
-                Some(subject) => protocol.route(subject),
-                None => protocol.route(&protocol.service_id()?),
+                Some(subject) => Arc::new(protocol.route(subject)),
+                None => protocol.service_route()?,
             };
             let (payload, body) = in_parts(request.map_err(internal)?);
 
-            let reply = self.send(node, route, payload, body, timeout).await?;
+            let header = self.header(node, route, timeout);
+            let reply = self.mesh.call(node, header, payload, body).await?;
             whole(reply.payload, reply.body).await
         })
+    }
+
+    fn header(self, node: NodeId, route: Arc<CallRoute>, timeout: Duration) -> CallHeader {
+        CallHeader {
+            time_left: self.mesh.timeout(node, timeout),
+            trace: TraceContext::default(),
+            route,
+            hops: 1,
+            relay: None,
+        }
     }
 }
 

@@ -222,11 +222,11 @@ impl QuestionService {
         };
         let upload = Duration::from_secs(payload.len() as u64 / MIN_UPLOAD_RATE);
         let timeout = ANSWER_TIMEOUT + upload;
-        let route = CallRoute {
+        let route = Arc::new(CallRoute {
             function: question.name.as_str().into(),
             encoding,
             ..Protocol::Questions.route(&question.target)
-        };
+        });
         let client = self.state.client()?;
         let payload = Bytes::from(payload);
         let send = || {

@@ -1,5 +1,7 @@
 //! The protocols between the services of two nodes, and the routes by which their calls are recognised.
 
+use std::sync::{Arc, LazyLock};
+
 use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, ContractId};
 
@@ -69,6 +71,19 @@ impl Protocol {
             function: self.function().into(),
             encoding: Encoding::Message,
         }
+    }
+
+    /// The route of a call to the service as a whole.
+    pub fn service_route(self) -> Result<Arc<CallRoute>, CallError> {
+        /// Built once, because consensus sends thousands of calls each second.
+        static REPLICAS: LazyLock<Result<Arc<CallRoute>, CallError>> =
+            LazyLock::new(|| build(Protocol::Replicas));
+
+        fn build(protocol: Protocol) -> Result<Arc<CallRoute>, CallError> {
+            Ok(Arc::new(protocol.route(&protocol.service_id()?)))
+        }
+
+        if self == Self::Replicas { REPLICAS.clone() } else { build(self) }
     }
 
     /// The id that stands for the service itself, in calls that are not about one store or component.
@@ -145,7 +160,7 @@ mod tests {
     #[test]
     fn services_have_their_released_ids() {
         let ids = [Protocol::Bundles, Protocol::Replicas, Protocol::Transfers]
-            .map(|protocol| protocol.service_id().unwrap().to_string());
+            .map(|protocol| protocol.service_route().unwrap().target.to_string());
         assert_eq!(ids, ["wattle/bundles", "wattle/replicas", "wattle/transfers"]);
     }
 

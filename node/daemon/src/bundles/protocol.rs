@@ -70,7 +70,7 @@ impl Bundles {
         let request = Bytes::from(wire::encode(&request).map_err(internal)?);
         let payload = Digest::of(&request).as_bytes().to_vec().into();
         let body = to_body(one_frame(request).chain(frames).boxed());
-        let route = Protocol::Bundles.route(&Protocol::Bundles.service_id()?);
+        let route = Protocol::Bundles.service_route()?;
         let call = self.state.client()?.send(node, route, payload, Some(body), patience);
         Ok(call.await?.body.map_or_else(no_frames, from_body))
     }
