@@ -28,6 +28,7 @@ use wattle_node_storage::state::{
     ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles,
     RecordTable, ReplicaLogs,
 };
+use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::StoreAdmin;
 use wattle_node_stores::data_access::{DataAccess, Uploads};
 use wattle_node_stores::office_copies::OfficeCopies;

@@ -111,19 +111,9 @@ impl ProviderHost {
         }
     }
 
-    /// The replicas of stores in `each-side` mode.
-    pub(crate) fn each_side(&self) -> &Arc<EachSideHost> {
-        &self.each_side
-    }
-
     /// The connections to message brokers.
     pub(crate) fn brokers(&self) -> &Brokers {
         &self.brokers
-    }
-
-    /// The backends that this node has open.
-    pub(crate) fn backends(&self) -> &Backends {
-        &self.backends
     }
 
     /// The providers whose broker or backend fails, or whose migrations run or fail, each with the reason.

@@ -26,6 +26,7 @@ use wattle_node_providers::backends::Service;
 use wattle_node_providers::keyvalue::{
     Attempt, AttemptOutcome, CONTRACT, StoreBackend, StoreOutcome, granted, whole,
 };
+use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::find_switched;
 use wattle_runtime::{CallContext, KeyValue, KeyValueError};
 

@@ -20,6 +20,7 @@ use wattle_mesh_net::{BodyStream, NodeView, Reply};
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::keyvalue::{Attempt, AttemptOutcome, CONTRACT, in_parts, whole};
 use wattle_node_providers::replication::Deposed;
+use wattle_node_stores::ProviderAccess as _;
 use wattle_runtime::CallContext;
 
 use super::CallRouter;

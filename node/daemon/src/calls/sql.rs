@@ -19,6 +19,7 @@ use wattle_node_base::state::upgrade;
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::whole;
 use wattle_node_providers::sql::{CONTRACT, DatabaseLink, RoutedDatabase, ServedDatabases};
+use wattle_node_stores::ProviderAccess as _;
 use wattle_runtime::CallContext;
 
 use super::CallRouter;

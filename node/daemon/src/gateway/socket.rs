@@ -2,15 +2,16 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 
 use futures::FutureExt as _;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
+use wattle_node_base::lock;
 
 /// A connection's socket. It is closed when its last clone is dropped, even if there still is a
-/// [`SocketView`].
+/// [`SocketView`]. Its lock is never held for longer than one system call.
 #[derive(Debug, Clone)]
 pub(super) struct Socket(Arc<Mutex<Shared>>);
 
@@ -121,9 +122,4 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut lock(&self.0).stream).poll_shutdown(context)
     }
-}
-
-/// The lock is never held for longer than one system call.
-fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

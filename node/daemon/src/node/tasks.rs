@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_mesh_net::{Mesh, Messenger};
 use wattle_node_base::refresh::follow_records;
+use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::{check_stores, elect_homes, recover_moves, sweep_stores};
 use wattle_node_stores::each_side;
 use wattle_node_stores::replicas;

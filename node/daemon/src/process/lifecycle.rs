@@ -28,6 +28,7 @@ use wattle_node_local::data_dir::{self, DataDir, DataDirLock, Release};
 use wattle_node_local::system::disable_core_dumps;
 use wattle_node_storage::audit::{self, Audit, Folder};
 use wattle_node_storage::state::RecordTable;
+use wattle_node_stores::ProviderAccess as _;
 
 use super::credentials::{self, NodeCredentials};
 use super::signals::StopSignals;

@@ -15,7 +15,7 @@ impl ProviderHost {
     /// The replicas of this node's own site that don't work or have no quorum, each with the reason.
     pub(super) fn replica_problems(&self) -> Vec<(ComponentId, String)> {
         let (desired, view) = (self.state.desired(), self.state.view().unwrap_or_default());
-        let problems = self.replicas().statuses().into_iter().filter_map(|mut one| {
+        let problems = self.replicas.statuses().into_iter().filter_map(|mut one| {
             let Ok(Target::Provider(spec)) = desired.target(&one.instance.store) else {
                 return None;
             };
@@ -29,7 +29,7 @@ impl ProviderHost {
             if one.status.is_tiebreaker || !one.instance.is_used_by(desired.labels()) {
                 return None;
             }
-            self.replicas().report_room(&mut one.status);
+            self.replicas.report_room(&mut one.status);
             let problem = self.problem_of(&one.instance, &one.status, wants_tiebreaker)?;
             Some((one.instance.store, problem))
         });

@@ -1,22 +1,14 @@
 //! Decides whether this node serves a store as its home or as a replica.
 
-use std::sync::Arc;
-
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{ProviderSpec, ReplicationMode};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::ProviderCall;
 use wattle_node_providers::replication::ReplicaAccess;
-use wattle_node_stores::replicas::ReplicaHost;
 
 use super::ProviderHost;
 
 impl ProviderHost {
-    /// The replicas of `majority` stores.
-    pub(crate) fn replicas(&self) -> &Arc<ReplicaHost> {
-        &self.replicas
-    }
-
     /// The mode in which the embedded store `store` is replicated. A replica counts before the `declared` mode, which
     /// may have reached this node too early or too late.
     pub(crate) fn mode(

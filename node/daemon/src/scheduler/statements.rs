@@ -7,6 +7,7 @@ use wattle_mesh_core::reconciler::{LoadSnapshot, NodeHoldings};
 use wattle_mesh_core::scaling::Sample;
 use wattle_mesh_core::statement::Runs;
 use wattle_node_local::system::resident_memory;
+use wattle_node_stores::ProviderAccess as _;
 
 use super::{MAX_INSTANCES, Scheduler};
 

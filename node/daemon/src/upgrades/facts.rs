@@ -9,6 +9,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::upgrade::{Baseline, Peer, Surroundings, Voters};
 use wattle_mesh_net::{NodeStatus, View};
 use wattle_node_api::{Client, Status, UpgradeReply};
+use wattle_node_stores::ProviderAccess as _;
 
 use super::{Upgrader, report_of};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -11,6 +11,7 @@ use wattle_contracts::id::OperatorKey;
 use wattle_mesh_core::rate_limiter::{Config, ConnectionRateLimiter, RateLimited};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::rate_limit_prefix;
+use wattle_node_base::lock;
 
 /// Maximum number of unauthenticated connections. It is sixteen times the limit per address, so that it takes many
 /// addresses to lock out other clients.
@@ -155,10 +156,6 @@ impl Drop for ConnectionSlot {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

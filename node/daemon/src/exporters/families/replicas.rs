@@ -4,6 +4,7 @@ use wattle_contracts::consensus::ReplicaState;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::MergeState;
 use wattle_contracts::record::StoreInstance;
+use wattle_node_stores::ProviderAccess as _;
 
 use super::{Family, gauge};
 use crate::providers::ProviderHost;
