@@ -16,7 +16,8 @@ const WELL_KNOWN: &str = ".well-known";
 /// symbolic link must point to something that is packed anyway.
 pub fn pack_folder(folder: &Path) -> io::Result<Vec<u8>> {
     let root = fs::canonicalize(folder).map_err(about(folder))?;
-    let (mut files, mut bytes) = (BTreeMap::new(), 0_u64);
+    let mut files = BTreeMap::new();
+    let mut bytes = 0_u64;
     let mut left = vec![(folder.to_path_buf(), String::new(), 0)];
     while let Some((at, prefix, depth)) = left.pop() {
         if depth > MAX_DEPTH {
@@ -24,7 +25,8 @@ pub fn pack_folder(folder: &Path) -> io::Result<Vec<u8>> {
         }
         for entry in fs::read_dir(&at).map_err(about(&at))? {
             let entry = entry.map_err(about(&at))?;
-            let (path, name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let name = entry.file_name();
             if is_private(&name) {
                 continue;
             }

@@ -92,7 +92,8 @@ impl Files {
         if path.starts_with('/') {
             return Err(NotFound::Outside);
         }
-        let (mut at, mut above) = (from, Vec::new());
+        let mut at = from;
+        let mut above = Vec::new();
         for name in path.split('/') {
             let names = self.folder(at)?;
             match name {

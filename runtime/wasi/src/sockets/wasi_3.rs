@@ -103,7 +103,8 @@ async fn connect(
     peer: IpSocketAddress,
 ) -> wasmtime::Result<(Outcome,)> {
     use ErrorCode::{ConnectionRefused, RemoteUnreachable, Timeout};
-    let (handle, sockets) = (socket.rep(), store.with_getter::<WasiSockets>(StoreData::sockets));
+    let handle = socket.rep();
+    let sockets = store.with_getter::<WasiSockets>(StoreData::sockets);
     let result = returned(WasiSockets::connect(&sockets, socket, peer).await)?;
     if let Err(code @ (ConnectionRefused | RemoteUnreachable | Timeout)) = &result.0 {
         store.with(|mut store| store.data_mut().host.note_unreachable(handle, code));

@@ -42,14 +42,16 @@ async fn nats_heals_after_every_fault() {
             let options = ConnectOptions::new().user_and_password("shop".into(), "secret".into());
             let client = options.connect(format!("nats://127.0.0.1:{}", server.port())).await;
             let context = jetstream::new(client.map_err(|error| error.to_string())?);
-            let (name, subjects) = ("FAULTS".into(), vec!["faults.>".into()]);
+            let name = "FAULTS".into();
+            let subjects = vec!["faults.>".into()];
             let stream = jetstream::stream::Config { name, subjects, ..Default::default() };
             context.create_stream(stream).await.map(drop).map_err(|error| error.to_string())
         })
         .await;
     let login = [("url", "nats://127.0.0.1:PORT"), ("username", "shop"), ("password", "secret")];
     let with_stream = [&login[..], &[("stream", "FAULTS")]].concat();
-    let (port, credential) = (server.port(), "secret");
+    let port = server.port();
+    let credential = "secret";
     let store = Target { kind: &NATS_STORE, port, settings: &login, credential };
     let broker = Target { kind: &NATS_BROKER, port, settings: &with_stream, credential };
     tokio::join!(store.survives_faults(), broker.survives_faults());

@@ -18,7 +18,8 @@ async fn a_process_passes_the_conformance_suite() {
         let example = include_bytes!("../../../../node/provider-sdk/python/broker.py");
         let mut program = patient_program("wattle:messaging", example, &Arc::default());
         program.provider = provider.parse().unwrap();
-        let (port, most) = (server.port().to_string(), MAX_TAKEN.to_string());
+        let port = server.port().to_string();
+        let most = MAX_TAKEN.to_string();
         let settings =
             [("host", "127.0.0.1"), ("port", &port), ("password", password), ("max_bytes", &most)];
         program.settings.extend(settings.map(|(name, value)| (name.into(), value.into())));

@@ -123,7 +123,8 @@ impl Copy {
     /// Finds the keys that only the destination has. The apps must not see those after a switch.
     async fn compare(&mut self) -> Result<()> {
         let CopyTask { stores, from, to, deletes, switches } = &self.task;
-        let (tables, name) = (&stores.keyvalue, stores.providers.handoff_name(from));
+        let tables = &stores.keyvalue;
+        let name = stores.providers.handoff_name(from);
         if *switches {
             // Start tracking writes. Those already in flight finish before anything is read.
             self.departure.insert(tables.depart(&name)?).changes().await?;

@@ -67,7 +67,8 @@ async fn a_full_or_loading_server_is_unhealthy_until_it_takes_writes() {
     let pairs = (0..1_000).map(|key| (key.to_string(), long_key(1_024).into_bytes()));
     assert_eq!(ask(&*store, Op::SetMany(pairs.collect())).await, KeyValueReply::Done);
     server.run("SAVE");
-    let (store, port) = (server.store(&[]), server.port);
+    let store = server.store(&[]);
+    let port = server.port;
     drop(server);
     let slowly = ["--key-load-delay", "100000", "--loading-process-events-interval-bytes", "1024"];
     let server = Server::start_on(port, folder.path(), &slowly).await;

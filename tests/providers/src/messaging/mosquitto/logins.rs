@@ -56,7 +56,8 @@ async fn old_broker(
 ) -> (String, AbortOnDropHandle<()>) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("mqtt://{}", listener.local_addr().unwrap());
-    let (port, logins) = (server.server.port(), Arc::new(AtomicUsize::new(0)));
+    let port = server.server.port();
+    let logins = Arc::new(AtomicUsize::new(0));
     let task = tokio::spawn(async move {
         loop {
             let (mut client, logins) = (listener.accept().await.unwrap().0, Arc::clone(&logins));
