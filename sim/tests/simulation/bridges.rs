@@ -117,6 +117,31 @@ fn every_bridge_dies_and_nobody_notices() {
 }
 
 #[test]
+fn a_dead_node_of_another_cell_is_never_alive_again_once_it_was_suspected() {
+    for seed in 0..8 {
+        let mut mesh = formed(seed, 2, 2);
+        mesh.run_for(10 * SECOND);
+        // It writes its cell's summary, so that one lists it for longest.
+        let dead = by_rank(1, 2)[0];
+        let id = SimulatedMesh::ids_of(4).nth(dead).unwrap();
+        let observer = (0..2).find(|number| mesh.is_linked(*number, dead)).unwrap();
+        mesh.kill(dead);
+
+        let mut seen = Vec::new();
+        for _ in 0..300 {
+            seen.push(mesh.mesh_state(observer).unwrap().status(id).unwrap());
+            mesh.run_for(STEP);
+        }
+        seen.dedup();
+        assert_eq!(
+            seen,
+            [NodeStatus::Alive, NodeStatus::Suspect, NodeStatus::Unreachable],
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
 fn a_partitioned_cell_with_changes_converges_soon_after_the_heal() {
     let mut mesh = formed(11, 5, 4);
     let (cell, rest) = (NodeSet::of(8..12), NodeSet::of((0..8).chain(12..20)));

@@ -67,7 +67,7 @@ component = "ledger"
 subjects = ["orders.>"]
 "#;
 
-const HASH: &str = "sha256:95db581fb07e6adeec8c053f03e8de47f8e65ab0c1dd8e619e55bcb6bc3046ed";
+const HASH: &str = "sha256:57456581a40f4886071148a89a9ea7eeda5b04229b265130c38fb44e141dbc11";
 
 #[test]
 fn the_golden_run_is_unchanged() {

@@ -75,12 +75,8 @@ async fn serving_failing_and_no_contact_are_kept_apart() {
         (&sites["north"]["state"], &sites["north"]["needs_attention"]),
         (&json!("serving"), &json!(true))
     );
-    // The office's view still changes while the lost tills are only suspected.
-    eventually("`survive` names the failing site", PATIENCE, async || {
-        let survive = office.verb(["survive"]).await.ok();
-        holds(survive.starts_with("Right now, counter fails at south. "), survive)
-    })
-    .await;
+    let survive = office.verb(["survive"]).await.ok();
+    assert!(survive.starts_with("Right now, counter fails at south. "), "{survive}");
 
     south.kill();
     says(&office, "serves at north; no contact with south").await;

@@ -96,6 +96,12 @@ impl MemberState {
         self.linked && !self.left && self.found.is_none()
     }
 
+    /// Whether it is suspect because it stopped responding, and its connection has ended since. A connection that was
+    /// closed while it responded does not count.
+    pub fn has_fallen_silent(&self) -> bool {
+        self.status == NodeStatus::Suspect && self.unlinked.is_some_and(|then| self.since < then)
+    }
+
     /// Whether the node is behind a one-way partition: it tries to connect, but does not receive
     /// the responses.
     pub(super) fn is_one_way(&self, now: Time, config: Config) -> bool {
