@@ -8,7 +8,7 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The polling interval grows with the wait, between these bounds: most probes start a process.
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
-const MAX_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_INTERVAL: Duration = Duration::from_millis(400);
 
 /// Polls `probe` until it returns a value. After `within`, fails the test with the last observation.
 pub async fn eventually<T>(

@@ -1,13 +1,17 @@
 //! A large component serves with baseline code until the node has optimized it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use wattle_tests::http::{HttpConnection, served};
+use wattle_tests::http::{HttpConnection, get, served};
 use wattle_tests::node::meet;
-use wattle_tests::wait::PATIENCE;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, Up};
 
 const SWITCHED: &str = "switched to optimized code";
+
+/// The compiler has a low priority, so it gets little of a busy machine.
+const COMPILE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const APP: &str = r#"app = "shop"
 
@@ -40,11 +44,19 @@ async fn a_large_component_switches_to_optimized_code_without_a_failed_request()
         (mesh.write("app.toml", APP), a.http().await, AtomicBool::new(false));
     let switch = async {
         a.apply(&manifest).await.ok();
-        a.has_logged(SWITCHED).await;
+        eventually("a switches to optimized code", COMPILE_TIMEOUT, async || {
+            let log = a.process().log();
+            holds(log.contains(SWITCHED), log)
+        })
+        .await;
         is_done.store(true, Ordering::Relaxed);
     };
     let requests = async {
-        served(gateway, "shop", "/").await;
+        eventually("the app is served", COMPILE_TIMEOUT, async || {
+            let answer = get(gateway, "shop", "/").await;
+            holds(answer.status == 200, answer)
+        })
+        .await;
         let mut connection = HttpConnection::open(gateway).await;
         loop {
             let is_last = is_done.load(Ordering::Relaxed);

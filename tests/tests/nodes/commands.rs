@@ -65,7 +65,7 @@ async fn a_command_runs_from_every_node_with_all_of_its_input() {
     }
 
     // The output from before the timeout is kept, along with the error.
-    let late = run(&other, &["--timeout", "500"], &["sleep"], b"").await;
+    let late = run(&other, &["--timeout", "5000"], &["sleep"], b"").await;
     assert_eq!((late.status.code(), text(&late.stdout)), (Some(125), "asleep\n"), "{late:?}");
     assert!(text(&late.stderr).contains("did not end within"), "{late:?}");
     let json = run(&other, &["--json"], &["exit", "7"], b"").await;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use http_body_util::BodyExt as _;
-use wattle_tests::http::{HttpConnection, Pieces, get};
+use wattle_tests::http::{HttpConnection, Pieces, get, served};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds, within};
@@ -134,7 +134,8 @@ component = "streamer"
     let end = within("the deadline", Duration::from_secs(15), response.into_body().collect()).await;
     assert!(end.is_err());
     drop(body);
-    assert_eq!(get(http, "a", "/bytes/1").await.status, 200);
+    // The body ends before its instance is freed.
+    served(http, "a", "/bytes/1").await;
 }
 
 /// Waits until no call is under way on a node.

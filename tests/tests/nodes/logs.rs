@@ -150,16 +150,27 @@ async fn a_version_that_fails_each_call_is_seen_from_every_node() {
     }
     // A caller's mistake does not count as a failure of the component.
     near.call("bad/misbehave", "nothing", "").await.unwrap_err();
-    let apps = near.apps().await;
-    let stats = &apps.component("bad/misbehave").unwrap().calls[far.id()];
+    // The listing leaves out the counts of a node that is slow to report them.
+    let stats = eventually("far reports its calls", PATIENCE, async || {
+        let apps = near.apps().await;
+        let stats = apps.component("bad/misbehave").unwrap().calls.get(far.id()).cloned();
+        stats.ok_or_else(|| format!("{apps:#?}"))
+    })
+    .await;
     assert_eq!((stats.calls, stats.failures), (3, 2), "{stats:?}");
     let why = &stats.last_failure.as_ref().unwrap().why;
     assert!(why.contains("bad/misbehave failed in"), "{why}");
-    let table = near.verb(["apps"]).await.ok();
-    assert!(table.contains("FAILED") && table.contains("bad/misbehave failed in"), "{table}");
+    eventually("the table shows the failure", PATIENCE, async || {
+        let table = near.verb(["apps"]).await.ok();
+        holds(table.contains("FAILED") && table.contains("bad/misbehave failed in"), table)
+    })
+    .await;
 
     // The next version has counts of its own, and `wattle apply` reports them.
-    let next = manifest.with("on = ", "config = { version = \"2\" }\non = ");
+    // Its trial leaves time for a call, and no share of failures rolls it back.
+    let next = manifest
+        .with("on = ", "config = { version = \"2\" }\non = ")
+        .and("\n[update]\nhealthy_after = \"5s\"\nmax_errors = \"100%\"\n");
     let next = next.write(&mesh, "next.toml").await;
     let calling = async {
         loop {

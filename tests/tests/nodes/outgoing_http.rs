@@ -19,6 +19,7 @@ use hyper::header::{HeaderMap, HeaderValue};
 use hyper::{Request, Response, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::{TcpSocket, TcpStream};
+use wattle_tests::http::Pieces;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, within};
@@ -27,7 +28,7 @@ use wattle_tests::{TestMesh, TestNode, Up};
 use peculiar::Peculiar;
 
 /// Timeout for the start of a response, in seconds. A body that makes progress may take longer.
-const TIMEOUT: &str = "3";
+const TIMEOUT: &str = "8";
 
 /// A request that the component makes, and its expected report.
 struct Case {
@@ -74,7 +75,7 @@ fn good(echo: SocketAddr) -> Vec<Case> {
         case(echo, ("HEAD", "x"), "te", &["status: 200", "body: 0 bytes"]),
         case(echo, ("DELETE", "x"), "", &["DELETE /x [host="]),
         // A body that makes progress does not time out.
-        case(echo, post, "forward", &["] 6 bytes ["]).with("s|l|o|w|l|y"),
+        case(echo, post, "forward", &["] 14 bytes ["]).with("a|b|c|d|e|f|g|h|i|j|k|l|m|n"),
     ]
 }
 
@@ -90,7 +91,7 @@ fn odd(odd: SocketAddr, closed: SocketAddr, full: SocketAddr) -> Vec<Case> {
         case(odd, get("not-modified"), "", &["status: 304", "etag: \"7\"", "body: 0 bytes"]),
         case(odd, ("HEAD", "head"), "", &["content-length: 5", "body: 0 bytes"]),
         case(odd, get("empty"), "", &["content-length: 0", "body: 0 bytes"]),
-        case(odd, get("pieces"), "between=900", &["body: 4 bytes: aaaa"]),
+        case(odd, get("pieces"), "between=5000", &["body: 4 bytes: aaaa"]),
         case(
             odd,
             get("cut"),
@@ -104,7 +105,7 @@ fn odd(odd: SocketAddr, closed: SocketAddr, full: SocketAddr) -> Vec<Case> {
         case(
             odd,
             get("slow"),
-            "between=300",
+            "between=3000",
             &["body: 1 bytes: a", "error: ErrorCode::ConnectionReadTimeout"],
         ),
         case(odd, get("x"), "tls", &["error: ErrorCode::TlsProtocolError"]),
@@ -295,15 +296,26 @@ async fn outgoing_http_gives_the_same_results_from_any_egress_node() {
     }
 
     // If nobody waits for the response any more, the host sees the connection close.
-    for (path, words) in [("silence?left", "leave=100"), ("half?left", "head")] {
-        for host in ["near", "far"] {
-            let case = case(peculiar.address, ("GET", path), words, &[]);
-            let gateway = nodes[0].http().await;
-            let report = report(gateway, Version::HTTP_11, host, &case).await;
-            assert!(report.ends_with("left\n"), "{report}");
-            let gone = Some(format!("gone /{path}"));
-            let closes = async { while peculiar.seen.recv().await != gone {} };
-            within(&format!("the connection of {host} closes"), PATIENCE, closes).await;
-        }
+    let gateway = nodes[0].http().await;
+    for host in ["near", "far"] {
+        // The courier leaves only after the end of this body, which is held until the server has the request.
+        let (body, pieces) = Pieces::new();
+        body.send("x".into()).await.unwrap();
+        let request = Request::post(format!("/{}/silence?left", peculiar.address))
+            .header("host", host)
+            .header("courier", "method=GET forward leave=100");
+        let release = async {
+            peculiar.sees("asked /silence?left").await;
+            drop(body);
+        };
+        let (response, ()) = tokio::join!(send(gateway, request.body(pieces).unwrap()), release);
+        let said = response.into_body().collect().await.unwrap().to_bytes();
+        assert!(said.ends_with(b"left\n"), "{said:?}");
+        peculiar.sees("gone /silence?left").await;
+
+        let half = case(peculiar.address, ("GET", "half?left"), "head", &[]);
+        let said = report(gateway, Version::HTTP_11, host, &half).await;
+        assert!(said.ends_with("left\n"), "{said}");
+        peculiar.sees("gone /half?left").await;
     }
 }

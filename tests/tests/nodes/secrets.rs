@@ -166,8 +166,11 @@ async fn values_of_a_node_reach_the_apps_that_it_names_and_follow_their_files() 
     says(&one, &fingerprint(FIRST)).await;
     fs::write(values[0].join("vault-token"), SECOND).unwrap();
     says(&one, &fingerprint(SECOND)).await;
-    let listed = secrets(&other).await;
-    assert_eq!(listed["secrets"][0]["from_node"], "vault-token", "{listed}");
+    eventually("the other node lists it", PATIENCE, async || {
+        let listed = secrets(&other).await;
+        holds(listed["secrets"][0]["from_node"] == "vault-token", listed)
+    })
+    .await;
     // A secret set with `put` takes precedence.
     put(&one, FIRST).await;
     says(&one, &fingerprint(FIRST)).await;

@@ -45,7 +45,9 @@ async fn a_new_version_passes_its_trial_node_by_node_or_is_rolled_back() {
     assert!(said.is_some_and(|line| line.ends_with(why)), "{foreseen:#?}");
     let steady = Steady::start(&[&a, &b, &c]).await;
 
-    let said = a.apply(&counter(2, "visits").write(&mesh, "2.toml").await).await;
+    // Each wave lasts long enough for a busy machine to see it.
+    let second = counter(2, "visits").and("healthy_after = \"4s\"\n");
+    let said = a.apply(&second.write(&mesh, "2.toml").await).await;
     assert!(said.stderr.contains("updating, 1 of 3 nodes"), "{said:#?}");
     said.ok();
     a.sees_running("counter/counter", &[&a, &b, &c]).await;

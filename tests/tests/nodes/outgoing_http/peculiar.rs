@@ -6,14 +6,15 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+use wattle_tests::wait::{PATIENCE, within};
 
 /// Longer than any timeout under test.
 const LONG: Duration = Duration::from_secs(20);
 
 pub(super) struct Peculiar {
     pub(super) address: SocketAddr,
-    /// Events about bodies: `gone PATH` if the client abandoned a response, and `read PATH` if a request was
-    /// read to its end after the response.
+    /// Events: `asked PATH` if a request has arrived that the client will abandon, `gone PATH` if the client abandoned a
+    /// response, and `read PATH` if a request was read to its end after the response.
     pub(super) seen: mpsc::UnboundedReceiver<String>,
 }
 
@@ -26,7 +27,7 @@ impl Peculiar {
             while let Ok((stream, _)) = listener.accept().await {
                 let sees = sees.clone();
                 tokio::spawn(async move {
-                    if let Some(what) = answer(stream).await {
+                    if let Some(what) = answer(stream, &sees).await {
                         let _ = sees.send(what);
                     }
                 });
@@ -34,10 +35,16 @@ impl Peculiar {
         });
         Self { address, seen }
     }
+
+    /// Waits for `event`, and discards earlier ones.
+    pub(super) async fn sees(&mut self, event: &str) {
+        let seen = async { while self.seen.recv().await.as_deref() != Some(event) {} };
+        within(event, PATIENCE, seen).await;
+    }
 }
 
 /// Responds to one request, and returns the event to report.
-async fn answer(mut stream: TcpStream) -> Option<String> {
+async fn answer(mut stream: TcpStream, sees: &mpsc::UnboundedSender<String>) -> Option<String> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.ok()?);
@@ -50,6 +57,9 @@ async fn answer(mut stream: TcpStream) -> Option<String> {
     }
     let head = String::from_utf8(head).unwrap();
     let path = head.split(' ').nth(1).unwrap().to_owned();
+    if path == "/silence?left" {
+        let _ = sees.send(format!("asked {path}"));
+    }
     let (kind, _) = path.split_once('?').unwrap_or((&path, ""));
     let text = match kind {
         "/garbage" => "This is not HTTP\r\n\r\n",
