@@ -107,14 +107,20 @@ fn the_trace_is_the_same_on_another_thread() {
 #[test]
 fn a_rehearsal_with_stubs_shows_the_failover_of_a_store_and_the_loss_of_its_majority() {
     let (_, path) = library().into_iter().find(|(name, _)| name == "replicated-stores").unwrap();
-    let outcome = with_seed(&Scenario::load(&path).unwrap(), 1);
-    let north = &outcome.leaders["chain/numbers of cell=north"];
-    assert!(north.iter().any(|leader| leader.node != north[0].node), "{north:?}");
-    // The calls that have failed by a time.
-    let failed = |seconds| {
-        let sample = outcome.samples.iter().find(|sample| sample.at_seconds >= seconds).unwrap();
-        sample.calls - sample.answered
-    };
-    assert!(failed(145) <= failed(45) + 3, "{:?}", outcome.samples);
-    assert!(failed(180) >= failed(145) + 4, "{:?}", outcome.samples);
+    let scenario = Scenario::load(&path).unwrap();
+    let mut failed_without_majority = 0;
+    for seed in 1..=3 {
+        let outcome = with_seed(&scenario, seed);
+        let north = &outcome.leaders["chain/numbers of cell=north"];
+        assert!(north.iter().any(|leader| leader.node != north[0].node), "{north:?}");
+        // The calls that have failed by a time.
+        let failed = |seconds| {
+            let sample = outcome.samples.iter().find(|sample| sample.at_seconds >= seconds);
+            sample.map(|sample| sample.calls - sample.answered).unwrap()
+        };
+        assert!(failed(145) <= failed(45) + 3, "seed {seed}: {:?}", outcome.samples);
+        failed_without_majority += failed(180) - failed(145);
+    }
+    // Each call begins on a random till, so a single run may have few of them in the south.
+    assert!(failed_without_majority >= 3 * 4, "{failed_without_majority}");
 }
