@@ -98,7 +98,10 @@ fn prepare(guests: &guests::Options) -> (Option<Vec<Program>>, Vec<Outcome>) {
 fn compute(started: &[Program], tier: Tier, waiting: mpsc::Sender<Vec<Program>>) -> Vec<Outcome> {
     let (programs, compiled) = Outcome::with_value("compiling the other tests", || {
         let targets = [EVERYTHING.as_slice(), &["--all-targets"]].concat();
-        programs::build(command::at_low_priority(&command::cargo_for_tests()), &targets)
+        let mut cargo = command::at_low_priority(&command::cargo_for_tests());
+        // Read by tests/xtask/rustc. A run of selected tests writes the cache for those.
+        cargo.env("WATTLE_NO_INCREMENTAL_CACHE", "1");
+        programs::build(cargo, &targets)
     });
     let mut outcomes = vec![compiled];
     let Some(mut programs) = programs else { return outcomes };
