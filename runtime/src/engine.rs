@@ -262,6 +262,13 @@ impl Engine {
         Ok(Self { inner: Arc::new(inner) })
     }
 
+    /// Cancels the compilations in the compiler process, now and later. Each blocks a thread, for up to minutes.
+    pub fn stop_compiling(&self) {
+        if let Some(compiler) = &self.inner.compiler {
+            compiler.stop();
+        }
+    }
+
     /// Whether it is for rehearsals.
     pub fn is_deterministic(&self) -> bool {
         self.inner.config.deterministic

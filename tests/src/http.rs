@@ -104,7 +104,17 @@ pub async fn get(address: SocketAddr, host: &str, path: &str) -> HttpAnswer {
 
 /// Repeats a GET request until it returns status 200, within the default timeout of [`wait`].
 pub async fn served(address: SocketAddr, host: &str, path: &str) -> HttpAnswer {
-    eventually(&format!("{host}{path} is served"), wait::PATIENCE, async || {
+    served_within(address, host, path, wait::PATIENCE).await
+}
+
+/// Like [`served`], with another timeout.
+pub async fn served_within(
+    address: SocketAddr,
+    host: &str,
+    path: &str,
+    within: Duration,
+) -> HttpAnswer {
+    eventually(&format!("{host}{path} is served"), within, async || {
         let answer = get(address, host, path).await;
         holds(answer.status == 200, &answer).map(|()| answer)
     })

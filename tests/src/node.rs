@@ -226,7 +226,12 @@ impl TestNode {
 
     /// Waits until its log contains `part`. A node counts an event before it logs it.
     pub async fn has_logged(&self, part: &str) {
-        eventually(&format!("{} logs `{part}`", self.name()), PATIENCE, async || {
+        self.has_logged_within(part, PATIENCE).await;
+    }
+
+    /// Like [`Self::has_logged`], with another timeout.
+    pub async fn has_logged_within(&self, part: &str, within: Duration) {
+        eventually(&format!("{} logs `{part}`", self.name()), within, async || {
             let log = self.process.log();
             holds(log.contains(part), log)
         })
@@ -246,10 +251,15 @@ impl TestNode {
 
     /// Waits until this node sees `component` running on exactly the nodes `on`.
     pub async fn sees_running(&self, component: &str, on: &[&TestNode]) {
+        self.sees_running_within(component, on, PATIENCE).await;
+    }
+
+    /// Like [`Self::sees_running`], with another timeout.
+    pub async fn sees_running_within(&self, component: &str, on: &[&TestNode], within: Duration) {
         let mut expected: Vec<&str> = on.iter().map(|node| node.id()).collect();
         expected.sort_unstable();
         let what = format!("{} sees {component} running", self.name());
-        eventually(&what, PATIENCE, async || {
+        eventually(&what, within, async || {
             let apps = self.apps().await;
             let mut running = match apps.component(component) {
                 Some(found) => found.running.clone(),

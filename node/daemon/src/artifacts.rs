@@ -69,6 +69,11 @@ impl ArtifactLoader {
         &self.compiling
     }
 
+    /// Cancels all compilations, now and later.
+    pub(crate) fn stop_compiling(&self) {
+        self.engine.stop_compiling();
+    }
+
     /// The engine's way of allocating instances.
     pub(crate) fn allocator(&self) -> &Allocator {
         self.engine.allocator()

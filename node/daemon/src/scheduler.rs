@@ -84,6 +84,10 @@ pub(crate) async fn run(mut scheduler: Scheduler, stop: CancellationToken) {
                 () = state.woken() => break,
                 () = &mut retry => break,
                 Some(started) = scheduler.tasks.join_next() => {
+                    // The stop cancels compilations, which is no failure of the component.
+                    if stop.is_cancelled() {
+                        return;
+                    }
                     scheduler.started(started);
                     break;
                 }

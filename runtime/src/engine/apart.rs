@@ -8,11 +8,11 @@
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
-use std::os::unix::process::ExitStatusExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use wattle_contracts::artifact::LineTable;
@@ -43,7 +43,7 @@ const LARGE_COMPONENT_MEMORY: u64 = 768 << 20;
 /// The additional memory per compiler thread, in bytes.
 const MEMORY_PER_THREAD: u64 = 96 << 20;
 
-/// Interval at which a compilation in the background checks whether it is still wanted.
+/// Interval at which a compilation checks whether it is still wanted.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The input of one compilation.
@@ -53,6 +53,14 @@ pub(super) struct Input<'a> {
     pub(super) memory: usize,
     pub(super) tier: Tier,
     pub(super) parts: &'a Parts<'a>,
+}
+
+/// When to end a compilation that has not finished.
+#[derive(Clone, Copy)]
+pub(super) struct Cancel<'a> {
+    pub(super) is_wanted: IsWanted<'a>,
+    /// The limit of elapsed time. Processor time is always limited.
+    pub(super) timeout: Option<Duration>,
 }
 
 /// The compiler program and its limits.
@@ -91,13 +99,16 @@ pub(super) enum CompileError {
 }
 
 impl CompilerProcess {
-    /// The code of a component with its adapters. With `is_wanted`, only the processor time is limited, since a busy node
-    /// leaves little of it.
+    /// The code of a component with its adapters.
     pub(super) fn compile(
         &self,
         input: Input<'_>,
-        is_wanted: Option<IsWanted<'_>>,
+        cancel: Cancel<'_>,
     ) -> Result<Vec<u8>, CompileError> {
+        if !(cancel.is_wanted)() {
+            return Err(CompileError::Cancelled);
+        }
+
         let most = self.memory_limit();
         let mut child = Command::new(&self.program)
             .args(&self.args)
@@ -110,9 +121,11 @@ impl CompilerProcess {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
+            // Ctrl-C in the node's terminal would end it first, which would look like a failed start.
+            .process_group(0)
             .spawn()
             .map_err(CompileError::Process)?;
-        let answer = self.ask(&mut child, input, is_wanted);
+        let answer = self.ask(&mut child, input, cancel);
         let ended = child.wait();
         let mut answer = answer?;
         let ended = ended.map_err(CompileError::Process)?;
@@ -140,7 +153,7 @@ impl CompilerProcess {
         &self,
         child: &mut Child,
         Input { memory, tier, parts }: Input<'_>,
-        is_wanted: Option<IsWanted<'_>>,
+        cancel: Cancel<'_>,
     ) -> Result<Vec<u8>, CompileError> {
         let (Some(mut stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
             let _ = child.kill();
@@ -164,29 +177,12 @@ impl CompilerProcess {
             let begin = |name: &str| std::thread::Builder::new().name(name.into());
             let begun = begin("compiled").spawn_scoped(scope, read);
             let begun = begun.and_then(|_| begin("to-compile").spawn_scoped(scope, tell));
-            let answer =
-                begun.map_err(CompileError::Process).and_then(|_| self.wait(&answer, is_wanted));
+            let answer = begun.map_err(CompileError::Process).and_then(|_| wait(&answer, cancel));
             if answer.is_err() {
                 let _ = child.kill();
             }
             answer
         })
-    }
-
-    fn wait(
-        &self,
-        answer: &Receiver<io::Result<Vec<u8>>>,
-        is_wanted: Option<IsWanted<'_>>,
-    ) -> Result<Vec<u8>, CompileError> {
-        loop {
-            match (answer.recv_timeout(is_wanted.map_or(self.time, |_| CHECK_INTERVAL)), is_wanted)
-            {
-                (Ok(answer), _) => return answer.map_err(CompileError::Process),
-                (Err(RecvTimeoutError::Timeout), Some(is_wanted)) if is_wanted() => {}
-                (Err(_), Some(_)) => return Err(CompileError::Cancelled),
-                (Err(_), None) => return Err(CompileError::Time(self.time)),
-            }
-        }
     }
 
     /// Maps the exit status to the limit that ended the process.
@@ -198,6 +194,23 @@ impl CompilerProcess {
             Some(Signal::ABORT | Signal::KILL) => CompileError::Memory(memory),
             _ if ended.code() == Some(OUT_OF_MEMORY.into()) => CompileError::Memory(memory),
             _ => CompileError::Process(io::Error::other(format!("it exited with {ended}"))),
+        }
+    }
+}
+
+fn wait(
+    answer: &Receiver<io::Result<Vec<u8>>>,
+    cancel: Cancel<'_>,
+) -> Result<Vec<u8>, CompileError> {
+    let begun = Instant::now();
+    loop {
+        match answer.recv_timeout(CHECK_INTERVAL) {
+            Ok(answer) => return answer.map_err(CompileError::Process),
+            Err(RecvTimeoutError::Timeout) if (cancel.is_wanted)() => {}
+            Err(_) => return Err(CompileError::Cancelled),
+        }
+        if let Some(timeout) = cancel.timeout.filter(|timeout| begun.elapsed() >= *timeout) {
+            return Err(CompileError::Time(timeout));
         }
     }
 }

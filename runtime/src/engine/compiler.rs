@@ -1,12 +1,12 @@
 //! Schedules compilations in the compiler process.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use wattle_contracts::id::Digest;
 
-use super::apart::{CHECK_INTERVAL, CompileError, CompilerProcess, Input};
+use super::apart::{CHECK_INTERVAL, Cancel, CompileError, CompilerProcess, Input};
 use super::tiers::{IsWanted, Tier, Urgency};
 
 /// With a memory limit below this, in bytes, components are compiled one at a time.
@@ -21,6 +21,7 @@ pub(super) struct Compiler {
     turn: Mutex<()>,
     /// The number of compilations that a caller waits for.
     urgent: AtomicUsize,
+    is_stopped: AtomicBool,
 }
 
 /// A compilation that exceeded a limit.
@@ -37,7 +38,13 @@ impl Compiler {
             given_up: Mutex::default(),
             turn: Mutex::default(),
             urgent: AtomicUsize::new(0),
+            is_stopped: AtomicBool::new(false),
         }
+    }
+
+    /// Cancels every compilation, now and later.
+    pub(super) fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
     }
 
     /// Compiles the component `digest`.
@@ -54,14 +61,18 @@ impl Compiler {
         {
             return Err(wasmtime::format_err!("{why}"));
         }
+        let is_running = || !self.is_stopped.load(Ordering::Relaxed);
         let code = match urgency {
             Urgency::Now => {
                 self.urgent.fetch_add(1, Ordering::Relaxed);
-                let code = self.run(input, None);
+                let timeout = Some(self.process.time);
+                let code = self.run(input, Cancel { is_wanted: &is_running, timeout });
                 self.urgent.fetch_sub(1, Ordering::Relaxed);
                 code
             }
-            Urgency::Background(is_wanted) => self.run_in_background(input, is_wanted),
+            Urgency::Background(is_wanted) => {
+                self.run_in_background(input, &|| is_running() && is_wanted())
+            }
         };
         code.map_err(|error| {
             let why = error.to_string();
@@ -87,8 +98,10 @@ impl Compiler {
         is_wanted: IsWanted<'_>,
     ) -> Result<Vec<u8>, CompileError> {
         let may_run = || self.urgent.load(Ordering::Relaxed) == 0 && is_wanted();
+        // A busy node leaves it little of the processor, so elapsed time says nothing.
+        let cancel = Cancel { is_wanted: &may_run, timeout: None };
         while is_wanted() {
-            match may_run().then(|| self.run(input, Some(&may_run))) {
+            match may_run().then(|| self.run(input, cancel)) {
                 None | Some(Err(CompileError::Cancelled)) => std::thread::sleep(CHECK_INTERVAL),
                 Some(outcome) => return outcome,
             }
@@ -96,14 +109,10 @@ impl Compiler {
         Err(CompileError::Cancelled)
     }
 
-    fn run(
-        &self,
-        input: Input<'_>,
-        is_wanted: Option<IsWanted<'_>>,
-    ) -> Result<Vec<u8>, CompileError> {
+    fn run(&self, input: Input<'_>, cancel: Cancel<'_>) -> Result<Vec<u8>, CompileError> {
         // Serialize compilations, because each may use most of the free memory.
         let _turn = (self.process.memory_limit() < MEMORY_FOR_SEVERAL).then(|| lock(&self.turn));
-        self.process.compile(input, is_wanted)
+        self.process.compile(input, cancel)
     }
 }
 

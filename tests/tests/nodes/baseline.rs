@@ -1,11 +1,12 @@
-//! A large component serves with baseline code until the node has optimized it.
+//! A large component serves with baseline code until the node has optimized it, and its compilation delays no stop.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use wattle_tests::http::{HttpConnection, get, served};
+use rustix::process::{Pid, Signal, getpgid, kill_process, test_kill_process};
+use wattle_tests::http::{HttpConnection, served, served_within};
 use wattle_tests::node::meet;
-use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::wait::{PATIENCE, eventually};
 use wattle_tests::{TestMesh, Up};
 
 const SWITCHED: &str = "switched to optimized code";
@@ -43,20 +44,12 @@ async fn a_large_component_switches_to_optimized_code_without_a_failed_request()
     let (manifest, gateway, is_done) =
         (mesh.write("app.toml", APP), a.http().await, AtomicBool::new(false));
     let switch = async {
-        a.apply(&manifest).await.ok();
-        eventually("a switches to optimized code", COMPILE_TIMEOUT, async || {
-            let log = a.process().log();
-            holds(log.contains(SWITCHED), log)
-        })
-        .await;
+        a.verb(["apply", "--wait", "0", manifest.to_str().unwrap()]).await.ok();
+        a.has_logged_within(SWITCHED, COMPILE_TIMEOUT).await;
         is_done.store(true, Ordering::Relaxed);
     };
     let requests = async {
-        eventually("the app is served", COMPILE_TIMEOUT, async || {
-            let answer = get(gateway, "shop", "/").await;
-            holds(answer.status == 200, answer)
-        })
-        .await;
+        served_within(gateway, "shop", "/", COMPILE_TIMEOUT).await;
         let mut connection = HttpConnection::open(gateway).await;
         loop {
             let is_last = is_done.load(Ordering::Relaxed);
@@ -67,7 +60,7 @@ async fn a_large_component_switches_to_optimized_code_without_a_failed_request()
         }
     };
     tokio::join!(switch, requests);
-    a.sees_running("shop/hello", &[&a, &b]).await;
+    a.sees_running_within("shop/hello", &[&a, &b], COMPILE_TIMEOUT).await;
     assert!(!b.process().log().contains(SWITCHED));
 
     // The next version shares that module, so it needs no baseline code.
@@ -79,4 +72,38 @@ async fn a_large_component_switches_to_optimized_code_without_a_failed_request()
 
     a.restart().await;
     assert_eq!(served(a.http().await, "shop", "/").await.text, "hello\n");
+}
+
+/// A child that has not yet replaced its program still blocks the thread that started it.
+fn is_compiler(child: &Pid) -> bool {
+    let arguments = std::fs::read_to_string(format!("/proc/{}/cmdline", child.as_raw_nonzero()));
+    arguments.is_ok_and(|arguments| arguments.contains("\0compile\0"))
+}
+
+#[tokio::test]
+async fn a_node_that_stops_ends_its_compiler_and_compiles_again_after_its_start() {
+    let mesh = TestMesh::new().await;
+    let nodes = [mesh.node("a"), mesh.node("b").http().args(["--no-baseline-compiler"])];
+    let [a, mut b] = Up::start_all(nodes).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let file = mesh.write("large.wasm", large_hello(1));
+    mesh.publisher().sign(&file, &file).await;
+    let manifest =
+        mesh.write("app.toml", APP.replace("replicas = \"all\"", "on = { name = \"b\" }"));
+    a.verb(["apply", "--wait", "0", manifest.to_str().unwrap()]).await.ok();
+
+    let compiler = eventually("b compiles", COMPILE_TIMEOUT, async || {
+        b.process().children().into_iter().find(is_compiler).ok_or_else(|| b.process().log())
+    })
+    .await;
+    assert_eq!(getpgid(Some(compiler)), Ok(compiler), "Ctrl-C would reach it");
+    // So that it never finishes.
+    kill_process(compiler, Signal::STOP).unwrap();
+    assert!(b.stop(PATIENCE).await.success());
+    assert!(test_kill_process(compiler).is_err(), "the compiler is still there");
+
+    b.restart().await;
+    assert_eq!(served_within(b.http().await, "shop", "/", COMPILE_TIMEOUT).await.text, "hello\n");
+    let failures = b.audit("component-failed").await;
+    assert!(failures.is_empty(), "{failures:?}");
 }

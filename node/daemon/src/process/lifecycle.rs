@@ -307,6 +307,8 @@ async fn serve(
     if tokio::time::timeout(Duration::from_secs(2), tasks.wait()).await.is_err() {
         tracing::warn!("some tasks did not stop in time");
     }
+    // The process ends only after its blocking tasks, and a compilation may take minutes.
+    node.loader.stop_compiling();
     let is_switching = switch.is_some() && node.leave.notified().now_or_never().is_none();
     drop(node);
     audit.close();
