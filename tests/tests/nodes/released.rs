@@ -79,9 +79,9 @@ async fn call(node: &TestNode, key: &Path, words: [&str; 3]) -> String {
     answer.stdout + &answer.stderr
 }
 
-/// Starts three nodes of `old`, replaces them one by one with `new`, and returns the number of requests that
+/// Starts three nodes of `old`, replaces them one by one with `new`, and returns the requests that
 /// failed meanwhile.
-async fn replaced(release: Release, old: &Path, new: &Path) -> usize {
+async fn replaced(release: Release, old: &Path, new: &Path) -> Vec<String> {
     let mesh = TestMesh::new().await;
     let names = ["a", "b", "c"];
     // Fixed addresses, so that clients find the nodes again.
@@ -97,8 +97,11 @@ async fn replaced(release: Release, old: &Path, new: &Path) -> usize {
         .write(&mesh, "counter.toml")
         .await;
     nodes[0].apply(&counter).await.ok();
-    let messages =
-        ManifestText::of_example("messages").on("component.ledger", "b").on("provider.book", "c");
+    // No component moves. A released node would compile it, and not exit before that is done.
+    let messages = ManifestText::of_example("messages")
+        .on("component.announcer", "a")
+        .on("component.ledger", "b")
+        .on("provider.book", "c");
     nodes[0].apply(&messages.write(&mesh, "messages.toml").await).await.ok();
     let vault =
         "app = \"vault\"\n\n[component.keeper]\nwasm = \"keeper.wasm\"\non = { name = \"a\" }\n";
@@ -157,7 +160,7 @@ async fn replaced(release: Release, old: &Path, new: &Path) -> usize {
         })
         .await;
     }
-    seen.failed.len()
+    seen.failed
 }
 
 #[tokio::test]
@@ -224,14 +227,17 @@ async fn a_store_is_not_replicated_until_the_last_node_of_0_2_is_upgraded() {
 async fn is_replaced_and_goes_back(release: Release, test: &str) {
     let folder = tempfile::tempdir().unwrap();
     let Some(old) = release.binary(test, folder.path()) else { return };
-    let before = replaced(release, &old, &old).await;
-    let now = replaced(release, &old, &paths::wattle()).await;
-    let version = release.version;
+    let before = replaced(release, &old, &old).await.len();
+    let failed = replaced(release, &old, &paths::wattle()).await;
+    let (now, version) = (failed.len(), release.version);
     println!("failed requests: {before} with version {version} alone, {now} while it is replaced");
     // Both counts are a few out of some hundred requests: those in flight when a node stops. Chance and load
     // cause small differences, while an upgrade that splits the mesh fails hundreds.
     let most = 2 * before + 10;
-    assert!(now <= most, "{now} requests failed, where {before} do with version {version} alone");
+    assert!(
+        now <= most,
+        "{now} requests failed, where {before} do with version {version} alone: {failed:#?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
