@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use wattle_sim::scenario::{LoadKind, ScheduledLoad};
 use wattle_sim::{Options, RunOutcome, Scenario, run};
 
 fn library() -> Vec<(String, PathBuf)> {
@@ -107,8 +108,13 @@ fn the_trace_is_the_same_on_another_thread() {
 #[test]
 fn a_rehearsal_with_stubs_shows_the_failover_of_a_store_and_the_loss_of_its_majority() {
     let (_, path) = library().into_iter().find(|(name, _)| name == "replicated-stores").unwrap();
-    let scenario = Scenario::load(&path).unwrap();
-    let mut failed_without_majority = 0;
+    let mut scenario = Scenario::load(&path).unwrap();
+    // Otherwise chance decides how many of the calls begin in the south.
+    let call = scenario.load.iter().position(|load| matches!(load.what, LoadKind::Call(_)));
+    let call = scenario.load.remove(call.unwrap());
+    let shops = ["north", "south"].map(|shop| scenario.groups[shop].clone());
+    scenario.load.extend(shops.map(|on| ScheduledLoad { on, ..call.clone() }));
+
     for seed in 1..=3 {
         let outcome = with_seed(&scenario, seed);
         let north = &outcome.leaders["chain/numbers of cell=north"];
@@ -119,8 +125,6 @@ fn a_rehearsal_with_stubs_shows_the_failover_of_a_store_and_the_loss_of_its_majo
             sample.map(|sample| sample.calls - sample.answered).unwrap()
         };
         assert!(failed(145) <= failed(45) + 3, "seed {seed}: {:?}", outcome.samples);
-        failed_without_majority += failed(180) - failed(145);
+        assert!(failed(180) >= failed(145) + 4, "seed {seed}: {:?}", outcome.samples);
     }
-    // Each call begins on a random till, so a single run may have few of them in the south.
-    assert!(failed_without_majority >= 3 * 4, "{failed_without_majority}");
 }
