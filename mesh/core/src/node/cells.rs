@@ -159,17 +159,17 @@ impl<C: Copy + Ord> MeshNode<C> {
 
     /// The status of a node in any cell.
     pub fn status(&self, node: NodeId) -> Option<NodeStatus> {
-        let known = self.membership.node(node);
+        let known = || self.membership.node(node);
         let remote = self.remote_member(node).filter(|_| !self.is_connected(node));
         match remote.map(RemoteMember::status) {
             // Its cell needs a few seconds more to notice the failure, and to replace the summary.
             Some(NodeStatus::Alive)
-                if known.is_some_and(membership::MemberState::has_fallen_silent) =>
+                if known().is_some_and(membership::MemberState::has_fallen_silent) =>
             {
                 Some(NodeStatus::Suspect)
             }
             Some(listed) => Some(listed),
-            None => known.map(membership::MemberState::status),
+            None => known().map(membership::MemberState::status),
         }
     }
 
