@@ -119,8 +119,9 @@ async fn a_follower_of_an_app_sees_each_line_once_even_from_a_node_that_was_unre
     for _ in 0..2 {
         seen.push(follower.next().await.message);
     }
-    visit(&[&far, &near], &["three", "four"]).await;
-    for _ in 0..2 {
+    // One at a time: a line waits only briefly for earlier ones of other nodes.
+    for (node, name) in [(&far, "three"), (&near, "four")] {
+        visit(&[node], &[name]).await;
         seen.push(follower.next().await.message);
     }
     far.restart().await;

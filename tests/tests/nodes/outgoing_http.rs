@@ -308,8 +308,11 @@ async fn outgoing_http_gives_the_same_results_from_any_egress_node() {
             peculiar.sees("asked /silence?left").await;
             drop(body);
         };
-        let (response, ()) = tokio::join!(send(gateway, request.body(pieces).unwrap()), release);
-        let said = response.into_body().collect().await.unwrap().to_bytes();
+        let ask = async {
+            let response = send(gateway, request.body(pieces).unwrap()).await;
+            response.into_body().collect().await.unwrap().to_bytes()
+        };
+        let (said, ()) = tokio::join!(within("the report", PATIENCE, ask), release);
         assert!(said.ends_with(b"left\n"), "{said:?}");
         peculiar.sees("gone /silence?left").await;
 

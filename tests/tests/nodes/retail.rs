@@ -85,7 +85,12 @@ impl Office {
     /// The first value of a query on the database of a shop.
     pub(crate) async fn query(&self, cell: &str, query: &str) -> String {
         let args = ["sql", "chain/shop", "--cell", cell, "--csv", query];
-        self.machine.wattle(&args).await.ok().lines().nth(1).unwrap().into()
+        let rows = eventually(&format!("the office reaches {cell}"), PATIENCE, async || {
+            let answer = self.machine.wattle(&args).await;
+            holds(answer.code == Some(0), &answer).map(|()| answer.stdout)
+        })
+        .await;
+        rows.lines().nth(1).unwrap().into()
     }
 }
 

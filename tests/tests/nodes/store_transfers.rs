@@ -79,9 +79,12 @@ async fn a_move_to_another_cell_shows_its_progress_and_resumes_after_restarts() 
         Process::start(office.command(arguments).into_std(), &mesh.folder().join("mv.log"));
     shows_progress(&shop, &to, SIZE / 4).await;
     shop.kill();
+    // Slower, so that the last third leaves time for the next kill.
+    there.line().shape(Shape::new(500, 40, 0));
     shop.restart().await;
     shows_progress(&office, &to, SIZE * 2 / 3).await;
     office.kill();
+    there.line().shape(Shape::new(1000, 40, 0));
     assert!(!moving.end(PATIENCE).await.success());
 
     office.restart().await;

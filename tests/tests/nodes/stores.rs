@@ -50,6 +50,12 @@ async fn a_store_moves_under_steady_writes_and_a_killed_node_loses_none() {
     for _ in 0..16 {
         gate.verb(["publish", "fill", &large]).await.ok();
     }
+    // A store that is still small would have moved before the kill.
+    eventually("the store is filled", 2 * PATIENCE, async || {
+        let rows: Vec<Value> = gate.verb(["store", "ls", "--json"]).await.json();
+        holds(rows.iter().any(|row| row["bytes"].as_u64() >= Some(16 * 900_000)), rows)
+    })
+    .await;
 
     let steady = Steady::start(&[&gate]).await;
     // The new home is killed after it has received part of the store, and restarts immediately.
