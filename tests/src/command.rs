@@ -2,15 +2,12 @@
 
 use std::ffi::OsStr;
 use std::process::Stdio;
-use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
 use crate::paths;
-
-/// Timeout of every command except `up` and `logs -f`.
-const PATIENCE: Duration = Duration::from_secs(60);
+use crate::wait::COMPILE_TIMEOUT;
 
 /// The result of a command.
 #[derive(Debug)]
@@ -53,13 +50,13 @@ where
     run(command).await
 }
 
-/// Runs a prepared `wattle` command to completion.
+/// Runs a prepared `wattle` command to completion. Commands such as `apply` wait for compilations.
 pub async fn run(mut command: Command) -> Answer {
     let line = format!("{:?}", command.as_std());
     command.stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(PATIENCE, command.output())
+    let output = tokio::time::timeout(COMPILE_TIMEOUT, command.output())
         .await
-        .unwrap_or_else(|_| panic!("{line} did not end within {PATIENCE:?}"))
+        .unwrap_or_else(|_| panic!("{line} did not end within {COMPILE_TIMEOUT:?}"))
         .unwrap_or_else(|error| panic!("{line}: {error}"));
     Answer {
         command: line,

@@ -1,18 +1,14 @@
 //! A large component serves with baseline code until the node has optimized it, and its compilation delays no stop.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getpgid, kill_process, test_kill_process};
 use wattle_tests::http::{HttpConnection, served, served_within};
 use wattle_tests::node::meet;
-use wattle_tests::wait::{PATIENCE, eventually};
+use wattle_tests::wait::{COMPILE_TIMEOUT, PATIENCE, eventually};
 use wattle_tests::{TestMesh, Up};
 
 const SWITCHED: &str = "switched to optimized code";
-
-/// The compiler has a low priority, so it gets little of a busy machine.
-const COMPILE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const APP: &str = r#"app = "shop"
 
@@ -44,7 +40,7 @@ async fn a_large_component_switches_to_optimized_code_without_a_failed_request()
     let (manifest, gateway, is_done) =
         (mesh.write("app.toml", APP), a.http().await, AtomicBool::new(false));
     let switch = async {
-        a.verb(["apply", "--wait", "0", manifest.to_str().unwrap()]).await.ok();
+        a.apply(&manifest).await.ok();
         a.has_logged_within(SWITCHED, COMPILE_TIMEOUT).await;
         is_done.store(true, Ordering::Relaxed);
     };
@@ -60,7 +56,7 @@ async fn a_large_component_switches_to_optimized_code_without_a_failed_request()
         }
     };
     tokio::join!(switch, requests);
-    a.sees_running_within("shop/hello", &[&a, &b], COMPILE_TIMEOUT).await;
+    a.sees_running("shop/hello", &[&a, &b]).await;
     assert!(!b.process().log().contains(SWITCHED));
 
     // The next version shares that module, so it needs no baseline code.

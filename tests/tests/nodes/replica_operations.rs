@@ -6,7 +6,7 @@ use serde_json::Value;
 use wattle_tests::http::get;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
-use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::wait::{COMPILE_TIMEOUT, PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, command};
 
 const STORE: &str = "counter/counts";
@@ -139,6 +139,8 @@ async fn a_restored_replica_is_repaired_and_a_take_over_fences_the_old_majority(
     c.restart().await;
     complete(&c, &[&a, &b, &c]).await;
     a.verb(["store", "check", "counter"]).await.ok();
+    // A backup has no compiled code.
+    c.sees_running_within("counter/counter", &[&a, &b, &c], COMPILE_TIMEOUT).await;
 
     c.kill();
     assert!(visit(&a).await >= 4);
