@@ -38,10 +38,12 @@ pub(crate) fn cargo_for_tests() -> Command {
     cargo
 }
 
-/// Wraps `command` in `nice`, so that it leaves the processor to the tests that have deadlines.
+/// Wraps `command` in `nice`, so that it leaves the processor to the tests that have deadlines. On a busy machine it keeps
+/// its priority, since other programs would starve it.
 pub(crate) fn at_low_priority(command: &Command) -> Command {
     let mut nice = Command::new("nice");
-    nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
+    let niceness = if crate::free_cores::are_scarce() { "0" } else { "19" };
+    nice.args(["-n", niceness]).arg(command.get_program()).args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
             Some(value) => nice.env(name, value),

@@ -9,6 +9,7 @@ mod deny;
 #[cfg(test)]
 mod docs;
 mod faults;
+mod free_cores;
 mod fuzz;
 mod guests;
 mod integrations;

@@ -27,16 +27,21 @@ pub(crate) fn try_wait(child: &mut Child) -> io::Result<Option<ExitStatus>> {
     static WAITING: Mutex<()> = Mutex::new(());
     let _only_one = WAITING.lock().unwrap_or_else(PoisonError::into_inner);
 
-    let before = of_all_children()?;
+    let before = used_by(UsageWho::RUSAGE_CHILDREN)?;
     let status = child.try_wait()?;
     if status.is_some() {
-        USED.set(USED.get() + of_all_children()?.saturating_sub(before));
+        USED.set(USED.get() + used_by(UsageWho::RUSAGE_CHILDREN)?.saturating_sub(before));
     }
     Ok(status)
 }
 
-fn of_all_children() -> io::Result<Duration> {
-    let usage = getrusage(UsageWho::RUSAGE_CHILDREN)?;
+/// The processor time of this process, without its children.
+pub(crate) fn of_self() -> io::Result<Duration> {
+    used_by(UsageWho::RUSAGE_SELF)
+}
+
+fn used_by(who: UsageWho) -> io::Result<Duration> {
+    let usage = getrusage(who)?;
     let micros = (usage.user_time() + usage.system_time()).num_microseconds();
     Ok(Duration::from_micros(micros.unsigned_abs()))
 }

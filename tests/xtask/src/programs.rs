@@ -12,10 +12,10 @@ use serde::Deserialize;
 
 use crate::steps::Outcome;
 use crate::tiers::Tier;
-use crate::{command, paths, skipped};
+use crate::{command, free_cores, paths, skipped};
 
 /// The programs that mostly wait for timers, networks and other processes, each with its number of test threads. They run
-/// one at a time and in this order, with priority over the others.
+/// one at a time and in this order, with priority over the others. A busy machine gets half the threads.
 const WAITING: &[(&str, usize)] = &[
     ("tests --test attacks", 6),
     ("tests --test nodes", 6),
@@ -140,7 +140,11 @@ pub(crate) fn run(programs: Vec<Program>, tier: Tier) -> Vec<Outcome> {
         }
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| work(&waiting));
+        if free_cores::are_scarce() {
+            work(&waiting);
+        } else {
+            scope.spawn(|| work(&waiting));
+        }
         // Two workers, because the last test of a program leaves the other cores idle.
         scope.spawn(|| work(&computing));
         work(&computing);
@@ -152,6 +156,7 @@ pub(crate) fn run(programs: Vec<Program>, tier: Tier) -> Vec<Outcome> {
 fn run_one(program: &Program, tier: Tier, output: &mut String) -> Result<()> {
     let mut command = Command::new(&program.executable);
     if let Some(threads) = program.waiting_threads {
+        let threads = if free_cores::are_scarce() { threads.div_ceil(2) } else { threads };
         command.args(["--test-threads", &threads.to_string()]);
     } else {
         command = command::at_low_priority(&command);

@@ -11,7 +11,10 @@ use anyhow::Result;
 use crate::programs::Program;
 use crate::steps::{Outcome, conclude};
 use crate::tiers::Tier;
-use crate::{check, command, deny, guests, package, page_scripts, paths, programs, setup, skipped};
+use crate::{
+    check, command, deny, free_cores, guests, package, page_scripts, paths, programs, setup,
+    skipped,
+};
 
 /// The packages of a full run. Every `cargo` of the run gets the same: with the features of fewer, it would
 /// compile half of the dependencies and the node again.
@@ -41,6 +44,7 @@ pub(crate) struct Options {
 /// Prepares, tests, and counts the skipped tests. With arguments, runs only the tests that they choose.
 pub(crate) fn run(options: &Options) -> Result<()> {
     setup::system_packages();
+    free_cores::measure();
     skipped::start()?;
     let guests = guests::Options::without_c(options.without_c);
     let tested = if options.args.is_empty() {
@@ -56,19 +60,31 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// Compiles and runs every step, also after one has failed.
 ///
 /// The run is bound by the processor, so it has two lanes. One runs the steps that mostly wait and have deadlines. The other
-/// fills the rest of the processor at a low priority, with the compiler and the tests that compute.
+/// fills the rest of the processor at a low priority, with the compiler and the tests that compute. On a busy machine nothing
+/// is left to fill, so the lanes run in turn.
 fn everything(guests: &guests::Options, tier: Tier) -> Result<()> {
     let (whole_nodes, mut outcomes) = prepare(guests);
     let Some(whole_nodes) = whole_nodes else { return conclude(outcomes) };
     let (send_waiting, more_waiting) = mpsc::channel();
-    thread::scope(|scope| {
-        let started = whole_nodes.clone();
-        let computing = scope.spawn(move || compute(&started, tier, send_waiting));
-        outcomes.extend(programs::run(whole_nodes, tier));
+    let started = whole_nodes.clone();
+    let computing = move || compute(&started, tier, send_waiting);
+    let waiting = move || {
+        let mut outcomes = programs::run(whole_nodes, tier);
         outcomes.extend(more_waiting.into_iter().flat_map(|more| programs::run(more, tier)));
         outcomes.push(Outcome::of("the demo", demo));
-        outcomes.extend(joined(computing));
-    });
+        outcomes
+    };
+
+    if free_cores::are_scarce() {
+        outcomes.extend(computing());
+        outcomes.extend(waiting());
+    } else {
+        thread::scope(|scope| {
+            let computing = scope.spawn(computing);
+            outcomes.extend(waiting());
+            outcomes.extend(joined(computing));
+        });
+    }
     conclude(outcomes)
 }
 
