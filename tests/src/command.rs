@@ -2,12 +2,19 @@
 
 use std::ffi::OsStr;
 use std::process::Stdio;
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
 
 use crate::paths;
 use crate::wait::COMPILE_TIMEOUT;
+
+/// Timeout of every command except `up` and `logs -f`.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The commands that also get the time for compiling components.
+const COMPILING: [&str; 2] = ["apply", "sim"];
 
 /// The result of a command.
 #[derive(Debug)]
@@ -50,13 +57,16 @@ where
     run(command).await
 }
 
-/// Runs a prepared `wattle` command to completion. Commands such as `apply` wait for compilations.
+/// Runs a prepared `wattle` command to completion.
 pub async fn run(mut command: Command) -> Answer {
     let line = format!("{:?}", command.as_std());
+    let compiles = command.as_std().get_args().any(|arg| COMPILING.iter().any(|verb| arg == *verb));
+    let timeout = if compiles { PATIENCE + COMPILE_TIMEOUT } else { PATIENCE };
+
     command.stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(COMPILE_TIMEOUT, command.output())
+    let output = tokio::time::timeout(timeout, command.output())
         .await
-        .unwrap_or_else(|_| panic!("{line} did not end within {COMPILE_TIMEOUT:?}"))
+        .unwrap_or_else(|_| panic!("{line} did not end within {timeout:?}"))
         .unwrap_or_else(|error| panic!("{line}: {error}"));
     Answer {
         command: line,

@@ -20,11 +20,11 @@ static ARE_SCARCE: OnceLock<bool> = OnceLock::new();
 /// Measures the machine. Call it before the run has started programs of its own.
 pub(crate) fn measure() {
     if *ARE_SCARCE.get_or_init(|| are_too_few(sample)) {
-        println!("Fewer than two cores are free, so fewer tests run at once.");
+        println!("Fewer than {MIN_FREE_CORES} cores are free, so fewer tests run at once.");
     }
 }
 
-/// Whether [`measure`] has found fewer than two free cores.
+/// Whether [`measure`] has found the machine busy.
 pub(crate) fn are_scarce() -> bool {
     ARE_SCARCE.get() == Some(&true)
 }

@@ -44,7 +44,6 @@ pub(crate) struct Options {
 /// Prepares, tests, and counts the skipped tests. With arguments, runs only the tests that they choose.
 pub(crate) fn run(options: &Options) -> Result<()> {
     setup::system_packages();
-    free_cores::measure();
     skipped::start()?;
     let guests = guests::Options::without_c(options.without_c);
     let tested = if options.args.is_empty() {
@@ -63,6 +62,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
 /// fills the rest of the processor at a low priority, with the compiler and the tests that compute. On a busy machine nothing
 /// is left to fill, so the lanes run in turn.
 fn everything(guests: &guests::Options, tier: Tier) -> Result<()> {
+    free_cores::measure();
     let (whole_nodes, mut outcomes) = prepare(guests);
     let Some(whole_nodes) = whole_nodes else { return conclude(outcomes) };
     let (send_waiting, more_waiting) = mpsc::channel();
