@@ -229,7 +229,8 @@ async fn is_replaced_and_goes_back(release: Release, test: &str) {
     let Some(old) = release.binary(test, folder.path()) else { return };
     let before = replaced(release, &old, &old).await.len();
     let failed = replaced(release, &old, &paths::wattle()).await;
-    let (now, version) = (failed.len(), release.version);
+    let now = failed.len();
+    let version = release.version;
     println!("failed requests: {before} with version {version} alone, {now} while it is replaced");
     // Both counts are a few out of some hundred requests: those in flight when a node stops. Chance and load
     // cause small differences, while an upgrade that splits the mesh fails hundreds.

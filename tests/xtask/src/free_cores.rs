@@ -35,7 +35,8 @@ fn are_too_few(mut sample: impl FnMut() -> io::Result<f64>) -> bool {
 
 /// The number of cores that two computing threads get.
 fn sample() -> io::Result<f64> {
-    let (before, begun) = (processor_time::of_self()?, Instant::now());
+    let before = processor_time::of_self()?;
+    let begun = Instant::now();
     let compute = || while begun.elapsed() < SAMPLE_TIME {};
     thread::scope(|scope| {
         scope.spawn(compute);
