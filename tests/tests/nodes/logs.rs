@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 use wattle_tests::http::get;
@@ -54,6 +55,11 @@ impl Follower {
         let mut process = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
         Self { process, lines }
+    }
+
+    fn signal(&self, signal: Signal) {
+        let id = self.process.id().expect("it runs").cast_signed();
+        kill_process(Pid::from_raw(id).unwrap(), signal).unwrap();
     }
 
     async fn next(&mut self) -> LogLine {
@@ -119,21 +125,29 @@ async fn a_follower_of_an_app_sees_each_line_once_even_from_a_node_that_was_unre
     for _ in 0..2 {
         seen.push(follower.next().await.message);
     }
-    // One at a time: a line waits only briefly for earlier ones of other nodes.
+    // These show that both nodes are being read.
     for (node, name) in [(&far, "three"), (&near, "four")] {
         visit(&[node], &[name]).await;
+        seen.push(follower.next().await.message);
+    }
+    // A line waits only briefly for earlier ones of other nodes. Paused, the follower finds both at once.
+    follower.signal(Signal::STOP);
+    visit(&[&far, &near], &["five", "six"]).await;
+    assert_eq!(near.verb(["logs", "counter"]).await.ok().lines().count(), 6);
+    follower.signal(Signal::CONT);
+    for _ in 0..2 {
         seen.push(follower.next().await.message);
     }
     far.restart().await;
     meet(&[&near, &far], PATIENCE).await;
     far.sees_running("counter/counter", &[&near, &far]).await;
-    visit(&[&far, &near], &["five", "six"]).await;
+    visit(&[&far, &near], &["seven", "eight"]).await;
     for _ in 0..2 {
         seen.push(follower.next().await.message);
     }
     // These two come from different nodes, of which one has to be found again.
-    seen[4..].sort();
-    let names = ["one", "two", "three", "four", "five", "six"];
+    seen[6..].sort_by_key(|line| line.starts_with("eight"));
+    let names = ["one", "two", "three", "four", "five", "six", "seven", "eight"];
     assert_eq!(seen, names.map(|name| format!("{name} is now 1")));
 }
 
