@@ -302,16 +302,18 @@ async fn an_idempotent_call_is_retried_elsewhere_when_no_response_comes() {
         (["price".into()].as_slice(), Some(100))
     );
 
-    // Each call asks for a price eight times. The node that answered most of them vanishes.
+    // Each call asks for a price eight times. Either node may be the preferred one, so each vanishes in turn.
     let items = format!("[{}]", ["\"tea\""; 8].join(","));
     let ask = async |app: &str| a.call(&format!("{app}/basket"), "cheapest", &items).await;
     ask("plain").await.unwrap();
     ask("shop").await.unwrap();
-    let answered = async |node: &TestNode| node.metrics().await.counter("calls_in{outcome=\"ok\"}");
-    let preferred = if answered(&b).await > answered(&c).await { 1 } else { 2 };
-    network.cut_off(&wires[preferred]);
-    ask("shop").await.unwrap();
-    ask("shop").await.unwrap();
+    for wire in &wires[1..] {
+        network.heal();
+        meet(&[&a, &b, &c], PATIENCE).await;
+        network.cut_off(wire);
+        ask("shop").await.unwrap();
+        ask("shop").await.unwrap();
+    }
     let metrics = a.metrics().await;
     let (hedged, retried) = (metrics.counter("calls_hedged"), metrics.counter("calls_retried"));
     println!("hedged {hedged}, retried {retried}");
