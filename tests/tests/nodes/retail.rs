@@ -84,13 +84,20 @@ impl Office {
 
     /// The first value of a query on the database of a shop.
     pub(crate) async fn query(&self, cell: &str, query: &str) -> String {
-        let args = ["sql", "chain/shop", "--cell", cell, "--csv", query];
-        let rows = eventually(&format!("the office reaches {cell}"), PATIENCE, async || {
-            let answer = self.machine.wattle(&args).await;
-            holds(answer.code == Some(0), &answer).map(|()| answer.stdout)
+        self.sql(cell, query).await.ok().lines().nth(1).unwrap().into()
+    }
+
+    /// Waits until the database of a shop can be queried.
+    async fn reaches(&self, cell: &str) {
+        eventually(&format!("the office reaches {cell}"), PATIENCE, async || {
+            let answer = self.sql(cell, "SELECT 1").await;
+            holds(answer.code == Some(0), answer)
         })
         .await;
-        rows.lines().nth(1).unwrap().into()
+    }
+
+    async fn sql(&self, cell: &str, query: &str) -> Answer {
+        self.machine.wattle(&["sql", "chain/shop", "--cell", cell, "--csv", query]).await
     }
 }
 
@@ -251,6 +258,7 @@ async fn a_shop_sells_while_it_is_cut_off_catches_up_and_every_sale_is_booked_on
     for till in [&south, &second] {
         sells_tea_for(till, 360).await;
     }
+    office.reaches("south").await;
     let has_index = "SELECT count(*) FROM sqlite_schema WHERE name = 'by_day'";
     let mut receipts = String::new();
     for (cell, till) in [("east", &east), ("north", &north), ("south", &south)] {
