@@ -43,15 +43,6 @@ impl Process {
         self.child.id()
     }
 
-    /// The processes that it has started, and that have not been waited for.
-    pub fn children(&self) -> Vec<Pid> {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten();
-        let lists =
-            threads.filter_map(|it| fs::read_to_string(it.ok()?.path().join("children")).ok());
-        let ids: String = lists.collect();
-        ids.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
-    }
-
     /// The exit status, if it has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be waited for")
@@ -126,6 +117,14 @@ impl Drop for Process {
         }
         self.kill();
     }
+}
+
+/// The processes that the process `id` has started, and that have not been waited for.
+pub fn children_of(id: u32) -> Vec<Pid> {
+    let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten();
+    let lists = threads.filter_map(|it| fs::read_to_string(it.ok()?.path().join("children")).ok());
+    let ids: String = lists.collect();
+    ids.split_whitespace().filter_map(|id| Pid::from_raw(id.parse().ok()?)).collect()
 }
 
 fn open_log(log: &Path) -> File {

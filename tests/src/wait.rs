@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 /// The default timeout, which allows for a machine that is busy with other tests.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The timeout of a wait for a compilation, which is also the node's. The compiler has a low priority, so it gets little of a
-/// busy machine.
+/// The timeout of a wait for a compilation, which is also the node's. The compiler has a low priority, so it gets
+/// little of a busy machine.
 pub const COMPILE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The polling interval grows with the wait, between these bounds: most probes start a process.

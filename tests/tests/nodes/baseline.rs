@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use rustix::process::{Pid, Signal, getpgid, kill_process, test_kill_process};
 use wattle_tests::http::{HttpConnection, served, served_within};
 use wattle_tests::node::meet;
+use wattle_tests::process::children_of;
 use wattle_tests::wait::{COMPILE_TIMEOUT, PATIENCE, eventually};
 use wattle_tests::{TestMesh, Up};
 
@@ -29,14 +30,19 @@ fn large_hello(version: u8) -> Vec<u8> {
     [&hello, &wat::parse_str(text).unwrap()[8..], &[0, 2, 0, version]].concat()
 }
 
+/// Writes and signs the file that [`APP`] names.
+async fn publish(mesh: &TestMesh, version: u8) {
+    let file = mesh.write("large.wasm", large_hello(version));
+    mesh.publisher().sign(&file, &file).await;
+}
+
 #[tokio::test]
 async fn a_large_component_switches_to_optimized_code_without_a_failed_request() {
     let mesh = TestMesh::new().await;
     let nodes = [mesh.node("a").http(), mesh.node("b").http().args(["--no-baseline-compiler"])];
     let [mut a, b] = Up::start_all(nodes).await;
     meet(&[&a, &b], PATIENCE).await;
-    let file = mesh.write("large.wasm", large_hello(1));
-    mesh.publisher().sign(&file, &file).await;
+    publish(&mesh, 1).await;
     let (manifest, gateway, is_done) =
         (mesh.write("app.toml", APP), a.http().await, AtomicBool::new(false));
     let switch = async {
@@ -60,8 +66,7 @@ async fn a_large_component_switches_to_optimized_code_without_a_failed_request()
     assert!(!b.process().log().contains(SWITCHED));
 
     // The next version shares that module, so it needs no baseline code.
-    mesh.write("large.wasm", large_hello(2));
-    mesh.publisher().sign(&file, &file).await;
+    publish(&mesh, 2).await;
     a.apply(&manifest).await.ok();
     assert_eq!(served(gateway, "shop", "/").await.text, "hello\n");
     assert_eq!(a.process().log().matches(SWITCHED).count(), 1);
@@ -82,14 +87,14 @@ async fn a_node_that_stops_ends_its_compiler_and_compiles_again_after_its_start(
     let nodes = [mesh.node("a"), mesh.node("b").http().args(["--no-baseline-compiler"])];
     let [a, mut b] = Up::start_all(nodes).await;
     meet(&[&a, &b], PATIENCE).await;
-    let file = mesh.write("large.wasm", large_hello(1));
-    mesh.publisher().sign(&file, &file).await;
+    publish(&mesh, 1).await;
     let manifest =
         mesh.write("app.toml", APP.replace("replicas = \"all\"", "on = { name = \"b\" }"));
     a.verb(["apply", "--wait", "0", manifest.to_str().unwrap()]).await.ok();
 
     let compiler = eventually("b compiles", COMPILE_TIMEOUT, async || {
-        b.process().children().into_iter().find(is_compiler).ok_or_else(|| b.process().log())
+        let children = children_of(b.process().id());
+        children.into_iter().find(is_compiler).ok_or_else(|| b.process().log())
     })
     .await;
     assert_eq!(getpgid(Some(compiler)), Ok(compiler), "Ctrl-C would reach it");

@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
 use wattle_tests::command;
 use wattle_tests::network::{Network, Place};
 use wattle_tests::page::{Step, is_shown, steps};
 use wattle_tests::paths;
+use wattle_tests::process::children_of;
 use wattle_tests::requirement::{left_out, networks};
 use wattle_tests::wait::eventually;
 
@@ -187,10 +188,7 @@ impl Terminal {
 
     /// Interrupts the shell's command, but not the shell.
     fn interrupt(&self) {
-        let id = self.shell.id();
-        let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap();
-        for child in children.split_whitespace() {
-            let child = Pid::from_raw(child.parse().unwrap()).unwrap();
+        for child in children_of(self.shell.id()) {
             let _ = kill_process(child, Signal::INT);
         }
     }
