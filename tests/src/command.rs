@@ -1,6 +1,7 @@
 //! Runs `wattle` commands as a user does, and captures their output.
 
 use std::ffi::OsStr;
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -10,11 +11,11 @@ use tokio::process::Command;
 use crate::paths;
 use crate::wait::COMPILE_TIMEOUT;
 
-/// Timeout of every command except `up` and `logs -f`.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout of a command that runs to completion.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The commands that also get the time for compiling components.
-const COMPILING: [&str; 2] = ["apply", "sim"];
+/// The commands that also get the time for compiling components. `setup` is the script on a new site's stick.
+const COMPILING: [&str; 6] = ["apply", "deploy", "revert", "setup", "sim", "sync"];
 
 /// The result of a command.
 #[derive(Debug)]
@@ -60,8 +61,8 @@ where
 /// Runs a prepared `wattle` command to completion.
 pub async fn run(mut command: Command) -> Answer {
     let line = format!("{:?}", command.as_std());
-    let compiles = command.as_std().get_args().any(|arg| COMPILING.iter().any(|verb| arg == *verb));
-    let timeout = if compiles { PATIENCE + COMPILE_TIMEOUT } else { PATIENCE };
+    let compiles = command.as_std().get_args().any(is_compiling_command);
+    let timeout = if compiles { COMMAND_TIMEOUT + COMPILE_TIMEOUT } else { COMMAND_TIMEOUT };
 
     command.stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(timeout, command.output())
@@ -74,6 +75,10 @@ pub async fn run(mut command: Command) -> Answer {
         stdout: String::from_utf8(output.stdout).expect("standard output is text"),
         stderr: String::from_utf8(output.stderr).expect("standard error is text"),
     }
+}
+
+fn is_compiling_command(arg: &OsStr) -> bool {
+    COMPILING.iter().any(|name| Path::new(arg).ends_with(name))
 }
 
 impl Answer {
