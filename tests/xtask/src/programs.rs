@@ -140,7 +140,11 @@ pub(crate) fn run(programs: Vec<Program>, tier: Tier) -> Vec<Outcome> {
         }
     };
     std::thread::scope(|scope| {
-        scope.spawn(|| work(&waiting));
+        if free_cores::are_scarce() {
+            work(&waiting);
+        } else {
+            scope.spawn(|| work(&waiting));
+        }
         // Two workers, because the last test of a program leaves the other cores idle.
         scope.spawn(|| work(&computing));
         work(&computing);

@@ -184,6 +184,7 @@ fn chosen(args: &[String]) -> Result<()> {
         && !args.iter().any(|arg| arg.starts_with("--") && arg.contains("features"));
     let features = needs_features.then_some("--all-features");
     if is_all_of_them {
+        free_cores::measure();
         let named = packages.iter().flat_map(|package| ["-p", package]);
         let what: Vec<&str> = ["--tests"].into_iter().chain(features).chain(named).collect();
         return conclude(programs::run_few(programs::build(cargo(), &what)?));
