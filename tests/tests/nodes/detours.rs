@@ -307,17 +307,23 @@ async fn an_idempotent_call_is_retried_elsewhere_when_no_response_comes() {
     let ask = async |app: &str| a.call(&format!("{app}/basket"), "cheapest", &items).await;
     ask("plain").await.unwrap();
     ask("shop").await.unwrap();
+    let extra_attempts = async || {
+        let metrics = a.metrics().await;
+        metrics.counter("calls_hedged") + metrics.counter("calls_retried")
+    };
     for wire in &wires[1..] {
-        network.heal();
-        meet(&[&a, &b, &c], PATIENCE).await;
+        let before = extra_attempts().await;
         network.cut_off(wire);
         ask("shop").await.unwrap();
         ask("shop").await.unwrap();
+        // A second round of extra attempts could exhaust the retry budget.
+        if extra_attempts().await > before {
+            return;
+        }
+        network.heal();
+        meet(&[&a, &b, &c], PATIENCE).await;
     }
-    let metrics = a.metrics().await;
-    let (hedged, retried) = (metrics.counter("calls_hedged"), metrics.counter("calls_retried"));
-    println!("hedged {hedged}, retried {retried}");
-    assert!(hedged + retried > 0);
+    panic!("no call was hedged or retried");
 }
 
 #[tokio::test]

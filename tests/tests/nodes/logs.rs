@@ -133,6 +133,7 @@ async fn a_follower_of_an_app_sees_each_line_once_even_from_a_node_that_was_unre
     // A line waits only briefly for earlier ones of other nodes. Paused, the follower finds both at once.
     follower.signal(Signal::STOP);
     visit(&[&far, &near], &["five", "six"]).await;
+    // This query takes the way of the follower's lines, and starts after them.
     assert_eq!(near.verb(["logs", "counter"]).await.ok().lines().count(), 6);
     follower.signal(Signal::CONT);
     for _ in 0..2 {
@@ -145,8 +146,10 @@ async fn a_follower_of_an_app_sees_each_line_once_even_from_a_node_that_was_unre
     for _ in 0..2 {
         seen.push(follower.next().await.message);
     }
-    // These two come from different nodes, of which one has to be found again.
-    seen[6..].sort_by_key(|line| line.starts_with("eight"));
+    // The last two may come in either order, because one of their nodes has to be found again.
+    if seen[6].starts_with("eight") {
+        seen.swap(6, 7);
+    }
     let names = ["one", "two", "three", "four", "five", "six", "seven", "eight"];
     assert_eq!(seen, names.map(|name| format!("{name} is now 1")));
 }
