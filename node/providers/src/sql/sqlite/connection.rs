@@ -43,6 +43,10 @@ const CACHED_STATEMENTS: usize = 32;
 const SETTINGS: &str =
     "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON";
 
+/// The functions that would let a statement run native code. `fts3_tokenizer` takes a bound blob as an address, even
+/// if SQLite's setting for it is off.
+const NATIVE_FUNCTIONS: [&str; 2] = ["fts3_tokenizer", "load_extension"];
+
 /// The pragmas that only report information, or that store something for the component alone. Full-text search uses
 /// the last one.
 const HARMLESS: [&str; 15] = [
@@ -263,7 +267,7 @@ impl AuthorizerState {
                     || pragma_value.is_none() && READABLE.iter().any(is_named)
             }
             Action::Function { function_name } => {
-                !function_name.eq_ignore_ascii_case("load_extension")
+                !NATIVE_FUNCTIONS.iter().any(|name| name.eq_ignore_ascii_case(function_name))
             }
             Action::CreateTempIndex { .. }
             | Action::CreateTempTable { .. }

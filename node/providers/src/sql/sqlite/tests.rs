@@ -33,6 +33,8 @@ async fn a_statement_reaches_nothing_but_its_database() {
     for statement in [
         format!("ATTACH '{other}' AS other"),
         "SELECT load_extension('x')".into(),
+        "SELECT fts3_tokenizer('simple')".into(),
+        "SELECT FTS3_TOKENIZER('other', NULL)".into(),
         "PRAGMA foreign_keys = OFF".into(),
         "PRAGMA writable_schema = ON".into(),
         "PRAGMA journal_mode = DELETE".into(),
