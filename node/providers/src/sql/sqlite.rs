@@ -6,6 +6,7 @@ mod compiled;
 mod connection;
 mod copy;
 mod foreign_keys;
+mod functions;
 mod handoff;
 mod log;
 mod math;

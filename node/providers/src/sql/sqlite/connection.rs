@@ -43,10 +43,6 @@ const CACHED_STATEMENTS: usize = 32;
 const SETTINGS: &str =
     "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA foreign_keys = ON";
 
-/// The functions that would let a statement run native code. `fts3_tokenizer` takes a bound blob as an address, even
-/// if SQLite's setting for it is off.
-const NATIVE_FUNCTIONS: [&str; 2] = ["fts3_tokenizer", "load_extension"];
-
 /// The pragmas that only report information, or that store something for the component alone. Full-text search uses
 /// the last one.
 const HARMLESS: [&str; 15] = [
@@ -117,7 +113,7 @@ impl Guarded {
     pub(super) fn open_read_only(path: &Path) -> anyhow::Result<Self> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let connection = Connection::open_with_flags(path, flags)?;
-        super::math::register(&connection)?;
+        super::functions::install(&connection)?;
         Ok(Self::restrict(connection, Reserve::of(path.parent().unwrap_or(path)))?)
     }
 
@@ -267,7 +263,7 @@ impl AuthorizerState {
                     || pragma_value.is_none() && READABLE.iter().any(is_named)
             }
             Action::Function { function_name } => {
-                !NATIVE_FUNCTIONS.iter().any(|name| name.eq_ignore_ascii_case(function_name))
+                !function_name.eq_ignore_ascii_case("load_extension")
             }
             Action::CreateTempIndex { .. }
             | Action::CreateTempTable { .. }

@@ -133,7 +133,7 @@ fn explain(error: rusqlite::Error) -> anyhow::Error {
 pub(super) fn open(file: &Path) -> Result<Connection> {
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags(file, flags)?;
-    super::math::register(&connection)?;
+    super::functions::install(&connection)?;
     // A component wrote the schema.
     connection.set_db_config(DbConfig::SQLITE_DBCONFIG_TRUSTED_SCHEMA, false)?;
     Ok(connection)

@@ -33,8 +33,6 @@ async fn a_statement_reaches_nothing_but_its_database() {
     for statement in [
         format!("ATTACH '{other}' AS other"),
         "SELECT load_extension('x')".into(),
-        "SELECT fts3_tokenizer('simple')".into(),
-        "SELECT FTS3_TOKENIZER('other', NULL)".into(),
         "PRAGMA foreign_keys = OFF".into(),
         "PRAGMA writable_schema = ON".into(),
         "PRAGMA journal_mode = DELETE".into(),
@@ -62,6 +60,36 @@ async fn a_statement_reaches_nothing_but_its_database() {
         number(&*databases, "SELECT count(*) FROM notes WHERE notes MATCH 'bread'").await,
         1
     );
+}
+
+#[tokio::test]
+async fn no_statement_reaches_the_function_that_takes_addresses() {
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(folder.path());
+    let is_missing =
+        |error: SqlError| assert!(error.to_string().contains("fts3_tokenizer"), "{error}");
+
+    // SQLite does not ask the authorizer about the check of a column that is added.
+    let mut open = databases.begin(DEFAULT).await.unwrap();
+    let through_check = async {
+        open.run(execute("CREATE TEMP TABLE t (a)", &[])).await?;
+        open.run(execute("ALTER TABLE t ADD b CHECK (fts3_tokenizer(a) IS NOT NULL)", &[])).await?;
+        open.run(execute("INSERT INTO t (a) VALUES ($1)", &[text("simple")])).await
+    };
+    is_missing(through_check.await.unwrap_err());
+    drop(open);
+
+    for call in ["SELECT fts3_tokenizer($1)", "SELECT fts3_tokenizer($1, NULL)"] {
+        is_missing(databases.run(DEFAULT, query(call, &[text("simple")])).await.unwrap_err());
+    }
+
+    for statement in [
+        "CREATE VIRTUAL TABLE notes USING fts4 (line, tokenize=porter)",
+        "INSERT INTO notes VALUES ('selling bread')",
+    ] {
+        databases.run(DEFAULT, execute(statement, &[])).await.unwrap();
+    }
+    assert_eq!(number(&*databases, "SELECT count(*) FROM notes WHERE notes MATCH 'sell'").await, 1);
 }
 
 #[tokio::test]

@@ -41,7 +41,7 @@ pub(super) fn connect(path: &Path) -> Result<Connection> {
     }
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let connection = Connection::open_with_flags_and_vfs(path, flags, NAME)?;
-    super::math::register(&connection)?;
+    super::functions::install(&connection)?;
     Ok(connection)
 }
 

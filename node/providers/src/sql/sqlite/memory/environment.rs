@@ -15,7 +15,7 @@ use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, OpenFlags};
 use wattle_contracts::provider::SqlRows;
 
-use crate::sql::sqlite::math;
+use crate::sql::sqlite::{functions, math};
 
 const VFS: &CStr = c"wattle-simulated";
 
@@ -63,7 +63,7 @@ pub(super) fn connect() -> rusqlite::Result<Connection> {
     REGISTERED.call_once(register);
     let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let mut connection = Connection::open_with_flags_and_vfs(":memory:", flags, VFS)?;
-    math::register(&connection)?;
+    functions::install(&connection)?;
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
     // Like the built-in function, it avoids the one number that `abs` can't negate.
     connection.create_scalar_function("random", 0, flags, |_| {
