@@ -1,13 +1,15 @@
-//! A large component serves with baseline code until the node has optimized it, and its compilation delays no stop.
+//! A large component serves with baseline code until the node has optimized it. Its compilation delays no stop, and
+//! fails no command.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getpgid, kill_process, test_kill_process};
 use wattle_tests::http::{HttpConnection, served, served_within};
 use wattle_tests::node::meet;
 use wattle_tests::process::children_of;
 use wattle_tests::wait::{COMPILE_TIMEOUT, PATIENCE, eventually};
-use wattle_tests::{TestMesh, Up};
+use wattle_tests::{TestMesh, TestNode, Up};
 
 const SWITCHED: &str = "switched to optimized code";
 
@@ -81,6 +83,37 @@ fn is_compiler(child: &Pid) -> bool {
     arguments.is_ok_and(|arguments| arguments.contains("\0compile\0"))
 }
 
+/// Waits until `node` compiles.
+async fn compiler_of(node: &TestNode) -> Pid {
+    eventually("the node compiles", COMPILE_TIMEOUT, async || {
+        let children = children_of(node.process().id());
+        children.into_iter().find(is_compiler).ok_or_else(|| node.process().log())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn apply_waits_for_a_compilation_in_another_cell() {
+    /// Longer than `apply` waits for a start.
+    const PAUSE: Duration = Duration::from_secs(35);
+
+    let mesh = TestMesh::new().await;
+    let shop = mesh.node("b").label("cell", "shop").args(["--no-baseline-compiler"]);
+    let [a, b] = Up::start_all([mesh.node("a").label("cell", "office"), shop]).await;
+    meet(&[&a, &b], PATIENCE).await;
+    publish(&mesh, 1).await;
+    let manifest =
+        mesh.write("app.toml", APP.replace("replicas = \"all\"", "on = { cell = \"shop\" }"));
+    let delay = async {
+        let compiler = compiler_of(&b).await;
+        kill_process(compiler, Signal::STOP).unwrap();
+        tokio::time::sleep(PAUSE).await;
+        kill_process(compiler, Signal::CONT).unwrap();
+    };
+    let (applied, ()) = tokio::join!(a.apply(&manifest), delay);
+    applied.ok();
+}
+
 #[tokio::test]
 async fn a_node_that_stops_ends_its_compiler_and_compiles_again_after_its_start() {
     let mesh = TestMesh::new().await;
@@ -92,11 +125,7 @@ async fn a_node_that_stops_ends_its_compiler_and_compiles_again_after_its_start(
         mesh.write("app.toml", APP.replace("replicas = \"all\"", "on = { name = \"b\" }"));
     a.verb(["apply", "--wait", "0", manifest.to_str().unwrap()]).await.ok();
 
-    let compiler = eventually("b compiles", COMPILE_TIMEOUT, async || {
-        let children = children_of(b.process().id());
-        children.into_iter().find(is_compiler).ok_or_else(|| b.process().log())
-    })
-    .await;
+    let compiler = compiler_of(&b).await;
     assert_eq!(getpgid(Some(compiler)), Ok(compiler), "Ctrl-C would reach it");
     // So that it never finishes.
     kill_process(compiler, Signal::STOP).unwrap();

@@ -21,6 +21,9 @@ pub struct AppsReply {
     /// The compilations in progress. Nodes of version 0.1 don't report them.
     #[serde(default)]
     pub compiling: Vec<CompilingInfo>,
+    /// The apps that a node of another cell may be compiling. A cell's summary does not tell.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub may_compile: Vec<AppName>,
     /// The names of the nodes. Nodes of version 0.1 don't report them.
     #[serde(default)]
     pub names: Names,

@@ -195,7 +195,7 @@ struct Watch {
     progress: (usize, Duration),
     /// The last time at which the update was under way.
     updating: Duration,
-    /// The last time at which a component was being compiled.
+    /// The last time at which a component was being compiled, or may have been.
     compiling: Duration,
     /// The last time at which a file was arriving at a node.
     arriving: Option<Duration>,
@@ -249,7 +249,8 @@ impl Watch {
     fn step(&mut self, now: Duration, reply: &AppsReply) -> Result<Option<State>, NotRunning> {
         let app = reply.apps.iter().find(|info| info.name == self.app);
         let app = app.ok_or_else(|| NotRunning::Removed(self.app.clone()))?;
-        if reply.compiling.iter().any(|info| info.component.app == self.app) {
+        let is_compiling = reply.compiling.iter().any(|info| info.component.app == self.app);
+        if is_compiling || reply.may_compile.contains(&self.app) {
             self.compiling = now;
         }
         if let Some(update @ UpdateInfo { sites: Some(sites), .. }) = &app.update {

@@ -55,6 +55,9 @@ fn every_wait_ends() {
     starting.apps[0].components[0].running.clear();
     assert_eq!(verdict(&starting, false, 29), Ok(None));
     assert!(matches!(verdict(&starting, false, 31), Err(NotRunning::Timeout { .. })));
+    starting.may_compile.push("shop".parse().unwrap());
+    assert_eq!(verdict(&starting, false, 599), Ok(None));
+    assert!(matches!(verdict(&starting, false, 601), Err(NotRunning::Timeout { .. })));
 }
 
 #[test]

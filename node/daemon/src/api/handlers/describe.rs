@@ -223,14 +223,17 @@ fn describe_apps(
         let mut reports = app.providers.iter().flat_map(|provider| provider.failing.values());
         reports.any(|why| Reason::Migrating.matches(why))
     };
-    let components = apps.iter().filter(|app| !is_migrating(app)).flat_map(|app| &app.components);
+    let ready = apps.iter().filter(|app| !is_migrating(app));
+    let may_compile = ready.clone().filter(|app| is_starting_in_other_cell(app, view));
+    let may_compile = may_compile.map(|app| app.name.clone()).collect();
+    let components = ready.flat_map(|app| &app.components);
     let elsewhere = components.flat_map(|component| compiling_elsewhere(component, view));
     let compiling = here.chain(elsewhere).collect();
     let clock_off = state.mesh().and_then(Mesh::wrong_clock).map(|wrong| wrong.to_string());
     let unreported = desired.own_offline_site().zip(state.mesh()).is_some_and(|(cell, mesh)| {
         updates.with(|rollouts| rollouts.has_unwritten()) || !is_summarised(mesh, view, cell)
     });
-    AppsReply { unreported, apps, compiling, clock_off, names: snapshot.names() }
+    AppsReply { unreported, apps, compiling, may_compile, clock_off, names: snapshot.names() }
 }
 
 /// Whether the summary of `cell` lists what its live nodes run, and what fails on them.
@@ -249,24 +252,34 @@ fn is_summarised(mesh: &Mesh, view: &View, cell: &CellName) -> bool {
     })
 }
 
-/// The other nodes that are compiling a component. Nodes don't report this, so it is inferred: the node should run the
-/// component and has fetched it, but does not run it, reports no failure, and is not waiting for its turn in an
-/// update.
-fn compiling_elsewhere(component: &ComponentInfo, view: &View) -> Vec<CompilingInfo> {
+/// The other nodes that should run a component, but don't, and report no failure.
+fn starting_elsewhere<'a>(
+    component: &'a ComponentInfo,
+    view: &'a View,
+) -> impl Iterator<Item = &'a NodeView> {
     let serving: BTreeSet<NodeId> = component.serving().into_iter().collect();
-    let compiles = |node: &&NodeId| {
-        !serving.contains(node)
-            && !component.failing.contains_key(node)
-            && view.node(**node).is_some_and(|node| {
-                !node.is_self && node.runs.artifacts.contains(&component.digest)
-            })
-    };
-    let info = |node: &NodeId| CompilingInfo {
+    let is_starting =
+        move |node: &&NodeId| !serving.contains(node) && !component.failing.contains_key(node);
+    let nodes = component.placed.iter().filter(is_starting).filter_map(|node| view.node(*node));
+    nodes.filter(|node| !node.is_self)
+}
+
+/// The other nodes that are compiling a component. Nodes don't report this, so it is inferred: the node is starting the
+/// component, and has fetched it.
+fn compiling_elsewhere(component: &ComponentInfo, view: &View) -> Vec<CompilingInfo> {
+    let has_fetched = |node: &&NodeView| node.runs.artifacts.contains(&component.digest);
+    let info = |node: &NodeView| CompilingInfo {
         component: component.id.clone(),
-        node: *node,
+        node: node.id,
         millis: None,
     };
-    component.placed.iter().filter(compiles).map(info).collect()
+    starting_elsewhere(component, view).filter(has_fetched).map(info).collect()
+}
+
+/// Whether a live node is starting a component of `app`, and only its cell's summary is known, which lists no files.
+fn is_starting_in_other_cell(app: &AppInfo, view: &View) -> bool {
+    let mut nodes = app.components.iter().flat_map(|component| starting_elsewhere(component, view));
+    nodes.any(|node| node.from_summary && node.status == NodeStatus::Alive)
 }
 
 fn describe_update(
