@@ -99,8 +99,11 @@ impl Setup {
                 .with_context(|| format!("can't take the bundle from {from}"))?;
             // The site's other machines may have taken later ones.
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
-            if report.arrival == BundleArrival::Repeated {
-                readiness::until_received(&client, &bundle, self.timeout).await?;
+            if report.arrival != BundleArrival::New
+                && let Err(error) = readiness::until_received(&client, &bundle, self.timeout).await
+                && is_current
+            {
+                packed.errors.push(format!("{error:#}"));
             }
             packed.errors.extend(sync::errors_of(&report).into_iter().filter(|_| is_current));
             if is_current && !bundle.index.omitted.is_empty() {

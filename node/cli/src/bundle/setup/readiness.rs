@@ -59,7 +59,7 @@ pub(super) async fn until_received(
         if Instant::now() >= deadline {
             bail!(
                 "the site has taken this bundle before, but this machine lacks {} of its declarations, such as \
-                 {example}. Check that the site's other machines run, and repeat this command; or sync the next bundle",
+                 {example}. If another machine has taken it, check that one and repeat this command; otherwise sync the next bundle",
                 missing.len()
             );
         }
