@@ -100,7 +100,7 @@ impl Setup {
             // The site's other machines may have taken later ones.
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
             if report.arrival != BundleArrival::New
-                && let Err(error) = readiness::until_received(&client, &bundle, self.timeout).await
+                && let Err(error) = sync::until_received(&client, &bundle, self.timeout).await
                 && is_current
             {
                 packed.errors.push(format!("{error:#}"));

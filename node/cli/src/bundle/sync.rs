@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use tokio::time::{Instant, sleep};
+use wattle_contracts::id::CellName;
 use wattle_node_api::{BundleArrival, BundlesReply, Client, PackRequest, TakeReport};
 use wattle_node_bundle::{FoundIndex, Stick};
 
@@ -14,6 +16,12 @@ use super::transfer::Bundle;
 use super::{labelled, listed};
 use crate::output::{print, print_json, rfc3339};
 use crate::{NodeArgs, units, upgrade};
+
+/// Time after which declarations that another machine has taken are reported as missing.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Interval between two checks for them.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Take the bundles on a stick that are for this cell, and pack the answers.
 ///
@@ -39,7 +47,7 @@ impl SyncVerb {
     pub(super) async fn run(self) -> Result<()> {
         let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
         let mut errors = Vec::new();
-        let own: BundlesReply = client.get("/v1/bundles").await?;
+        let mut own: BundlesReply = client.get("/v1/bundles").await?;
         let bundles = addressed(&stick, &self.stick, &own, &mut errors)?;
         let is_answered = |bundle: &Bundle| !self.no_answer && !bundle.index.is_one_way;
         let writer = bundles.iter().any(is_answered).then(|| stick.writer()).transpose();
@@ -63,8 +71,13 @@ impl SyncVerb {
                 print(&text(&report))?;
             }
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
-            let is_peer = own.sites.iter().any(|one| one.site == *from || one.via == *from);
-            let is_awaited = is_peer || report.arrival == BundleArrival::New;
+            // A machine that has just joined does not know its site's declaration yet.
+            if report.arrival != BundleArrival::New && !is_end(&own, from) {
+                let received = until_received(&client, bundle, self.wait).await;
+                errors.extend(received.err().map(|error| format!("{error:#}")));
+                own = client.get("/v1/bundles").await?;
+            }
+            let is_awaited = is_end(&own, from) || report.arrival == BundleArrival::New;
             taken.push(report);
             // Guards that have read a bundle will read its answer too. A lost old one must not have that effect.
             let clear = self.options.clear || (bundle.index.is_clear && is_current);
@@ -106,6 +119,11 @@ impl SyncVerb {
     }
 }
 
+/// Whether `cell` is an offline site, or exchanges the bundles of one.
+fn is_end(own: &BundlesReply, cell: &CellName) -> bool {
+    own.sites.iter().any(|one| one.site == *cell || one.via == *cell)
+}
+
 /// The bundles on `stick` that are for the responding node's cell. Damaged ones are added to `errors`.
 pub(super) fn addressed(
     stick: &Stick,
@@ -134,8 +152,7 @@ pub(super) fn addressed(
         let others =
             if others.is_empty() { String::new() } else { format!(", only {}", others.join(", ")) };
         let (path, cell) = (path.display(), &own.cell);
-        let is_end = own.sites.iter().any(|one| one.site == *cell || one.via == *cell);
-        let advice = if is_end {
+        let advice = if is_end(own, cell) {
             format!(". To send one from here: wattle bundle pack {path}")
         } else {
             String::new()
@@ -158,6 +175,28 @@ pub(super) async fn take(client: &Client, bundle: &Bundle) -> Result<TakeReport>
     let (from, packed) = (bundle.index.from.clone(), bundle.index.packed.0);
     let (contents, failures, warnings) = Default::default();
     Ok(TakeReport { from, packed, arrival, contents, failures, warnings })
+}
+
+/// Waits until this machine has the declarations of a bundle that its site has taken. If another machine took it, they
+/// arrive some time after the connection.
+pub(super) async fn until_received(
+    client: &Client,
+    bundle: &Bundle,
+    timeout: Duration,
+) -> Result<()> {
+    let deadline = Instant::now() + timeout.min(RECEIVE_TIMEOUT);
+    loop {
+        let missing = bundle.check(client).await?.changes;
+        let Some(example) = missing.first() else { return Ok(()) };
+        if Instant::now() >= deadline {
+            bail!(
+                "the site has taken this bundle before, but this machine lacks {} of its declarations, such as \
+                 {example}. If another machine has taken it, check that one and repeat this command; otherwise sync the next bundle",
+                missing.len()
+            );
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 pub(super) fn text(report: &TakeReport) -> String {

@@ -10,7 +10,6 @@ use wattle_node_api::{AppInfo, AppsReply, Client, HealthState, NodesReply, SiteH
 use wattle_node_daemon::process::DEFAULT_PORT;
 
 use super::POLL_INTERVAL;
-use crate::bundle::transfer::Bundle;
 
 /// Time after which a machine that is missing, or an app that fails, is reported.
 const SETTLE_TIME: Duration = Duration::from_secs(30);
@@ -40,28 +39,6 @@ pub(super) async fn until_connected(client: &Client, timeout: Duration) -> Resul
                      multicast: wattle leave, then add `-- --join ADDRESS:{DEFAULT_PORT}`"
                 ),
             }
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Waits until this machine has the declarations of a bundle that its site has taken. If another machine took it, they
-/// arrive some time after the connection.
-pub(super) async fn until_received(
-    client: &Client,
-    bundle: &Bundle,
-    timeout: Duration,
-) -> Result<()> {
-    let deadline = Instant::now() + timeout.min(SETTLE_TIME);
-    loop {
-        let missing = bundle.check(client).await?.changes;
-        let Some(example) = missing.first() else { return Ok(()) };
-        if Instant::now() >= deadline {
-            bail!(
-                "the site has taken this bundle before, but this machine lacks {} of its declarations, such as \
-                 {example}. If another machine has taken it, check that one and repeat this command; otherwise sync the next bundle",
-                missing.len()
-            );
         }
         sleep(POLL_INTERVAL).await;
     }
