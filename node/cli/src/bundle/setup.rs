@@ -101,7 +101,6 @@ impl Setup {
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
             if report.arrival != BundleArrival::New
                 && let Err(error) = sync::until_received(&client, &bundle, self.timeout).await
-                && is_current
             {
                 packed.errors.push(format!("{error:#}"));
             }

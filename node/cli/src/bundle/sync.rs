@@ -58,7 +58,7 @@ impl SyncVerb {
         let (mut taken, mut answers) = (Vec::new(), Vec::new());
         for bundle in &bundles {
             let from = &bundle.index.from;
-            let report = match take(&client, bundle).await {
+            let mut report = match take(&client, bundle).await {
                 Ok(report) => report,
                 Err(error) => {
                     let files = stick.folder().join(format!("{from}.{}.*.index", own.cell));
@@ -67,16 +67,19 @@ impl SyncVerb {
                 }
             };
             errors.extend(errors_of(&report));
+            // A machine that has just joined its site may know none of the declarations yet, or only some.
+            let is_from_site = own.sites.iter().any(|one| one.site == *from);
+            if report.arrival != BundleArrival::New && !is_from_site {
+                let received = until_received(&client, bundle, self.wait).await;
+                own = client.get("/v1/bundles").await?;
+                let lacks_answer = is_answered(bundle) && !is_end(&own, from);
+                let remarks = if lacks_answer { &mut errors } else { &mut report.warnings };
+                remarks.extend(received.err().map(|error| format!("{error:#}")));
+            }
             if !self.node.json {
                 print(&text(&report))?;
             }
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
-            // A machine that has just joined does not know its site's declaration yet.
-            if report.arrival != BundleArrival::New && !is_end(&own, from) {
-                let received = until_received(&client, bundle, self.wait).await;
-                errors.extend(received.err().map(|error| format!("{error:#}")));
-                own = client.get("/v1/bundles").await?;
-            }
             let is_awaited = is_end(&own, from) || report.arrival == BundleArrival::New;
             taken.push(report);
             // Guards that have read a bundle will read its answer too. A lost old one must not have that effect.
@@ -190,7 +193,7 @@ pub(super) async fn until_received(
         let Some(example) = missing.first() else { return Ok(()) };
         if Instant::now() >= deadline {
             bail!(
-                "the site has taken this bundle before, but this machine lacks {} of its declarations, such as \
+                "the site has taken this bundle or a later one, but this machine lacks {} of its declarations, such as \
                  {example}. If another machine has taken it, check that one and repeat this command; otherwise sync the next bundle",
                 missing.len()
             );
