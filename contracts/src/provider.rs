@@ -12,6 +12,7 @@ mod sql_control;
 mod sql_script;
 mod store_access;
 mod stored_value;
+mod undo_section;
 
 pub use blob::{BlobOperation, BlobReply, BlobRequest, ObjectId, ObjectInfo};
 pub use migration::{MigrationSet, MigrationSetError, MigrationStatus};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ScriptError, ScriptStatement, SqlDialect, SqlRequest};
+use super::{ScriptError, ScriptStatement, SqlDialect, SqlRequest, undo_section};
 use crate::artifact;
 use crate::id::Digest;
 use crate::manifest::decode;
-use crate::record::Migration;
+use crate::record::{Migration, Migrations};
 
 /// Maximum number of migrations of a provider. An app's record lists them for two versions.
 const MAX_FILES: usize = 500;
@@ -25,8 +25,10 @@ const CHECKSUM_DIGITS: usize = 16;
 const IGNORED: [&str; 9] =
     ["~", ".bak", ".orig", ".old", ".rej", ".swp", ".tmp", ".sig", ".down.sql"];
 
-/// The comments after which other tools expect the statements that undo a migration.
+/// The undo markers that 0.3 knows. Its nodes can't read a file with such a line, even in a string.
 const DOWN_MARKERS: [&str; 3] = ["+goose down", "+migrate down", "migrate:down"];
+
+const UNDO_REFUSAL: &str = "this section would undo the migration at once: remove it";
 
 /// The validated migrations of a provider.
 #[derive(Debug, Clone)]
@@ -34,6 +36,8 @@ pub struct MigrationSet {
     dialect: SqlDialect,
     /// The text of each file, by path. It is the same in every encoding and with any line endings.
     texts: BTreeMap<String, String>,
+    /// The first line of each undo section, by the path of its file.
+    undo_lines: BTreeMap<String, usize>,
 }
 
 /// The reason why a folder is not a set of migrations.
@@ -83,16 +87,27 @@ pub enum MigrationStatus {
 
 impl MigrationSet {
     /// Reads the migrations in a packed folder, which may be signed.
+    ///
+    /// They may have undo sections, since 0.3 declared such files: see [`Self::check_undo_sections`].
     pub fn read(packed: &[u8], dialect: SqlDialect) -> Result<Self, MigrationSetError> {
-        Self::of_files(artifact::files(packed).ok_or(MigrationSetError::NotAFolder)?, dialect)
+        Self::parse(artifact::files(packed).ok_or(MigrationSetError::NotAFolder)?, dialect)
     }
 
-    /// Reads the migrations among `files`, each with its path. Other files, such as a README, are ignored.
+    /// Reads new migrations among `files`, each with its path. Other files, such as a README, are ignored.
     pub fn of_files<'a>(
         files: impl IntoIterator<Item = (&'a str, &'a [u8])>,
         dialect: SqlDialect,
     ) -> Result<Self, MigrationSetError> {
-        let (mut texts, mut bytes) = (BTreeMap::new(), 0);
+        let set = Self::parse(files, dialect)?;
+        set.check_undo_sections(&[])?;
+        Ok(set)
+    }
+
+    fn parse<'a>(
+        files: impl IntoIterator<Item = (&'a str, &'a [u8])>,
+        dialect: SqlDialect,
+    ) -> Result<Self, MigrationSetError> {
+        let (mut texts, mut undo_lines, mut bytes) = (BTreeMap::new(), BTreeMap::new(), 0);
         let mut databases = BTreeMap::<&str, BTreeMap<i64, &str>>::new();
         for (path, content) in files {
             let wrong = |why| MigrationSetError::Name(path.into(), why);
@@ -104,9 +119,35 @@ impl MigrationSet {
             if bytes > MAX_BYTES || texts.len() == MAX_FILES || databases.len() > MAX_DATABASES {
                 return Err(MigrationSetError::TooLarge);
             }
-            texts.insert(path.to_owned(), text_of(path, content, dialect)?);
+            let (text, undo_line) = text_of(path, content, dialect)?;
+            texts.insert(path.to_owned(), text);
+            if let Some(line) = undo_line {
+                undo_lines.insert(path.to_owned(), line);
+            }
         }
-        if texts.is_empty() { Err(MigrationSetError::Empty) } else { Ok(Self { dialect, texts }) }
+        if texts.is_empty() {
+            Err(MigrationSetError::Empty)
+        } else {
+            Ok(Self { dialect, texts, undo_lines })
+        }
+    }
+
+    /// Refuses a file with an undo section, unless one of the `declared` versions has it. A database may have the checksum
+    /// of such a file, so its section can't be removed.
+    pub fn check_undo_sections(&self, declared: &[&Migrations]) -> Result<(), MigrationSetError> {
+        if self.undo_lines.is_empty() {
+            return Ok(());
+        }
+        for (path, checksum) in self.checksums() {
+            let Some(line) = self.undo_lines.get(&path).copied() else { continue };
+            let is_declared = declared.iter().flat_map(|one| &one.files).any(|(other, sum)| {
+                *sum == checksum && Migration::place(other) == Migration::place(&path)
+            });
+            if !is_declared {
+                return Err(MigrationSetError::Text(path, line, UNDO_REFUSAL.into()));
+            }
+        }
+        Ok(())
     }
 
     /// The checksum of each file, by its path.
@@ -119,9 +160,13 @@ impl MigrationSet {
         self.texts.iter().map(|(path, text)| (path.clone(), checksum(text))).collect()
     }
 
-    /// The statements of the file `path`, if it is one of the set.
+    /// The statements of the file `path` without its undo section, if it is one of the set.
     pub fn statements(&self, path: &str) -> Option<Vec<ScriptStatement<'_>>> {
-        self.dialect.split(self.texts.get(path)?).ok()
+        let mut statements = self.dialect.split(self.texts.get(path)?).ok()?;
+        if let Some(marker) = self.undo_lines.get(path) {
+            statements.retain(|statement| statement.line <= *marker);
+        }
+        Some(statements)
     }
 }
 
@@ -157,7 +202,12 @@ fn classify(path: &str) -> Result<Option<(&str, i64)>, &'static str> {
     Ok(Some((database, number)))
 }
 
-fn text_of(path: &str, content: &[u8], dialect: SqlDialect) -> Result<String, MigrationSetError> {
+/// The normalized text of a file, and the first line of its undo section.
+fn text_of(
+    path: &str,
+    content: &[u8],
+    dialect: SqlDialect,
+) -> Result<(String, Option<usize>), MigrationSetError> {
     let wrong = |line, why: &str| MigrationSetError::Text(path.into(), line, why.into());
     let text = decode(path, content).map_err(|error| wrong(error.line, &error.message))?;
     let text = text.replace("\r\n", "\n").trim_ascii_end().to_owned();
@@ -167,15 +217,18 @@ fn text_of(path: &str, content: &[u8], dialect: SqlDialect) -> Result<String, Mi
         DOWN_MARKERS.iter().any(|marker| comment.starts_with(marker))
     };
     if let Some(at) = text.lines().position(is_down) {
-        return Err(wrong(at + 1, "this section would undo the migration at once: remove it"));
+        return Err(wrong(at + 1, UNDO_REFUSAL));
     }
-    match dialect.split(&text) {
-        Ok(statements) if statements.is_empty() => {
-            Err(wrong(1, "the file has no statement, and could not be edited once it is applied"))
-        }
-        Ok(_) => Ok(text),
-        Err(ScriptError { line, problem }) => Err(wrong(line, problem)),
+    let statements =
+        dialect.split(&text).map_err(|ScriptError { line, problem }| wrong(line, problem))?;
+    if statements.is_empty() {
+        return Err(wrong(
+            1,
+            "the file has no statement, and could not be edited once it is applied",
+        ));
     }
+    let undo_line = undo_section::find(&text, &statements, dialect);
+    Ok((text, undo_line))
 }
 
 #[cfg(test)]
@@ -201,6 +254,39 @@ mod tests {
             assert_eq!(read(&[("1.sql", TEXT.as_bytes()), (other, b"\xff'")]).unwrap(), plain);
         }
         assert_ne!(read(&[("1.sql", b"CREATE TABLE cafe (a);")]).unwrap(), plain);
+    }
+
+    #[test]
+    fn a_new_file_with_an_undo_section_is_refused_in_any_encoding() {
+        let windows = "\u{feff}-- Up\r\nSELECT 1;\r\n-- Down\r\nSELECT 2;\r\n";
+        let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for content in [windows.as_bytes(), &utf16] {
+            assert_eq!(read(&[("1.sql", content)]), Err(format!("1.sql:3: {UNDO_REFUSAL}")));
+        }
+    }
+
+    #[test]
+    fn a_declared_file_keeps_its_checksum_and_runs_without_its_undo_section() {
+        let text = "CREATE TABLE a (b);\n-- Down\nDROP TABLE a;";
+        let digest = Digest::of(text.as_bytes());
+        let checksum: String = digest.hex().chars().take(CHECKSUM_DIGITS).collect();
+        let declared = Migrations { digest, files: BTreeMap::from([("1.sql".into(), checksum)]) };
+        let parse = |path: &str, text: &str| {
+            MigrationSet::parse([(path, text.as_bytes())], SqlDialect::Sqlite).unwrap()
+        };
+        let set = parse("1.sql", text);
+        assert_eq!(set.checksums(), declared.files);
+        let first = ScriptStatement { line: 1, text: "CREATE TABLE a (b)" };
+        assert_eq!(set.statements("1.sql").unwrap(), [first]);
+        for (path, text, is_accepted) in [
+            ("1.sql", text, true),
+            ("001_renamed.sql", text, true),
+            ("2.sql", text, false),
+            ("1.sql", "SELECT 1;\n-- Down\nDROP TABLE a;", false),
+        ] {
+            let checked = parse(path, text).check_undo_sections(&[&declared]);
+            assert_eq!(checked.is_ok(), is_accepted, "{path}: {text}");
+        }
     }
 
     #[test]

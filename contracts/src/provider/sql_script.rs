@@ -79,6 +79,18 @@ impl SqlDialect {
         all.filter(|token| !is_blank(token))
     }
 
+    /// The `--` comments of `text`, each with its line, up to the first unterminated token.
+    pub(super) fn line_comments(self, mut text: &str) -> impl Iterator<Item = (usize, &str)> {
+        let mut line = 1_usize;
+        let all = std::iter::from_fn(move || {
+            let (token, rest) = (!text.is_empty()).then(|| self.token(text))?.ok()?;
+            text = rest;
+            line += token.matches('\n').count();
+            Some((line, token))
+        });
+        all.filter(|(_, token)| token.starts_with("--"))
+    }
+
     /// Splits the first token off `text`, which is not empty.
     fn token(self, text: &str) -> Result<(&str, &str), &'static str> {
         const OPEN_STRING: &str = "a string begins here and does not end";

@@ -61,7 +61,7 @@ pub(super) fn read(
 pub(crate) fn refused_migrations(app: &SignedApp, history: &HistoryReply) -> Result<Vec<String>> {
     let manifest = app.manifest();
     let is_declared = history.versions.first().is_some_and(|version| version.is_current);
-    if !is_declared || manifest.providers.values().all(|one| one.migrations.is_none()) {
+    if manifest.providers.values().all(|one| one.migrations.is_none()) {
         return Ok(Vec::new());
     }
     // Its components matter only if it is an earlier version, which may lack the last files.
@@ -75,7 +75,19 @@ pub(crate) fn refused_migrations(app: &SignedApp, history: &HistoryReply) -> Res
         known.push((version, declared));
     }
     let mut refusals = Vec::new();
-    for name in manifest.providers.keys() {
+    for (name, provider) in &manifest.providers {
+        let signed = provider.migrations.as_ref().and_then(|one| one.signed.as_ref());
+        let packed = signed.and_then(|signed| app.signed_file(signed.digest));
+        if let Some((packed, dialect)) = packed.zip(SqlDialect::of_kind(&provider.kind)) {
+            let specs = known.iter().filter_map(|(_, declared)| declared.providers.get(name));
+            let declared: Vec<_> = specs.filter_map(|spec| spec.migrations.as_ref()).collect();
+            if let Err(why) = MigrationSet::read(packed, dialect)?.check_undo_sections(&declared) {
+                refusals.push(format!("provider `{name}`: {why}"));
+            }
+        }
+        if !is_declared {
+            continue;
+        }
         let mut applied: Vec<(&App, bool)> = Vec::new();
         for (version, declared) in &known {
             let may_be_applied = if version.is_current {

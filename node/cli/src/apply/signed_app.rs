@@ -176,6 +176,11 @@ impl SignedApp {
         &self.written
     }
 
+    /// The content of one of its signed files, unless only the nodes have it.
+    pub(super) fn signed_file(&self, digest: Digest) -> Option<&Bytes> {
+        self.signed.iter().find(|file| file.digest == digest).map(|file| &file.bytes)
+    }
+
     /// A digest of each component's code.
     pub(crate) fn code(&self) -> BTreeMap<LocalName, Digest> {
         let names = self.files.artifacts.keys();

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use wattle_contracts::id::{AppName, ComponentId, LocalName};
 use wattle_contracts::manifest::Manifest;
+use wattle_contracts::provider::{MigrationSet, MigrationSetError};
 use wattle_contracts::record::{App, Record, RecordKey, UpdateVerdicts};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::deployment::ReplicaTrouble;
@@ -21,6 +22,8 @@ enum MigrationsRefused {
     Files(#[from] ProviderFileError),
     #[error(transparent)]
     History(#[from] RewrittenMigration),
+    #[error(transparent)]
+    UndoSection(#[from] MigrationSetError),
 }
 
 impl Deployer {
@@ -62,11 +65,31 @@ impl Deployer {
         let provider = ComponentId::new(app.name.clone(), name.clone());
         let fetched = self.loader.fetch_missing(&provider, [schema.migrations.digest]).await;
         fetched.map_err(ProviderFileError::from)?;
-        self.loader.migration_files(&provider, schema).await?;
+        let files = self.loader.migration_files(&provider, schema).await?;
+        // The mesh of `wattle dev` can't know which files the real one has declared.
+        if !self.is_dev {
+            self.check_undo_sections(&provider, &files)?;
+        }
         let Some(mesh) = self.state.mesh().filter(|_| !request.new_stores) else { return Ok(()) };
         let history = mesh.records().versions(&app.name);
         let checked = check_history(app, name, &history, evidence(mesh, &provider));
         Ok(checked.map_err(RewrittenMigration)?)
+    }
+
+    /// Refuses an undo section in a file that no known version of the app has.
+    fn check_undo_sections(
+        &self,
+        provider: &ComponentId,
+        files: &MigrationSet,
+    ) -> Result<(), MigrationSetError> {
+        let Some(mesh) = self.state.mesh() else { return files.check_undo_sections(&[]) };
+        let history = mesh.records().versions(&provider.app);
+        let versions = history.current.iter().chain(&history.earlier);
+        let declared: Vec<_> = versions
+            .filter_map(|version| version.record.as_deref()?.app())
+            .filter_map(|app| app.providers.get(&provider.name)?.migrations.as_ref())
+            .collect();
+        files.check_undo_sections(&declared)
     }
 
     /// The providers of `app` whose declared migrations have failed, and have succeeded nowhere.
