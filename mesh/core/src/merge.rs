@@ -7,6 +7,7 @@
 //! [`Replica`] holds the data, [`Layout`] chooses the nodes and the links between them, and [`Peers`] drives those links.
 
 mod difference;
+mod expiry;
 mod frames;
 mod layout;
 mod peers;
@@ -15,6 +16,7 @@ mod row;
 mod vector;
 
 pub use difference::{Difference, Part};
+pub use expiry::ExpiryClock;
 pub use layout::{Eligible, Layout};
 pub use peers::{Exchange, Peers, Summary};
 pub use replica::{Changes, Head, Replica, Stage, Table, name_of, split_name};

@@ -43,6 +43,10 @@ pub struct Layout {
     pub is_first: bool,
     /// Whether any other node is known to have the data, alive or not.
     pub has_holder: bool,
+    /// Whether no other node is eligible.
+    pub is_only: bool,
+    /// Whether at most half of the replicas are alive. If hubs have any, only those count.
+    pub is_cut_off: bool,
     /// The replicas above it. It is the root if there are none.
     pub upstream: Vec<NodeId>,
     /// Those, and the replicas that have it as theirs.
@@ -73,12 +77,19 @@ impl Layout {
             ranked.filter(|one| one.node == me || (one.is_alive && one.serves)).collect();
         members.sort_by_key(|one| (!one.serves, one.is_leaf));
 
+        let holders = eligible.iter().filter(|one| one.serves || one.node == me);
+        let has_hub = holders.clone().any(|one| !one.is_leaf);
+        let counted = holders.filter(|one| !has_hub || !one.is_leaf);
+        let alive = counted.clone().filter(|one| one.is_alive).count();
+
         let mut layout = Self {
             is_chosen,
             chosen: chosen.iter().map(|one| one.node).collect(),
             is_surplus: !is_chosen && chosen.iter().all(|one| one.is_alive && one.serves),
             is_first: chosen.iter().min_by_key(|one| one.is_leaf).is_some_and(|one| one.node == me),
             has_holder: eligible.iter().any(|one| one.serves && one.node != me),
+            is_only: eligible.iter().all(|one| one.node == me),
+            is_cut_off: alive * 2 <= counted.count(),
             ..Self::default()
         };
         let (mut cells, mut hubs) = (BTreeMap::<_, Vec<NodeId>>::new(), Vec::new());
@@ -180,5 +191,15 @@ mod tests {
         assert!(!chosen(&nodes, spare) && !layout(2, nodes[spare].node, &nodes).is_surplus);
         nodes[(spare + 1) % 3].serves = false;
         assert!(chosen(&nodes, spare));
+    }
+
+    #[test]
+    fn a_shop_without_its_office_is_cut_off_and_the_office_is_not() {
+        let (cells, labels) = (cells(3), Labels::new());
+        let mut nodes = mesh(&cells, &labels).split_off(5);
+        nodes[0].is_alive = false;
+        assert!(layout(Replication::ALL, nodes[1].node, &nodes).is_cut_off);
+        nodes.iter_mut().for_each(|one| one.is_alive = !one.is_leaf);
+        assert!(!layout(Replication::ALL, nodes[0].node, &nodes).is_cut_off);
     }
 }

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::{MergePeer, MergeState, MergeStatus};
-use wattle_mesh_core::merge::{Exchange, Head, Layout, Stage, Summary};
+use wattle_mesh_core::merge::{Exchange, ExpiryClock, Head, Layout, Stage, Summary};
 use wattle_mesh_net::WallClock;
 use wattle_node_base::lock;
 use wattle_node_storage::state::MergeStep;
@@ -27,6 +27,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Minimum time between two repairs, and between two searches for missing blobs that have found none.
 const REPAIR_PAUSE: Duration = Duration::from_secs(30);
 
+/// The time after which the clocks are compared again, while they don't confirm that a key has expired.
+const EXPIRY_PAUSE: Duration = Duration::from_secs(10);
+
 /// The time for which pulls can fail before that is reported.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -42,6 +45,8 @@ pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
         exchanges: JoinSet::new(),
         head: None,
         due: None,
+        expiry: ExpiryClock::default(),
+        next_expiry: now,
         next_repair: now,
         next_audit: Some(now),
         is_first_audit: true,
@@ -79,6 +84,9 @@ struct Task {
     head: Option<Head>,
     /// The time of the next step, unless something happens before.
     due: Option<Instant>,
+    expiry: ExpiryClock,
+    /// The earliest time of the next comparison of clocks.
+    next_expiry: Instant,
     next_repair: Instant,
     /// The time of the next search for missing blobs.
     next_audit: Option<Instant>,
@@ -225,8 +233,15 @@ impl Task {
     async fn clean(&mut self, layout: &Layout) -> Result<()> {
         let (store, now) = (Arc::clone(&self.replica.store), WallClock::default().now().0);
         let writer = layout.upstream.is_empty().then(|| store.writer());
-        match self.replica.snapshot()?.read(|replica| replica.next_cleaning(writer.is_some()))? {
+        let due = self.replica.snapshot()?.read(|step| step.next_cleaning(writer.is_some()))?;
+        if writer.is_none() || due.is_none_or(|due| due > now) {
+            self.expiry.reset();
+        }
+        match due {
             Some(due) if due <= now => {
+                let now =
+                    if writer.is_some() { self.confirm(due, layout).await? } else { Some(now) };
+                let Some(now) = now else { return Ok(()) };
                 store.write(0, move |step: &mut MergeStep<'_>| step.clean(writer, now)).await?
             }
             // Keys that expire one after another are deleted together. The upper bound allows for a clock that is set.
@@ -237,6 +252,25 @@ impl Task {
             None => {}
         }
         Ok(())
+    }
+
+    /// The time of the [`ExpiryClock`], if that has reached `due_millis`. Otherwise schedules the next attempt.
+    async fn confirm(&mut self, due_millis: u64, layout: &Layout) -> Result<Option<u64>> {
+        if Instant::now() >= self.next_expiry {
+            let (state, before) = (&self.replica.state, WallClock::default().now().0);
+            let mesh = state.mesh_started()?;
+            let offsets = mesh.clock_offsets().await.into_values().collect();
+            // The clock may have been set while the offsets were computed.
+            let wall = before.min(WallClock::default().now().0);
+            let has_gap = self.replica.plan().has_holder_across_gap;
+            let time = self.expiry.read(state.now(), wall, offsets, layout, has_gap);
+            if time >= due_millis {
+                return Ok(Some(time));
+            }
+            self.next_expiry = Instant::now() + EXPIRY_PAUSE;
+        }
+        self.again_at(self.next_expiry);
+        Ok(None)
     }
 
     /// Deletes the bytes of replaced blobs, and fetches those that are missing.
