@@ -2,6 +2,8 @@
 //!
 //! Each replica links to at most [`UPSTREAMS`] others that rank above it: in its own cell if there are any, and otherwise in
 //! hubs. So the links connect all replicas that reach each other, and few of them leave a cell.
+//!
+//! A replica that can't write passes nothing on. Those below it then take a *detour*, and link to those above it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,6 +53,8 @@ pub struct Layout {
     pub upstream: Vec<NodeId>,
     /// Those, and the replicas that have it as theirs.
     pub links: BTreeSet<NodeId>,
+    /// For each of its links, the further ones that it needs while that replica passes nothing on.
+    pub detours: BTreeMap<NodeId, Vec<NodeId>>,
 }
 
 impl Layout {
@@ -93,6 +97,7 @@ impl Layout {
             ..Self::default()
         };
         let (mut cells, mut hubs) = (BTreeMap::<_, Vec<NodeId>>::new(), Vec::new());
+        let mut graph = Graph::default();
         for member in &members {
             let cell = cells.entry(member.cell).or_default();
             let mut upstream: Vec<NodeId> = cell.iter().take(UPSTREAMS).copied().collect();
@@ -103,6 +108,7 @@ impl Layout {
                 let turned = hubs.iter().cycle().skip(skipped.checked_rem(hubs.len()).unwrap_or(0));
                 upstream.extend(turned.take(UPSTREAMS.min(hubs.len())));
             }
+            graph.add(member.node, &upstream);
             if member.node == me {
                 if upstream.is_empty() && !member.serves {
                     let others = members.iter().map(|one| one.node).filter(|node| *node != me);
@@ -118,7 +124,37 @@ impl Layout {
                 hubs.push(member.node);
             }
         }
+        layout.detours =
+            layout.links.iter().map(|link| (*link, graph.detour(me, *link, &hubs))).collect();
         layout
+    }
+}
+
+/// The links of all replicas.
+#[derive(Default)]
+struct Graph {
+    above: BTreeMap<NodeId, Vec<NodeId>>,
+    below: BTreeMap<NodeId, Vec<NodeId>>,
+}
+
+impl Graph {
+    fn add(&mut self, node: NodeId, upstream: &[NodeId]) {
+        self.above.insert(node, upstream.to_vec());
+        for above in upstream {
+            self.below.entry(*above).or_default().push(node);
+        }
+    }
+
+    /// The links of `me` around `stalled`. Both ends of each are linked to that replica, so both learn when it is needed.
+    fn detour(&self, me: NodeId, stalled: NodeId, hubs: &[NodeId]) -> Vec<NodeId> {
+        let Some(below) = self.below.get(&stalled) else { return Vec::new() };
+        let mut substitutes = self.above.get(&stalled).cloned().unwrap_or_default();
+        if substitutes.is_empty() {
+            // Nothing is above the root, so the next in rank take its place.
+            substitutes.extend(below.iter().take(UPSTREAMS).filter(|node| hubs.contains(node)));
+        }
+        let ends = if substitutes.contains(&me) { below } else { &substitutes };
+        ends.iter().copied().filter(|node| *node != me).collect()
     }
 }
 
@@ -201,5 +237,32 @@ mod tests {
         assert!(layout(Replication::ALL, nodes[1].node, &nodes).is_cut_off);
         nodes.iter_mut().for_each(|one| one.is_alive = !one.is_leaf);
         assert!(!layout(Replication::ALL, nodes[0].node, &nodes).is_cut_off);
+    }
+
+    #[test]
+    fn detours_that_both_ends_agree_on_connect_all_others_around_any_replica() {
+        let (cells, labels) = (cells(6), Labels::new());
+        let all = mesh(&cells, &labels);
+        let seen_by = |me: &Eligible<'_>| {
+            let is_known = |one: &&Eligible<'_>| !me.is_leaf || !one.is_leaf || one.cell == me.cell;
+            let known: Vec<_> = all.iter().filter(is_known).copied().collect();
+            (me.node, layout(Replication::ALL, me.node, &known))
+        };
+        let layouts: BTreeMap<_, _> = all.iter().map(seen_by).collect();
+        for (at, stalled) in all.iter().enumerate() {
+            let links = |node: NodeId| -> Vec<NodeId> {
+                let detour = layouts[&node].detours.get(&stalled.node).into_iter().flatten();
+                layouts[&node].links.iter().chain(detour).copied().collect()
+            };
+            let mut reached = BTreeSet::from([stalled.node]);
+            let mut next = vec![all[(at + 1) % all.len()].node];
+            while let Some(node) = next.pop() {
+                if reached.insert(node) {
+                    assert!(links(node).iter().all(|other| links(*other).contains(&node)));
+                    next.extend(links(node));
+                }
+            }
+            assert_eq!(reached.len(), all.len());
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Decides when a replica talks to which other one. Replicas that are equal exchange nothing.
 //!
 //! A replica *greets* its links with its [`Summary`] whenever that has changed, and learns theirs from the response. One that
-//! lacks writes *pulls* them.
+//! lacks writes *pulls* them. If it can't store them, it is *stalled*: its summary says that it does not serve, and its links
+//! take the [detours](Layout::detours) around it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
 
-use super::Vector;
+use super::{Layout, Vector};
 use crate::time::Time;
 
 /// Minimum time between two exchanges on one link, so that a stream of writes travels in batches.
@@ -32,7 +33,7 @@ pub struct Summary {
     pub vector: Vector,
     /// Its checksum; `None` unless it is [settled](super::Head::is_settled).
     pub checksum: Option<u64>,
-    /// Whether it serves the store.
+    /// Whether it serves the store, and is neither damaged nor [stalled](Peers::is_stalled).
     pub serves: bool,
 }
 
@@ -49,6 +50,7 @@ pub enum Exchange {
 #[derive(Debug, Default)]
 pub struct Peers {
     own: Summary,
+    is_stalled: bool,
     peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -57,6 +59,8 @@ struct Peer {
     /// False for a guest, which has greeted this replica and is forgotten once it has nothing new.
     is_linked: bool,
     summary: Option<Summary>,
+    /// Whether it last said that it does not serve. Unlike the summary, this outlasts a failed exchange.
+    needs_detour: bool,
     /// Whether it was sent the current summary.
     is_told: bool,
     exchange: Option<Exchange>,
@@ -74,6 +78,23 @@ impl Peer {
 }
 
 impl Peers {
+    /// The links of `layout`, and the detours that are needed now.
+    pub fn wanted_links(&self, layout: &Layout) -> BTreeSet<NodeId> {
+        let bypassed = self.peers.iter().filter(|(_, peer)| peer.needs_detour);
+        let detours = bypassed.filter_map(|(node, _)| layout.detours.get(node)).flatten();
+        layout.links.iter().chain(detours).copied().collect()
+    }
+
+    /// Records that this replica could not store the writes of another one.
+    pub fn write_failed(&mut self) {
+        self.is_stalled = true;
+    }
+
+    /// Whether a write has failed. That ends when a pull succeeds, or nothing is left to pull.
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+
     /// Sets the summary of this replica and its links.
     pub fn update(&mut self, own: Summary, links: &BTreeSet<NodeId>) {
         links.iter().for_each(|node| _ = self.peers.entry(*node).or_default());
@@ -90,7 +111,12 @@ impl Peers {
     pub fn heard(&mut self, node: NodeId, mut summary: Summary) {
         let guests = self.peers.values().filter(|peer| !peer.is_linked).count();
         if guests < MAX_GUESTS || self.peers.contains_key(&node) {
-            let known = &mut self.peers.entry(node).or_default().summary;
+            let peer = self.peers.entry(node).or_default();
+            let needs_detour = !summary.serves;
+            // Summaries can arrive out of order, so another greeting confirms a change.
+            peer.is_told &= peer.needs_detour == needs_detour;
+            peer.needs_detour = needs_detour;
+            let known = &mut peer.summary;
             // A response can be overtaken by a later greeting. If the replica did go back, the next pull fails.
             let is_newer = |known: &mut Summary| {
                 known.checksum.is_some()
@@ -102,14 +128,21 @@ impl Peers {
             }
             *known = Some(summary);
         }
+        let may_have_news = |peer: &Peer| peer.summary.is_none() || peer.news(&self.own).is_some();
+        self.is_stalled = self.is_stalled && self.peers.values().any(may_have_news);
     }
 
     /// Records the end of an exchange.
     pub fn ended(&mut self, now: Time, node: NodeId, is_success: bool) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         peer.last = peer.exchange.take();
+        if is_success && peer.last == Some(Exchange::Pull) {
+            self.is_stalled = false;
+        }
         peer.failures = if is_success { 0 } else { peer.failures.saturating_add(1) };
         let retry = FIRST_RETRY.saturating_mul(1 << peer.failures.min(16)) / 2;
+        // Each attempt downloads the changes again, and the greeting before it resets `failures`.
+        let retry = if self.is_stalled { MAX_RETRY } else { retry };
         peer.not_before = Some(now.plus(if is_success { PAUSE } else { retry.min(MAX_RETRY) }));
         if !is_success {
             (peer.summary, peer.is_told) = (None, false);
@@ -202,5 +235,36 @@ mod tests {
         assert_eq!(round(&mut peers, 5, true).len(), 2);
         assert_eq!(round(&mut peers, 5, true), []);
         assert_eq!(peers.advance(Time::NEVER), (Vec::new(), None));
+    }
+
+    #[test]
+    fn a_detour_is_linked_only_while_a_replica_does_not_serve() {
+        let [till, office] = [1, 2].map(|byte| NodeId::from_bytes([byte; 32]));
+        let (links, detours) = (BTreeSet::from([till]), BTreeMap::from([(till, vec![office])]));
+        let (mut peers, layout) =
+            (Peers::default(), Layout { links, detours, ..Layout::default() });
+        peers.update(summary(1), &layout.links);
+        assert_eq!(peers.wanted_links(&layout), layout.links);
+        peers.heard(till, summary(2));
+        peers.heard(till, Summary { serves: false, ..summary(2) });
+        peers.ended(Time::ZERO, till, false);
+        assert_eq!(peers.wanted_links(&layout), BTreeSet::from([till, office]));
+        peers.heard(till, summary(2));
+        assert_eq!(peers.wanted_links(&layout), layout.links);
+    }
+
+    #[test]
+    fn a_replica_is_stalled_until_a_pull_succeeds_or_nothing_is_left_to_pull() {
+        let (mut peers, office) = (Peers::default(), NodeId::from_bytes([1; 32]));
+        peers.update(summary(1), &BTreeSet::from([office]));
+        peers.write_failed();
+        peers.heard(office, summary(1));
+        assert!(!peers.is_stalled());
+        peers.write_failed();
+        peers.heard(office, summary(2));
+        assert!(peers.is_stalled());
+        assert_eq!(peers.advance(Time::ZERO).0, [(office, Exchange::Pull)]);
+        peers.ended(Time::ZERO, office, true);
+        assert!(!peers.is_stalled());
     }
 }

@@ -1,6 +1,7 @@
 //! The calling end of the exchanges with another replica.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -11,7 +12,9 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::merge::{Difference, Part, Summary, Vector};
 use wattle_node_base::bulk::BulkTransfer;
+use wattle_node_base::lock;
 use wattle_node_providers::each_side::{MergingBlobs, Stored};
+use wattle_node_providers::error::BackendError;
 
 use super::protocol::{Request, Response, ask, download, unexpected};
 use super::replica::LocalReplica;
@@ -73,7 +76,7 @@ impl LocalReplica {
                 }
             }
             let next = part.next.clone();
-            let receive = self.store.receive(difference.clone(), part);
+            let receive = self.receive(difference.clone(), part);
             let Some(from) = next else { break receive.await? };
             let (received, next) = tokio::join!(receive, self.part(&source, &difference, from));
             received?;
@@ -84,6 +87,10 @@ impl LocalReplica {
             "it has lost writes that it had announced"
         );
         Ok(())
+    }
+
+    async fn receive(&self, difference: Difference, part: Part) -> Result<()> {
+        self.store.receive(difference, part).await.inspect_err(|error| self.not_stored(error))
     }
 
     /// The difference of an interrupted pull with its next part, if `source` can still provide that.
@@ -152,7 +159,7 @@ impl LocalReplica {
         }
         let Some(first) = self.bytes(&source, stored, 0).await? else { return Ok(false) };
         let rest = stream::try_unfold(
-            (self, source, first.len() as u64),
+            (Arc::clone(&self), source, first.len() as u64),
             move |(this, source, start)| async move {
                 if start >= stored.info.size {
                     return Ok::<_, String>(None);
@@ -166,7 +173,19 @@ impl LocalReplica {
                 Ok(Some((bytes, (this, source, next))))
             },
         );
-        blobs.keep_bytes(stored, stream::iter([Ok(first)]).chain(rest).boxed()).await?;
+        let is_interrupted = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&is_interrupted);
+        let rest = rest.map_err(move |why: String| {
+            flag.store(true, Ordering::Relaxed);
+            why
+        });
+        let kept = blobs.keep_bytes(stored, stream::iter([Ok(first)]).chain(rest).boxed()).await;
+        let is_source_at_fault =
+            is_interrupted.load(Ordering::Relaxed) || matches!(kept, Err(BackendError::Damaged(_)));
+        if kept.is_err() && !is_source_at_fault {
+            lock(&self.peers).write_failed();
+        }
+        kept?;
         Ok(true)
     }
 

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::MergeStatus;
 use wattle_contracts::record::{ProviderKind, ProviderSpec, StoreInstance};
-use wattle_mesh_core::merge::{Peers, Summary};
+use wattle_mesh_core::merge::{MergeError, Peers, Summary};
 use wattle_node_base::lock;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
@@ -125,6 +125,13 @@ impl LocalReplica {
         self.wake();
     }
 
+    /// Records that changes were not stored. A refusal of the changes themselves says nothing about the disk.
+    pub(super) fn not_stored(&self, error: &anyhow::Error) {
+        if !error.is::<MergeError>() {
+            lock(&self.peers).write_failed();
+        }
+    }
+
     /// The data as it is now. Refused if it is that of another site.
     pub fn snapshot(&self) -> Result<MergeSnapshot> {
         let snapshot = self.store.tables().snapshot()?;
@@ -142,10 +149,11 @@ impl LocalReplica {
     pub(super) fn summary(&self) -> Result<Summary> {
         let head = self.snapshot()?.read(|replica| Ok(replica.head().clone()))?;
         let checksum = head.is_settled().then_some(head.checksum);
+        let is_stalled = lock(&self.peers).is_stalled();
         Ok(Summary {
             vector: head.vector,
             checksum,
-            serves: self.serves() && !self.plan().is_damaged,
+            serves: self.serves() && !self.plan().is_damaged && !is_stalled,
         })
     }
 

@@ -1,6 +1,5 @@
 //! The task that keeps one replica merged with its peers, and in good repair.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -123,10 +122,16 @@ impl Task {
         self.waits_since = is_waiting.then(|| self.waits_since.unwrap_or_else(Instant::now));
         if self.head.as_ref().is_some_and(|head| head.is_merging) && stage != Some(Stage::Erasing) {
             // A pull finishes its own merge, unless the node has restarted.
-            return match replica.staging.try_lock() {
+            let merged = match replica.staging.try_lock() {
                 Ok(_staging) => replica.store.merge().await,
                 Err(_) => Ok(()),
             };
+            if let Err(error) = &merged {
+                // Its links must learn that they need a detour.
+                replica.not_stored(error);
+                self.exchange(layout)?;
+            }
+            return merged;
         }
         if stage != Some(Stage::Ready) {
             self.next_audit = Some(Instant::now());
@@ -139,14 +144,10 @@ impl Task {
             if is_waiting || replica.holding().await? != Holding::Nothing {
                 self.again_in(RETRY_PAUSE);
             }
-            return if stage == Some(Stage::Copying) {
-                self.exchange(&layout.links)
-            } else {
-                Ok(())
-            };
+            return if stage == Some(Stage::Copying) { self.exchange(layout) } else { Ok(()) };
         }
         let tended = self.tend_blobs(layout).await;
-        self.exchange(&layout.links)?;
+        self.exchange(layout)?;
         if layout.is_surplus {
             self.again_in(RETRY_PAUSE);
             if let Some(theirs) = replica.sound_peer(layout).await {
@@ -158,11 +159,12 @@ impl Task {
     }
 
     /// Begins the exchanges that are due.
-    fn exchange(&mut self, links: &BTreeSet<NodeId>) -> Result<()> {
+    fn exchange(&mut self, layout: &Layout) -> Result<()> {
         let (replica, now) = (Arc::clone(&self.replica), self.replica.state.now());
         let own = replica.summary()?;
         let mut peers = lock(&replica.peers);
-        peers.update(own, links);
+        let links = peers.wanted_links(layout);
+        peers.update(own, &links);
         let (begun, next) = peers.advance(now);
         for (node, exchange) in begun {
             let promised =

@@ -1,6 +1,6 @@
 //! Drives the [`Layout`] and the [`Peers`] of stores in `each-side` mode.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct Merging {
     pub(super) serves: bool,
-    links: BTreeSet<NodeId>,
+    layout: Layout,
     peers: Peers,
     /// The deadlines of the exchanges in progress.
     open: BTreeMap<NodeId, Time>,
@@ -58,7 +58,7 @@ impl Machine {
                 self.replicas.merging.remove(store);
                 self.changed = true;
             } else {
-                merging.links = layout.links;
+                merging.layout = layout;
                 self.advance_merging(&instance, cx);
             }
         }
@@ -73,7 +73,8 @@ impl Machine {
         for (node, _) in merging.open.extract_if(.., |_, deadline| *deadline <= now) {
             merging.peers.ended(now, node, false);
         }
-        merging.peers.update(own.clone(), &merging.links);
+        let links = merging.peers.wanted_links(&merging.layout);
+        merging.peers.update(own.clone(), &links);
         let (begun, next) = merging.peers.advance(now);
         merging.open.extend(begun.iter().map(|(node, _)| (*node, now.plus(TIMEOUT))));
         merging.wakes.take_if(|at| *at <= now);
