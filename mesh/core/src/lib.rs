@@ -16,6 +16,7 @@ pub mod bundles;
 pub mod cells;
 pub mod clock;
 pub mod consensus;
+pub mod declare;
 pub mod deployment;
 pub mod desired_state;
 pub mod drain;

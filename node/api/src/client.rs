@@ -307,7 +307,7 @@ impl Client {
             let path =
                 self.operator_key.as_deref().ok_or_else(|| unsigned("no key was given".into()))?;
             let key = data_dir::read_key(path).map_err(|error| unsigned(format!("{error:#}")))?;
-            let DraftsReply { drafts, reply, takes_batches, replaced } =
+            let DraftsReply { drafts, reply, takes_batches, replaced, preconditions } =
                 serde_json::from_slice(bytes).map_err(ClientError::broken)?;
             let replaced: Vec<Record> = replaced.iter().filter_map(|one| one.read().ok()).collect();
             let mut is_batch = takes_batches && drafts.len() > 1;
@@ -325,7 +325,8 @@ impl Client {
                 }
             } else {
                 for record in records {
-                    self.submit("/v1/records", &RecordRequest { record }).await?;
+                    let request = RecordRequest { record, preconditions: preconditions.clone() };
+                    self.submit("/v1/records", &request).await?;
                 }
             }
             Ok(reply)

@@ -350,7 +350,7 @@ pub(super) async fn publish(
     client: &Client,
     record: &wattle_contracts::record::Record,
 ) -> Result<()> {
-    let request = RecordRequest { record: Base64Wire::of(record)? };
+    let request = RecordRequest { record: Base64Wire::of(record)?, preconditions: None };
     let _: RecordReply = client.post("/v1/records", &request).await?;
     Ok(())
 }

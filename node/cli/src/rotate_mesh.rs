@@ -83,7 +83,8 @@ impl Rotate {
         // are valid whether or not the rotation is known.
         let (given, missed) = resign(&client, &new, &known, &certificates).await?;
         if let Some(record) = rotation {
-            let taken = client.post("/v1/records", &RecordRequest { record }).await;
+            let taken =
+                client.post("/v1/records", &RecordRequest { record, preconditions: None }).await;
             let _: RecordReply = taken.with_context(|| {
                 let out = self.out.display();
                 format!(

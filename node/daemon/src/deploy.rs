@@ -8,6 +8,7 @@ mod hubs;
 mod migrations;
 mod offline_sites;
 mod overrides;
+mod preconditions;
 mod provider_settings;
 mod publishers;
 mod release_gate;

@@ -1,5 +1,13 @@
 //! Declaring apps: listings, refusals, and completion.
 
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::Barrier;
+use wattle_tests::command::wattle;
 use wattle_tests::http::{get, served};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
@@ -262,4 +270,67 @@ async fn an_app_is_planned_and_reverted_also_on_a_node_that_joined_later() {
     let numbers = history["versions"].as_array().unwrap().iter().map(|one| &one["number"]);
     assert_eq!(numbers.collect::<Vec<_>>(), [5, 4, 3, 2, 1], "{history}");
     says(&history["versions"][1]["by"].to_string(), &["ops"]);
+}
+
+/// Forwards API requests to the `node`'s socket, but no signed record until two commands have their drafts.
+async fn forward_after_two_drafts(listener: UnixListener, node: PathBuf) {
+    let (both, submitted) = (Arc::new(Barrier::new(2)), Arc::new(AtomicUsize::new(0)));
+    // A command opens a connection for each request, and submits one record at a time.
+    while let Ok((mut client, _)) = listener.accept().await {
+        let (both, submitted, node) = (Arc::clone(&both), Arc::clone(&submitted), node.clone());
+        tokio::spawn(async move {
+            let mut start = [0_u8; 16];
+            client.read_exact(&mut start).await?;
+            if start == *b"POST /v1/records" && submitted.fetch_add(1, Ordering::SeqCst) < 2 {
+                both.wait().await;
+            }
+            let mut node = UnixStream::connect(node).await?;
+            node.write_all(&start).await?;
+            copy_bidirectional(&mut client, &mut node).await
+        });
+    }
+}
+
+#[tokio::test]
+async fn of_two_drafts_for_one_version_or_one_route_only_one_is_committed() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let admin = mesh.admin(&node).await.display().to_string();
+    let races = [
+        (["shop", "shop"], "shop.example", Some("0"), "`shop` is not at version 0"),
+        (["shop", "shop"], "shop.example", Some("1"), "`shop` is not at version 1"),
+        (["blog", "wiki"], "both.example", None, "belongs to app"),
+    ];
+    for (round, ([one, other], host, version, refusal)) in races.into_iter().enumerate() {
+        let manifest = async |app: &str, by: &str| {
+            let heading = "[component.streamer]";
+            let text = ManifestText::streamer().named(app).at_host(host);
+            let text =
+                text.with(heading, &format!("{heading}\nconfig = {{ by = \"{by}-{round}\" }}"));
+            text.write(&mesh, &format!("{by}.toml")).await
+        };
+        let (ann, bob) = (manifest(one, "ann").await, manifest(other, "bob").await);
+        let proxy = mesh.folder().join(format!("proxy-{round}"));
+        std::fs::create_dir(&proxy).unwrap();
+        let listener = UnixListener::bind(proxy.join("api.sock")).unwrap();
+        tokio::spawn(forward_after_two_drafts(listener, node.data().join("api.sock")));
+        let apply = async |file: &Path| {
+            let mut args = vec!["apply", file.to_str().unwrap(), "--wait", "0"];
+            args.extend(["--data", proxy.to_str().unwrap(), "--operator-key", admin.as_str()]);
+            if let Some(version) = version {
+                args.extend(["--if", version]);
+            }
+            wattle(args).await
+        };
+        let (ann, bob) = tokio::join!(apply(ann.as_path()), apply(bob.as_path()));
+        let (winner, loser) = if ann.code == Some(0) { (ann, bob) } else { (bob, ann) };
+        winner.ok();
+        let said = loser.refused();
+        assert!(said.contains(refusal), "{said}");
+    }
+    // A refused record would count as a version, or as an app, if it had been written.
+    let history = node.verb(["history", "shop", "--json"]).await.json::<serde_json::Value>();
+    let numbers = history["versions"].as_array().unwrap().iter().map(|one| &one["number"]);
+    assert_eq!(numbers.collect::<Vec<_>>(), [2, 1], "{history}");
+    assert_eq!(node.apps().await.apps.len(), 2);
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AuthorityKey, MeshId, NodeId};
 use wattle_contracts::record::{CausalContext, RecordBody, RecordKey};
+use wattle_mesh_core::declare::Preconditions;
 
 use crate::Base64Wire;
 
@@ -31,6 +32,9 @@ pub struct DraftsReply {
     /// The records that the drafts replace, if those are dated in the future.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<Base64Wire>,
+    /// The preconditions to submit with each signed draft. Nodes before version 0.4 send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preconditions: Option<Preconditions>,
 }
 
 /// Signed configuration values that are written to disk together.
@@ -45,6 +49,9 @@ pub struct BatchRequest {
 pub struct RecordRequest {
     /// The encoded record.
     pub record: Base64Wire,
+    /// The preconditions that came with its draft. The node refuses the record unless they still hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preconditions: Option<Preconditions>,
 }
 
 /// The record of an app, with the proof that its signer may declare it.

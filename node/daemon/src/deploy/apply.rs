@@ -7,13 +7,13 @@ use std::sync::Arc;
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::manifest::{ComponentInterfaces, Manifest, ManifestComponent, ManifestError};
 use wattle_contracts::record::{
-    App, Hlc, HttpRoute, ImportSpec, ProviderKind, RecordBody, RecordKey, Version,
+    App, Hlc, ImportSpec, ProviderKind, RecordBody, RecordKey, Version,
 };
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::authorization::sockets::SOCKETS;
 use wattle_mesh_core::cells::hub_limit::TooManyHubs;
-use wattle_mesh_core::desired_state::DesiredState;
+use wattle_mesh_core::declare::Preconditions;
 use wattle_mesh_core::links::Links;
 use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
@@ -24,7 +24,7 @@ use wattle_runtime::{Actor, ActorConfig, Component, Interface, is_host_contract}
 use super::downgrade::VERSION_NOT_KEPT;
 use super::release_gate::ReleaseError;
 use super::stores::StoreChangeError;
-use super::{Deployer, unserved};
+use super::{Deployer, drafts, unserved};
 use crate::apps::link_check;
 use crate::artifacts::{Adapters, check_provider_file, file_named_by, limits, load};
 
@@ -42,7 +42,7 @@ pub(crate) enum ApplyError {
     Provider { file: String, line: usize, column: usize, provider: LocalName, why: String },
     /// Another app answers these requests.
     #[error(
-        "the route {route} belongs to app `{other}`: choose another host or path, or take it over with --take-over"
+        "the route `{route}` belongs to app `{other}`: choose another host or path, or take it over with --take-over"
     )]
     RouteTaken { route: String, other: AppName },
     /// It would cut an app off from its data.
@@ -103,14 +103,13 @@ impl Deployer {
         has_rights_to: impl Fn(&AppName) -> bool,
     ) -> Result<(App, Notes), ApplyError> {
         let mut manifest = Manifest::parse(&request.file, &request.manifest)?;
-        if let Some(mesh) = self.state.mesh() {
-            self.refresher.refresh_desired_state(mesh);
-        }
-        self.check_version(&manifest.app, request.if_version).await?;
-        let desired = self.state.desired();
-        if !request.take_over {
-            check_routes(&desired, &manifest)?;
-        }
+        let preconditions = Preconditions {
+            app: manifest.app.clone(),
+            if_version: request.if_version,
+            take_over: request.take_over,
+        };
+        self.check_preconditions(&preconditions, &manifest.http).await?;
+        let desired = self.refresher.fresh_desired_state();
 
         let mut loaded = BTreeMap::new();
         for (name, declared) in &manifest.components {
@@ -214,7 +213,8 @@ impl Deployer {
         notes.extend(self.providers.left_at_brokers(&app.name, Some(&app)));
         // Loading its components may have taken minutes.
         let _one_by_one = self.declaring.lock().await;
-        self.check_version(&app.name, request.if_version).await?;
+        self.check_preconditions(&preconditions, &app.http).await?;
+        drafts::require(preconditions);
         let (app, unguarded) = self.updating(app, &manifest.update, request).await?;
         notes.extend(unguarded);
         let body = RecordBody::of_app(app.clone());
@@ -387,23 +387,6 @@ pub(super) fn listed(nodes: &[NodeId]) -> String {
         0 => named,
         more => format!("{named} and {more} more"),
     }
-}
-
-/// Checks that no route of an app belongs to another app, unless this one has already taken it over.
-fn check_routes(desired: &DesiredState, manifest: &Manifest) -> Result<(), ApplyError> {
-    let has = |app: &App, route: &HttpRoute| app.http.iter().any(|other| other.is_same_as(route));
-    let before = desired.app(&manifest.app);
-    for route in &manifest.http {
-        let others = desired.apps().filter(|app| app.name != manifest.app && has(app, route));
-        let is_ours = before.is_some_and(|app| has(app, route));
-        for other in others {
-            if !is_ours || desired.version(&other.name) > desired.version(&manifest.app) {
-                let route = format!("`{}{}`", route.host.as_deref().unwrap_or(""), route.path);
-                return Err(ApplyError::RouteTaken { route, other: other.name.clone() });
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Lists an app's components and providers for an error message.

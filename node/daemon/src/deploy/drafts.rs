@@ -3,11 +3,13 @@
 
 use std::cell::RefCell;
 
+use wattle_mesh_core::declare::Preconditions;
 use wattle_node_api::Draft;
 
 /// The drafts for one client.
 struct Drafts {
     all: RefCell<Vec<Draft>>,
+    preconditions: RefCell<Option<Preconditions>>,
     with_versions: bool,
     with_pinned: bool,
 }
@@ -16,18 +18,23 @@ tokio::task_local! {
     static DRAFTS: Drafts;
 }
 
-/// Runs `work`, drafting its declarations instead of writing them. Returns its result and the drafts. These include
-/// earlier versions of apps if the client signs those too.
+/// Runs `work`, drafting its declarations instead of writing them. Returns its result, the drafts and their
+/// preconditions. The drafts include earlier versions of apps if the client signs those too.
 pub(crate) async fn drafting<T>(
     with_versions: bool,
     with_pinned: bool,
     work: impl Future<Output = T>,
-) -> (T, Vec<Draft>) {
-    let drafts = Drafts { all: RefCell::default(), with_versions, with_pinned };
+) -> (T, Vec<Draft>, Option<Preconditions>) {
+    let drafts = Drafts {
+        all: RefCell::default(),
+        preconditions: RefCell::default(),
+        with_versions,
+        with_pinned,
+    };
     DRAFTS
         .scope(drafts, async {
             let done = work.await;
-            (done, DRAFTS.with(|drafts| drafts.all.take()))
+            DRAFTS.with(|drafts| (done, drafts.all.take(), drafts.preconditions.take()))
         })
         .await
 }
@@ -45,6 +52,11 @@ pub(super) fn takes_versions() -> bool {
 /// Whether the signer signs pinned versions: this node does, and clients since version 0.3.
 pub(super) fn takes_pinned() -> bool {
     DRAFTS.try_with(|drafts| drafts.with_pinned).unwrap_or(true)
+}
+
+/// Records the preconditions that the client submits with the signed drafts.
+pub(super) fn require(preconditions: Preconditions) {
+    let _ = DRAFTS.try_with(|drafts| drafts.preconditions.replace(Some(preconditions)));
 }
 
 /// Records a draft.

@@ -2,19 +2,16 @@
 
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::record::{
-    App, AppVersion, ComponentSpec, ProviderSpec, Record, RecordKey, VersionHealth,
+    App, AppVersion, ComponentSpec, ProviderSpec, Record, VersionHealth,
 };
 use wattle_contracts::wire::OPEN_RECORDS;
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, WallClock};
-use wattle_node_local::timestamp::rfc3339;
 
-use super::apply::ApplyError;
 use super::migrations::evidence;
 use super::{Deployer, drafts};
-use crate::apps::signer;
 
 impl Deployer {
     /// Saves the current version of `app` if `next` differs from it. If a member of the mesh can't read versions, none
@@ -81,40 +78,10 @@ impl Deployer {
             None => VersionHealth::Healthy,
         })
     }
-
-    /// Checks that `app` is at the version `expected`, if one is given. The error names the author and time of the
-    /// last change.
-    pub(super) async fn check_version(
-        &self,
-        app: &AppName,
-        expected: Option<u64>,
-    ) -> Result<(), ApplyError> {
-        let (Some(expected), Some(mesh)) = (expected, self.state.mesh()) else { return Ok(()) };
-        if !counts_versions(mesh).await {
-            return Err(ApplyError::NotCounted(unread_by(mesh)));
-        }
-        let records = mesh.records();
-        let versions = records.versions(app);
-        if versions.number() == expected {
-            return Ok(());
-        }
-        let now = match records.get(&RecordKey::App(app.clone())) {
-            None => "it was never declared".into(),
-            Some(record) => {
-                let by = signer(record.version.writer, &records, Some(&mesh.rights()));
-                let at = rfc3339(record.version.at.written().0);
-                match &versions.current {
-                    Some(current) => format!("{by} declared version {} at {at}", current.number),
-                    None => format!("{by} removed it at {at}"),
-                }
-            }
-        };
-        Err(ApplyError::Changed { app: app.clone(), expected, now })
-    }
 }
 
 /// The members that can't read versions, and so prevent the history.
-fn unread_by(mesh: &Mesh) -> Vec<NodeId> {
+pub(super) fn unread_by(mesh: &Mesh) -> Vec<NodeId> {
     mesh.behind(OPEN_RECORDS, WallClock::default().now())
 }
 

@@ -1,7 +1,8 @@
 //! Writing records for an operator. When these functions return, the records are durable and in effect on this node.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use wattle_contracts::record::{Record, RecordBody, RecordKey, Upgrade};
+use wattle_contracts::record::{AppVersion, Record, RecordBody, RecordKey, Upgrade};
+use wattle_mesh_core::declare::Preconditions;
 use wattle_mesh_net::{Mesh, PutError};
 use wattle_node_api::Draft;
 
@@ -34,23 +35,34 @@ impl Deployer {
         self.write(mesh, puts.collect()).await
     }
 
-    /// Accepts a record that an operator, or the mesh's authority, has signed.
-    pub(crate) async fn take(&self, record: Record) -> Result<(), ApplyError> {
-        let _one_by_one = match &record.key {
-            RecordKey::App(name) => {
-                let held = self.declaring.lock().await;
-                // The command line of version 0.1 signs no earlier versions.
-                if !self.allows_downgrade_after(&record.body) {
-                    self.keep_version(name, record.app()).await;
-                }
-                Some(held)
+    /// Accepts a record that an operator, or the mesh's authority, has signed, if the preconditions of its draft still
+    /// hold. They also come with the earlier versions that precede an app's record, so that an outdated draft does not
+    /// overwrite the history. Clients before version 0.4 send none.
+    pub(crate) async fn take(
+        &self,
+        record: Record,
+        preconditions: Option<Preconditions>,
+    ) -> Result<(), ApplyError> {
+        if Upgrade::is_key(&record.key) {
+            self.check_members("`wattle upgrade` needs").await?;
+        }
+        let is_declaration = preconditions.is_some() || matches!(record.key, RecordKey::App(_));
+        let _one_by_one = if is_declaration { Some(self.declaring.lock().await) } else { None };
+        if let Some(preconditions) = &preconditions {
+            let routes = record.app().map(|app| app.http.as_slice()).unwrap_or_default();
+            self.check_preconditions(preconditions, routes).await?;
+            // Competing drafts keep the same version. The app's record decides between them, and names the winner.
+            if preconditions.if_version.is_some() && is_kept_already(self.mesh_to_write()?, &record)
+            {
+                return Ok(());
             }
-            key if Upgrade::is_key(key) => {
-                self.check_members("`wattle upgrade` needs").await?;
-                None
-            }
-            _ => None,
-        };
+        }
+        // The command line of version 0.1 signs no earlier versions.
+        if let RecordKey::App(name) = &record.key
+            && !self.allows_downgrade_after(&record.body)
+        {
+            self.keep_version(name, record.app()).await;
+        }
         self.take_all(vec![record]).await
     }
 
@@ -76,6 +88,18 @@ impl Deployer {
     fn mesh_to_write(&self) -> Result<&Mesh, ApplyError> {
         self.state.mesh_started().map_err(|error| ApplyError::Node(error.message))
     }
+}
+
+/// Whether `record` is an earlier version of an app that a later record has already put into the history.
+fn is_kept_already(mesh: &Mesh, record: &Record) -> bool {
+    let kept = |record: &Record| {
+        AppVersion::read(&record.key, &record.body).map(|(_, kept)| (kept.number, kept.declared))
+    };
+    let Some(version) = kept(record) else { return false };
+    let records = mesh.records();
+    records
+        .get(&record.key)
+        .is_some_and(|known| known.version > record.version && kept(known) == Some(version))
 }
 
 fn not_written(error: PutError) -> ApplyError {

@@ -56,7 +56,8 @@ pub(super) async fn draft(
         .get(DRAFT)
         .is_some_and(|value| value.as_bytes() == WITH_VERSIONS.as_bytes());
     let with_pinned = request.headers().contains_key(DRAFT_PINNED);
-    let (response, drafts) = drafting(with_versions, with_pinned, next.run(request)).await;
+    let (response, drafts, preconditions) =
+        drafting(with_versions, with_pinned, next.run(request)).await;
     if response.status() != StatusCode::OK || drafts.is_empty() {
         return response;
     }
@@ -77,7 +78,7 @@ pub(super) async fn draft(
     match drafts.iter().map(Base64Wire::of).collect() {
         Ok(drafts) => (
             StatusCode::ACCEPTED,
-            Json(DraftsReply { drafts, reply, takes_batches: true, replaced }),
+            Json(DraftsReply { drafts, reply, takes_batches: true, replaced, preconditions }),
         )
             .into_response(),
         Err(error) => internal(error.to_string()),
@@ -98,7 +99,7 @@ async fn take(
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     let key = record.key.to_string();
-    match deployer.take(record).await {
+    match deployer.take(record, request.preconditions).await {
         Ok(()) => Json(RecordReply { key }).into_response(),
         Err(error) => apply_failure(&error),
     }
