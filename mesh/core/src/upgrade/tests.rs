@@ -181,6 +181,40 @@ proptest! {
     }
 }
 
+/// The step of node 1 at `second`, given what it knows of node 0.
+fn turn_at(turns: &mut Turns, second: u64, is_alive: bool, state: Option<UpgradeState>) -> Turn {
+    let report = state.map(|state| (ID, state));
+    let peers = vec![Peer { node: NodeId::from_bytes([0; 32]), is_alive, report }];
+    let around = Surroundings { peers, ..Surroundings::default() };
+    turns.next(Time::since_start(Duration::from_secs(second)), ID, &upgrade("0.4.0"), &around)
+}
+
+#[test]
+fn a_peer_that_disappears_before_its_claim_arrives_keeps_its_turn_for_one_trial() {
+    let waiting = Some(UpgradeState::Waiting);
+    for (was_alive, state) in [(true, None), (true, waiting), (false, waiting)] {
+        let mut turns = Turns::new(NodeId::from_bytes([1; 32]));
+        if was_alive {
+            assert_eq!(turn_at(&mut turns, 20, true, state), Turn::Wait(Delay::Turn));
+        }
+        assert_eq!(turn_at(&mut turns, 100, was_alive, state), Turn::Wait(Delay::Turn));
+        let end = 100 + u64::from(DEADLINE) + 60;
+        for second in 101..=end {
+            assert_eq!(turn_at(&mut turns, second, false, state), Turn::Wait(Delay::Turn));
+        }
+        assert_eq!(turn_at(&mut turns, end + 1, false, state), Turn::Claim);
+    }
+}
+
+#[test]
+fn a_dead_peer_that_has_finished_or_never_took_part_delays_nothing() {
+    for state in [None, Some(UpgradeState::Done)] {
+        let mut turns = Turns::new(NodeId::from_bytes([1; 32]));
+        assert_eq!(turn_at(&mut turns, 100, false, state), Turn::Claim);
+        assert_eq!(turn_at(&mut turns, 102, false, state), Turn::Switch);
+    }
+}
+
 #[test]
 fn a_trial_survives_one_power_cut_and_is_rolled_back_after_two() {
     let (mut programs, installed) = (Programs::default(), version("0.3.0"));

@@ -3,7 +3,11 @@
 //! A node waits until every live peer with a lower id has reported a final state. Those states never change, so two
 //! nodes that see each other don't switch together, however late their reports arrive. A claim before the switch covers
 //! a peer that has only just come back.
+//!
+//! A peer that hangs in its trial looks dead, and its claim may not have arrived. So a peer that disappears keeps its
+//! place in the order for as long as a rollback would take to bring it back.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_contracts::id::{ComponentId, NodeId};
@@ -17,6 +21,9 @@ const CLAIM_TIME: Duration = Duration::from_secs(2);
 /// Time after its start within which a node expects to find its peers.
 const JOIN_TIME: Duration = Duration::from_secs(15);
 
+/// Time that a failed trial takes beyond its deadline: to drain before it, and to restart and rejoin after it.
+const RETURN_TIME: Duration = Duration::from_secs(60);
+
 /// Decides when this node switches.
 #[derive(Debug)]
 pub struct Turns {
@@ -24,6 +31,8 @@ pub struct Turns {
     /// The upgrade, and the time at which this node was first ready for it.
     ready: Option<(Hlc, Time)>,
     claimed: Option<Time>,
+    /// The current peers that may take part in the upgrade, each with the last time at which it may have been alive.
+    last_seen: BTreeMap<NodeId, Time>,
 }
 
 /// The facts that decide on a turn.
@@ -92,7 +101,7 @@ pub enum Delay {
 impl Turns {
     /// The turns of the node `me`. Its clock starts with the process.
     pub fn new(me: NodeId) -> Self {
-        Self { me, ready: None, claimed: None }
+        Self { me, ready: None, claimed: None, last_seen: BTreeMap::new() }
     }
 
     /// The next step in the upgrade `id`.
@@ -104,9 +113,10 @@ impl Turns {
                 now
             }
         };
+        self.note_peers(now, id, &around.peers);
         // A node that died in the trial of an earlier upgrade must not hold up all later ones.
         let is_recent = now.since(ready).as_secs() <= u64::from(upgrade.deadline_seconds);
-        if let Some(delay) = self.delay(now, id, is_recent, around) {
+        if let Some(delay) = self.delay(now, id, upgrade, is_recent, around) {
             self.claimed = None;
             return Turn::Wait(delay);
         }
@@ -114,7 +124,28 @@ impl Turns {
         if now.since(claimed) < CLAIM_TIME { Turn::Claim } else { Turn::Switch }
     }
 
-    fn delay(&self, now: Time, id: Hlc, is_recent: bool, around: &Surroundings) -> Option<Delay> {
+    fn note_peers(&mut self, now: Time, id: Hlc, peers: &[Peer]) {
+        let seen = peers.iter().filter_map(|peer| {
+            let earlier = self.last_seen.get(&peer.node).copied().filter(|_| !peer.is_alive);
+            // It may have switched while this node was fetching the program.
+            let has_reported = peer.report.is_some_and(|(of, _)| of == id);
+            Some((peer.node, earlier.or((peer.is_alive || has_reported).then_some(now))?))
+        });
+        self.last_seen = seen.collect();
+    }
+
+    fn delay(
+        &self,
+        now: Time,
+        id: Hlc,
+        upgrade: &Upgrade,
+        is_recent: bool,
+        around: &Surroundings,
+    ) -> Option<Delay> {
+        let trial_time = Duration::from_secs(upgrade.deadline_seconds.into()) + RETURN_TIME;
+        let may_be_on_trial = |peer: &Peer| {
+            self.last_seen.get(&peer.node).is_some_and(|seen| now.since(*seen) <= trial_time)
+        };
         let goes_first = |peer: &Peer| match peer.report {
             Some((of, state)) if state.has_turn() && (of >= id || is_recent || peer.is_alive) => {
                 true
@@ -123,7 +154,7 @@ impl Turns {
             Some((of, _)) if of > id => peer.is_alive,
             Some((of, state)) if of == id && state.is_final() => false,
             _ if peer.is_alive => peer.node < self.me,
-            _ => now.elapsed() < JOIN_TIME,
+            _ => now.elapsed() < JOIN_TIME || (peer.node < self.me && may_be_on_trial(peer)),
         };
         if around.has_failed {
             Some(Delay::Failed)
