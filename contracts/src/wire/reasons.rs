@@ -43,6 +43,8 @@ pub enum Reason<'a> {
     NotLeading,
     /// A replicated store serves, and needs an operator.
     Degraded,
+    /// The detail of [`Reason::Degraded`] from a replica that can't write its log.
+    LogFailed,
     /// A provider is applying its migrations. The detail is the current step.
     Migrating,
     /// The migrations of a provider were refused.
@@ -89,6 +91,7 @@ impl fmt::Display for Reason<'_> {
                 "the store's leader is changing, and the request was not executed: try again",
             ),
             Self::Degraded => f.write_str("degraded: "),
+            Self::LogFailed => f.write_str("the replica can't keep its log: "),
             Self::Migrating => f.write_str("migrating: "),
             Self::MigrationFailed => f.write_str("migration failed: "),
             Self::Migrated => f.write_str("after its migrations, which stay: "),
@@ -126,6 +129,7 @@ impl Reason<'_> {
             | Self::Damaged
             | Self::NoQuorum
             | Self::Degraded
+            | Self::LogFailed
             | Self::Migrating
             | Self::MigrationFailed
             | Self::BackendFailed(_)

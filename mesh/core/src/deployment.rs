@@ -6,6 +6,7 @@
 #[cfg(test)]
 pub(crate) mod fixture;
 mod quorum;
+mod store_status;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,8 @@ use wattle_contracts::id::{
 use wattle_contracts::record::{App, ComponentSpec, ProviderSpec, Replication};
 use wattle_contracts::trust::UnixMillis;
 
-pub use self::quorum::{Quorum, ReplicaTrouble};
+pub use self::quorum::Quorum;
+pub use self::store_status::{ReplicaTrouble, StoreStatus, VoterCondition};
 use crate::membership::NodeStatus;
 use crate::routing::carries;
 use crate::statement::{Backlog, Runs};

@@ -7,4 +7,4 @@ mod tests;
 mod turns;
 
 pub use programs::{Baseline, Programs, Proof, Release, Standing, Trial, UpgradingNode};
-pub use turns::{Delay, Peer, Surroundings, Turn, Turns, Voters};
+pub use turns::{Delay, Peer, Surroundings, Turn, Turns};

@@ -5,37 +5,8 @@
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::ReplicationMode;
-use wattle_contracts::wire::reasons::Reason;
 
-use super::{DataLocation, DeployedPart, ObservedNode, PartInstance};
-
-/// The meaning of a failure that a node announces for a replicated store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReplicaTrouble {
-    /// The replica works, and reaches no majority.
-    NoQuorum,
-    /// The store serves, and needs an operator.
-    Degraded,
-    /// The store's migrations run, or have failed.
-    Migration,
-    /// The replica neither serves nor votes.
-    Unusable,
-}
-
-impl ReplicaTrouble {
-    /// Classifies the announced text `why`.
-    pub fn of(why: &str) -> Self {
-        if Reason::NoQuorum.matches(why) {
-            Self::NoQuorum
-        } else if Reason::Degraded.matches(why) {
-            Self::Degraded
-        } else if Reason::Migrating.matches(why) || Reason::MigrationFailed.matches(why) {
-            Self::Migration
-        } else {
-            Self::Unusable
-        }
-    }
-}
+use super::{DataLocation, DeployedPart, ObservedNode, PartInstance, ReplicaTrouble};
 
 impl<'a> PartInstance<'a> {
     /// The trouble that `node` announces for this store, with its text.

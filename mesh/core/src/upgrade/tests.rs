@@ -11,6 +11,7 @@ use wattle_contracts::record::{
 
 use super::*;
 use crate::bundles::{Route, files_of};
+use crate::deployment::{StoreStatus, VoterCondition};
 use crate::time::Time;
 
 const ID: Hlc = Hlc { millis: 7, counter: 0 };
@@ -152,9 +153,12 @@ proptest! {
             let others = cell.iter().filter(|other| other.id != cell[me].id);
             let peers: Vec<Peer> = others.map(|other| other.seen(second)).collect();
             let working = peers.iter().filter(|peer| peer.is_alive).count();
+            let status = StoreStatus::new(cell.iter().map(|one| {
+                (one.id, if one.is_alive() { VoterCondition::Sound } else { VoterCondition::Down })
+            }));
             let around = Surroundings {
                 has_failed: peers.iter().any(|peer| peer.report == Some((ID, UpgradeState::RolledBack))),
-                stores: vec![Voters { store: "shop/orders".parse().unwrap(), all, working }],
+                stores: vec![("shop/orders".parse().unwrap(), status)],
                 is_busy: second < CALM && rng.random_bool(0.1),
                 peers,
             };

@@ -13,6 +13,7 @@ use std::time::Duration;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{Hlc, Upgrade, UpgradeState};
 
+use crate::deployment::StoreStatus;
 use crate::time::Time;
 
 /// Time for a claim to reach the peers before the node stops.
@@ -43,7 +44,7 @@ pub struct Surroundings {
     /// Whether any node of the mesh has rolled this upgrade back.
     pub has_failed: bool,
     /// The stores in which this node votes.
-    pub stores: Vec<Voters>,
+    pub stores: Vec<(ComponentId, StoreStatus)>,
     /// Whether this node is taking or packing a bundle.
     pub is_busy: bool,
 }
@@ -57,17 +58,6 @@ pub struct Peer {
     pub is_alive: bool,
     /// The upgrade and state in its last report.
     pub report: Option<(Hlc, UpgradeState)>,
-}
-
-/// The voters of a replicated store.
-#[derive(Debug, Clone)]
-pub struct Voters {
-    /// The store.
-    pub store: ComponentId,
-    /// Their number, including this node.
-    pub all: usize,
-    /// The number of others that work.
-    pub working: usize,
 }
 
 /// The next step of a node that has the new program.
@@ -160,17 +150,12 @@ impl Turns {
             Some(Delay::Failed)
         } else if around.peers.iter().any(goes_first) {
             Some(Delay::Turn)
-        } else if let Some(voters) = around.stores.iter().find(|voters| !voters.can_spare_one()) {
-            Some(Delay::Majority(voters.store.clone()))
+        } else if let Some((store, _)) =
+            around.stores.iter().find(|(_, status)| !status.allows_restart(self.me))
+        {
+            Some(Delay::Majority(store.clone()))
         } else {
             around.is_busy.then_some(Delay::Busy)
         }
-    }
-}
-
-impl Voters {
-    /// One or two voters can never spare one, so there it is enough that all of them work.
-    fn can_spare_one(&self) -> bool {
-        2 * self.working > self.all || self.working + 1 == self.all
     }
 }

@@ -1,10 +1,10 @@
 //! The problems that this node announces for its replicas. Other nodes derive a store's health from them.
 
-use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::deployment::ReplicaTrouble;
+use wattle_mesh_core::deployment::StoreStatus;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{NodeStatus, NodeView};
@@ -38,8 +38,22 @@ impl ProviderHost {
 
     /// Whether this node's replica of `instance` belongs to a majority of live voters.
     pub(crate) fn has_quorum(&self, instance: &StoreInstance, status: &ReplicaStatus) -> bool {
-        let (working, all) = self.count_voters(instance, status);
-        matches!(status.state, ReplicaState::Leader | ReplicaState::Follower) && 2 * working > all
+        matches!(status.state, ReplicaState::Leader | ReplicaState::Follower)
+            && self.store_status(instance, status).serves()
+    }
+
+    /// The status of `instance`, as this node's replica of it sees it.
+    pub(crate) fn store_status(
+        &self,
+        instance: &StoreInstance,
+        status: &ReplicaStatus,
+    ) -> StoreStatus {
+        let view = self.state.view().unwrap_or_default();
+        let present = |node: NodeId| self.state.mesh().map_or(node, |mesh| mesh.present(node));
+        let live_runs = |node: NodeId| {
+            view.node(node).filter(|it| it.status == NodeStatus::Alive).map(|it| &it.runs)
+        };
+        StoreStatus::seen_by(self.state.id(), &instance.store, status, present, live_runs)
     }
 
     fn problem_of(
@@ -60,13 +74,14 @@ impl ProviderHost {
             ),
             (ReplicaState::Detached, _) => "it is damaged, and waits for a new copy".into(),
             _ if !self.has_quorum(instance, status) => {
-                let (working, all) = self.count_voters(instance, status);
+                let store = self.store_status(instance, status);
+                let (working, all) = (store.working(), store.voters().count());
                 Reason::NoQuorum.with(format_args!("{working} of {all} voters can be reached"))
             }
             (_, Some(problem)) => Reason::Degraded.with(problem),
             _ => Reason::Degraded.with(match tiebreaker {
                 None if wants_tiebreaker => "it has no tiebreaker",
-                Some(one) if wants_tiebreaker && !self.works(instance, status, &one.member) => {
+                Some(one) if wants_tiebreaker && !self.is_member_alive(one.member.node) => {
                     "its tiebreaker can't be reached"
                 }
                 _ => return None,
@@ -74,27 +89,8 @@ impl ProviderHost {
         })
     }
 
-    /// The numbers of the voters that work, and of all voters.
-    fn count_voters(&self, instance: &StoreInstance, status: &ReplicaStatus) -> (usize, usize) {
-        let voters = || status.members.iter().map(|one| &one.member).filter(|one| one.is_voter);
-        (voters().filter(|one| self.works(instance, status, one)).count(), voters().count())
-    }
-
-    fn works(&self, instance: &StoreInstance, status: &ReplicaStatus, member: &Member) -> bool {
+    fn is_member_alive(&self, node: NodeId) -> bool {
         let Some(mesh) = self.state.mesh() else { return false };
-        let view = mesh.view();
-        view.node(mesh.present(member.node)).is_some_and(|node| {
-            let announces = !node.is_self && !member.is_tiebreaker;
-            let failure = node.runs.failing.get(&instance.store).filter(|_| announces);
-            // A new member votes before its announcement has arrived, but then there is a leader.
-            let has_lost_replica = announces
-                && status.leader.is_none()
-                && !node.runs.components.contains_key(&instance.store);
-            node.status == NodeStatus::Alive
-                && !has_lost_replica
-                && failure.is_none_or(|failure| {
-                    ReplicaTrouble::of(&failure.why) != ReplicaTrouble::Unusable
-                })
-        })
+        mesh.view().node(mesh.present(node)).is_some_and(|it| it.status == NodeStatus::Alive)
     }
 }

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{Hlc, Upgrade, UpgradeReport, UpgradeState};
+use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::upgrade::{Baseline, Peer, Surroundings, Voters};
+use wattle_mesh_core::upgrade::{Baseline, Peer, Surroundings};
 use wattle_mesh_net::{NodeStatus, View};
 use wattle_node_api::{Client, Status, UpgradeReply};
 use wattle_node_stores::ProviderAccess as _;
@@ -22,18 +23,11 @@ impl Upgrader {
             |node: NodeId| view.node(node).is_some_and(|it| it.status == NodeStatus::Alive);
         let (mut stores, mut partners) = (Vec::new(), BTreeSet::<NodeId>::new());
         for replica in self.providers.replicas().statuses() {
-            let voters = replica.status.members.iter().filter(|one| one.member.is_voter);
-            let mut others: BTreeSet<_> =
-                voters.map(|one| rights.present(one.member.node)).collect();
-            if !others.remove(&me) || !is_sound(&replica.status) {
-                continue;
+            let status = self.providers.store_status(&replica.instance, &replica.status);
+            if status.voters().any(|node| node == me) && is_sound(&replica.status) {
+                partners.extend(status.voters());
+                stores.push((replica.instance.store, status));
             }
-            let store = replica.instance.store;
-            let fails =
-                |node| view.node(node).is_some_and(|it| it.runs.failing.contains_key(&store));
-            let working = others.iter().filter(|node| is_alive(**node) && !fails(**node)).count();
-            stores.push(Voters { store, all: others.len() + 1, working });
-            partners.extend(others);
         }
         let reports =
             records.iter().filter_map(|one| Some((one.version.writer, UpgradeReport::of(one)?)));
@@ -91,10 +85,18 @@ impl Upgrader {
             Target::Component(spec) if self.replicas.scaled(id, spec).replicas == 0 => return None,
             _ => {}
         }
-        let mut replicas = self.providers.replicas().statuses().into_iter();
-        if let Some(failure) = view.node(self.state.id()).and_then(|own| own.runs.failing.get(id)) {
+        let replicas = self.providers.replicas().statuses();
+        // A warning about the surroundings, such as a missing tiebreaker, says nothing about the program.
+        let is_warning = |why: &str| {
+            ReplicaTrouble::of(why) == ReplicaTrouble::Degraded
+                && replicas
+                    .iter()
+                    .any(|one| one.instance.store == *id && one.status.problem.is_none())
+        };
+        let failure = view.node(self.state.id()).and_then(|own| own.runs.failing.get(id));
+        if let Some(failure) = failure.filter(|failure| !is_warning(&failure.why)) {
             Some(format!("{id} fails: {}", failure.why))
-        } else if replicas.any(|replica| replica.storage == *id && !is_sound(&replica.status)) {
+        } else if replicas.iter().any(|one| one.storage == *id && !is_sound(&one.status)) {
             Some(format!("its replica of {id} is not in sync"))
         } else if matches!(self.running.statuses().get(id), Some(Status::Starting))
             || !view.alive().any(|node| node.runs.components.contains_key(id))

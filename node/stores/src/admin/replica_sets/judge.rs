@@ -6,6 +6,7 @@ use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::{MergeState, MergeStatus};
 use wattle_contracts::record::{Replication, ReplicationMode};
+use wattle_mesh_core::deployment::{StoreStatus, VoterCondition};
 use wattle_mesh_core::health::list;
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{ReplicaInfo, ReplicaRole, ReplicaSet};
@@ -243,8 +244,11 @@ impl Judge<'_> {
 
 /// Whether more than half of the voters respond and work.
 pub(in crate::admin) fn has_majority(set: &ReplicaSet) -> bool {
-    let voters = || set.members.iter().filter(|one| one.voter);
-    2 * voters().filter(|one| one.reachable && one.role.works()).count() > voters().count()
+    let voters = set.members.iter().filter(|one| one.voter).map(|one| {
+        let works = one.reachable && one.role.works();
+        (one.node, if works { VoterCondition::Sound } else { VoterCondition::Down })
+    });
+    StoreStatus::new(voters).serves()
 }
 
 fn finish(set: ReplicaSet, is_placed: bool) -> ReplicaSet {

@@ -1,0 +1,235 @@
+//! The status of a `majority` store whose members are known: whether it serves, and which nodes it can spare.
+//!
+//! A node that knows only the statements, and not the members, estimates a [`Quorum`](super::Quorum) instead.
+
+use wattle_contracts::consensus::ReplicaStatus;
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::wire::reasons::Reason;
+
+use crate::statement::Runs;
+
+/// The voters of a replicated store, each with its condition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoreStatus {
+    voters: Vec<(NodeId, VoterCondition)>,
+}
+
+/// The condition of one voter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VoterCondition {
+    /// It works, perhaps with a warning.
+    Sound,
+    /// It counts, but can't be relied on: it reaches no majority, has unfinished migrations, or fails to write its log.
+    Unsettled,
+    /// It is unreachable, or has no usable replica.
+    Down,
+}
+
+impl StoreStatus {
+    /// The status of a store with these voters.
+    pub fn new(voters: impl IntoIterator<Item = (NodeId, VoterCondition)>) -> Self {
+        Self { voters: voters.into_iter().collect() }
+    }
+
+    /// The status of `store` as the `replica` on the node `me` sees it.
+    ///
+    /// `present` returns a node's id after its key rotations, and `live_runs` its statement if it is alive.
+    pub fn seen_by<'a>(
+        me: NodeId,
+        store: &ComponentId,
+        replica: &ReplicaStatus,
+        present: impl Fn(NodeId) -> NodeId,
+        live_runs: impl Fn(NodeId) -> Option<&'a Runs>,
+    ) -> Self {
+        let voters = replica.members.iter().filter(|one| one.member.is_voter);
+        Self::new(voters.map(|one| {
+            let node = present(one.member.node);
+            let condition = match live_runs(node) {
+                None => VoterCondition::Down,
+                // This node's announcement is derived from this status, and a tiebreaker makes none.
+                Some(_) if node == me || one.member.is_tiebreaker => VoterCondition::Sound,
+                // A new member votes before its announcement has arrived, but then there is a leader.
+                Some(runs) if replica.leader.is_none() && !runs.components.contains_key(store) => {
+                    VoterCondition::Down
+                }
+                Some(runs) => runs
+                    .failing
+                    .get(store)
+                    .map_or(VoterCondition::Sound, |failure| VoterCondition::of(&failure.why)),
+            };
+            (node, condition)
+        }))
+    }
+
+    /// The nodes of all voters.
+    pub fn voters(&self) -> impl Iterator<Item = NodeId> {
+        self.voters.iter().map(|(node, _)| *node)
+    }
+
+    /// The number of voters that are not down.
+    pub fn working(&self) -> usize {
+        self.voters.iter().filter(|(_, condition)| *condition != VoterCondition::Down).count()
+    }
+
+    /// Whether a majority of the voters works.
+    pub fn serves(&self) -> bool {
+        2 * self.working() > self.voters.len()
+    }
+
+    /// Whether a sound majority remains without `node`.
+    pub fn can_spare(&self, node: NodeId) -> bool {
+        let sound = self.others(node).filter(|condition| *condition == VoterCondition::Sound);
+        2 * sound.count() > self.voters.len()
+    }
+
+    /// Whether `node` may restart. One or two voters can never spare one, so there it is enough that the rest is sound.
+    pub fn allows_restart(&self, node: NodeId) -> bool {
+        self.can_spare(node)
+            || self.others(node).all(|condition| condition == VoterCondition::Sound)
+    }
+
+    fn others(&self, node: NodeId) -> impl Iterator<Item = VoterCondition> {
+        self.voters.iter().filter(move |(other, _)| *other != node).map(|(_, condition)| *condition)
+    }
+}
+
+impl VoterCondition {
+    /// The condition of a live replica that announces the failure `why`.
+    fn of(why: &str) -> Self {
+        let detail = Reason::Degraded.detail_in(why).unwrap_or_default();
+        match ReplicaTrouble::of(why) {
+            ReplicaTrouble::Degraded if Reason::LogFailed.matches(detail) => Self::Unsettled,
+            ReplicaTrouble::Degraded => Self::Sound,
+            ReplicaTrouble::NoQuorum | ReplicaTrouble::Migration => Self::Unsettled,
+            ReplicaTrouble::Unusable => Self::Down,
+        }
+    }
+}
+
+/// The meaning of a failure that a node announces for a replicated store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReplicaTrouble {
+    /// The replica works, and reaches no majority.
+    NoQuorum,
+    /// The store serves, and needs an operator.
+    Degraded,
+    /// The store's migrations run, or have failed.
+    Migration,
+    /// The replica neither serves nor votes.
+    Unusable,
+}
+
+impl ReplicaTrouble {
+    /// Classifies the announced text `why`.
+    pub fn of(why: &str) -> Self {
+        if Reason::NoQuorum.matches(why) {
+            Self::NoQuorum
+        } else if Reason::Degraded.matches(why) {
+            Self::Degraded
+        } else if Reason::Migrating.matches(why) || Reason::MigrationFailed.matches(why) {
+            Self::Migration
+        } else {
+            Self::Unusable
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::consensus::{Lineage, Member, MemberStatus, Position, ReplicaState};
+    use wattle_contracts::record::Declaration;
+
+    use super::*;
+    use crate::deployment::fixture::id;
+    use crate::statement::StartFailure;
+
+    fn node(number: u8) -> NodeId {
+        NodeId::from_bytes([number; 32])
+    }
+
+    fn replica(voters: u8) -> ReplicaStatus {
+        let member = |number: u8| MemberStatus {
+            member: Member {
+                id: number.into(),
+                node: node(number),
+                is_voter: true,
+                is_tiebreaker: false,
+            },
+            lag: None,
+        };
+        ReplicaStatus {
+            state: ReplicaState::Follower,
+            is_tiebreaker: false,
+            lineage: Lineage::default(),
+            leader: None,
+            members: (0..voters).map(member).collect(),
+            last: Position::default(),
+            commit: 0,
+            has_data: true,
+            verified: 0,
+            problem: None,
+        }
+    }
+
+    fn announcing(why: Option<&str>) -> Runs {
+        let failure = why.map(|why| StartFailure { why: why.into(), ..StartFailure::default() });
+        Runs {
+            components: [(id("shop"), Declaration::default())].into(),
+            failing: failure.into_iter().map(|failure| (id("shop"), failure)).collect(),
+            ..Runs::default()
+        }
+    }
+
+    /// Whether the store serves, can spare node 0, and lets it restart, if the first `alive` nodes state `runs`.
+    fn verdict(replica: &ReplicaStatus, alive: u8, runs: &Runs) -> (bool, bool, bool) {
+        let live_runs = |other: NodeId| (other < node(alive)).then_some(runs);
+        let status = StoreStatus::seen_by(node(0), &id("shop"), replica, |same| same, live_runs);
+        (status.serves(), status.can_spare(node(0)), status.allows_restart(node(0)))
+    }
+
+    #[test]
+    fn two_voters_that_lack_their_tiebreaker_serve_and_may_restart() {
+        let runs = announcing(Some("degraded: it has no tiebreaker"));
+        assert_eq!(verdict(&replica(2), 2, &runs), (true, false, true));
+        assert_eq!(verdict(&replica(2), 1, &runs), (false, false, false));
+    }
+
+    #[test]
+    fn a_voter_is_spared_only_if_a_majority_remains() {
+        let runs = announcing(None);
+        assert_eq!(verdict(&replica(1), 1, &runs), (true, false, true));
+        assert_eq!(verdict(&replica(3), 3, &runs), (true, true, true));
+        assert_eq!(verdict(&replica(3), 2, &runs), (true, false, false));
+        assert_eq!(verdict(&replica(4), 3, &runs), (true, false, false));
+        assert_eq!(verdict(&replica(5), 4, &runs), (true, true, true));
+    }
+
+    #[test]
+    fn any_trouble_but_a_warning_holds_a_restart_back() {
+        for (why, serves) in [
+            ("no quorum: 1 of 3 voters can be reached", true),
+            ("degraded: the replica can't keep its log: the disk is full", true),
+            ("migrating: step 1", true),
+            ("it is still copying the data", false),
+        ] {
+            assert_eq!(verdict(&replica(3), 3, &announcing(Some(why))), (serves, false, false));
+        }
+    }
+
+    #[test]
+    fn a_voter_without_an_announcement_counts_as_a_tiebreaker_or_under_a_leader() {
+        let (mut replica, runs) = (replica(3), Runs::default());
+        assert_eq!(verdict(&replica, 3, &runs), (false, false, false));
+        replica.members[2].member.is_tiebreaker = true;
+        assert_eq!(verdict(&replica, 3, &runs), (true, false, false));
+        replica.leader = Some(node(1));
+        assert_eq!(verdict(&replica, 3, &runs), (true, true, true));
+    }
+
+    #[test]
+    fn a_learner_does_not_count() {
+        let mut replica = replica(3);
+        replica.members[1].member.is_voter = false;
+        assert_eq!(verdict(&replica, 2, &announcing(None)), (false, false, false));
+    }
+}
