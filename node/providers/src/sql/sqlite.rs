@@ -8,6 +8,7 @@ mod copy;
 mod foreign_keys;
 mod functions;
 mod handoff;
+mod locks;
 mod log;
 mod math;
 mod memory;

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::fs;
 use std::ops::RangeInclusive;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,7 +97,10 @@ impl Guarded {
         let folder = path.parent().unwrap_or(path);
         if View::of(path).is_none() {
             make_private_folder(folder)?;
-            drop(open_private(path)?);
+            // Without OFD locks, closing the file would unlock it for the other connections.
+            if !fs::metadata(path).is_ok_and(|file| file.mode() & 0o077 == 0) {
+                drop(open_private(path)?);
+            }
         }
         let connection = super::vfs::connect(path)?;
         connection.busy_timeout(BUSY_TIMEOUT)?;

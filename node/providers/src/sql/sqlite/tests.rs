@@ -348,3 +348,45 @@ async fn waiting_writers_block_no_reader_and_get_their_turns_in_order() {
     assert!(written.iter().all(Result::is_ok), "{written:?}");
     assert_eq!(number(&*databases, "SELECT count(*) FROM t WHERE writer = rowid").await, 20);
 }
+
+#[tokio::test]
+async fn another_program_that_reads_the_file_leaves_the_log_alone() {
+    const READ: &str = "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); \
+                        print(c.execute('SELECT count(*) FROM t').fetchall()); c.close()";
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(folder.path());
+    let file = folder.path().join(DEFAULT).join(FILE);
+    databases.run(DEFAULT, execute("CREATE TABLE t (a)", &[])).await.unwrap();
+    // The query needs a second connection.
+    let first = databases.begin(DEFAULT).await.unwrap();
+    assert_eq!(number(&*databases, "SELECT count(*) FROM t").await, 0);
+    first.end(false).await.unwrap();
+    if locks::IS_SUPPORTED {
+        fs::read(&file).unwrap();
+        fs::read(file.with_extension("sqlite-shm")).unwrap();
+    }
+    for rows in 1..=2 {
+        databases.run(DEFAULT, execute("INSERT INTO t VALUES (1)", &[])).await.unwrap();
+        let read = std::process::Command::new("python3").args(["-c", READ]).arg(&file).output();
+        let read = read.expect("this test needs python3");
+        assert_eq!(String::from_utf8_lossy(&read.stdout), format!("[({rows},)]\n"), "{read:?}");
+        assert!(file.with_extension("sqlite-wal").exists());
+    }
+}
+
+#[test]
+fn the_last_connection_takes_over_the_lock_of_the_first() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(DEFAULT).join(FILE);
+    for _ in 0..2 {
+        let first = Guarded::open(&file).unwrap();
+        first.run("CREATE TABLE t (a)").unwrap();
+        let last = Guarded::open(&file).unwrap();
+        last.run("DROP TABLE t").unwrap();
+        drop(first);
+        assert!(file.with_extension("sqlite-wal").exists());
+        // Deleting the log needs the exclusive lock.
+        drop(last);
+        assert!(!file.with_extension("sqlite-wal").exists());
+    }
+}

@@ -46,6 +46,8 @@ extern "C" fn install() {
     // SAFETY: no other thread exists yet, and SQLite copies `methods`.
     let code = unsafe { ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods) };
     IS_INSTALLED.store(code == ffi::SQLITE_OK, Ordering::Relaxed);
+    // SAFETY: no other thread exists yet. This is SQLite's first use, so it must follow the allocator.
+    unsafe { crate::sql::sqlite::locks::install() };
 }
 
 fn layout(size: usize) -> Option<Layout> {
