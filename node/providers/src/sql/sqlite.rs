@@ -5,6 +5,7 @@ mod checksums;
 mod compiled;
 mod connection;
 mod copy;
+mod counters;
 mod foreign_keys;
 mod functions;
 mod handoff;

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rusqlite::config::DbConfig;
-use rusqlite::hooks::{AuthAction, Authorization};
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, InterruptHandle, OpenFlags};
 use tokio::sync::OwnedSemaphorePermit;
@@ -18,6 +18,7 @@ use wattle_contracts::provider::{SqlRows, SqlStatement};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
 use wattle_node_storage::state::Reserve;
 
+use super::counters::Counters;
 use super::foreign_keys::ForeignKeys;
 use super::quota::heap;
 use super::replica::View;
@@ -71,6 +72,7 @@ const READABLE: [&str; 2] = ["foreign_keys", "page_size"];
 pub(super) struct Guarded {
     connection: Connection,
     state: Arc<AuthorizerState>,
+    counters: Counters,
     reserve: Reserve,
     /// The turn to write, if a single statement has taken it on the blocking thread.
     turn: Cell<Option<OwnedSemaphorePermit>>,
@@ -85,6 +87,8 @@ struct AuthorizerState {
     is_own: AtomicBool,
     /// The connection has temporary objects, which its next user would see.
     has_temporary_objects: AtomicBool,
+    /// `PRAGMA defer_foreign_keys` was set. Outside a transaction, it would last until the next user's commit.
+    has_deferred_keys: AtomicBool,
     /// A write has begun since [`Guarded::take_written`].
     has_written: AtomicBool,
     foreign_keys: ForeignKeys,
@@ -138,10 +142,19 @@ impl Guarded {
         connection.set_prepared_statement_cache_capacity(CACHED_STATEMENTS);
         let state = Arc::<AuthorizerState>::default();
         let authorizer = Arc::clone(&state);
-        connection.authorizer(Some(move |asked: rusqlite::hooks::AuthContext<'_>| {
+        connection.authorizer(Some(move |asked: AuthContext<'_>| {
+            authorizer.observe(&asked);
             authorizer.authorize(&asked.action)
         }))?;
-        Ok(Self { connection, state, reserve, turn: Cell::default(), limits: Cell::default() })
+        let counters = Counters::install(&connection)?;
+        Ok(Self {
+            connection,
+            state,
+            counters,
+            reserve,
+            turn: Cell::default(),
+            limits: Cell::default(),
+        })
     }
 
     /// Keeps the turn to write until the connection is returned.
@@ -166,6 +179,11 @@ impl Guarded {
     /// The guard of its foreign keys.
     pub(super) fn foreign_keys(&self) -> &ForeignKeys {
         &self.state.foreign_keys
+    }
+
+    /// The counters of its current user.
+    pub(super) fn counters(&self) -> &Counters {
+        &self.counters
     }
 
     /// A handle that interrupts the running statement, from any thread.
@@ -232,10 +250,13 @@ impl Guarded {
         Ok(())
     }
 
-    /// Rolls back an open transaction. Returns whether the connection can be reused.
+    /// Rolls back an open transaction, and forgets the user. Returns whether the connection can be reused.
     pub(super) fn settle(&self) -> bool {
         let is_settled = self.connection.is_autocommit() || self.run("ROLLBACK").is_ok();
+        self.counters.reset(&self.connection);
+        let has_deferred_keys = self.state.has_deferred_keys.swap(false, Ordering::Relaxed);
         is_settled
+            && (!has_deferred_keys || self.run("PRAGMA defer_foreign_keys = OFF").is_ok())
             && !self.state.has_temporary_objects.load(Ordering::Relaxed)
             && self.foreign_keys().is_enforced()
     }
@@ -247,6 +268,27 @@ pub(super) fn size_of_database(path: &Path) -> std::io::Result<u64> {
 }
 
 impl AuthorizerState {
+    /// Notes state that a statement leaves on the connection.
+    fn observe(&self, asked: &AuthContext<'_>) {
+        if self.is_own.load(Ordering::Relaxed) {
+            return;
+        }
+        match asked.action {
+            AuthAction::Pragma { pragma_name, pragma_value: Some(_) }
+                if pragma_name.eq_ignore_ascii_case("defer_foreign_keys") =>
+            {
+                self.has_deferred_keys.store(true, Ordering::Relaxed);
+            }
+            // SQLite reports `CREATE TABLE temp.x` as an ordinary table, but every new object is inserted into its schema.
+            AuthAction::Insert { .. } | AuthAction::Pragma { pragma_value: Some(_), .. }
+                if asked.database_name == Some("temp") =>
+            {
+                self.has_temporary_objects.store(true, Ordering::Relaxed);
+            }
+            _ => {}
+        }
+    }
+
     /// Authorizes an action. SQLite calls this while it compiles a statement.
     fn authorize(&self, action: &AuthAction<'_>) -> Authorization {
         use AuthAction as Action;

@@ -10,7 +10,7 @@ use super::compiled::{Compiled, compile};
 use super::connection::Guarded;
 use super::quota::MAX_HEAP;
 use super::replica::MAX_TRANSACTION_BYTES;
-use super::{reclaim, vfs};
+use super::{counters, reclaim, vfs};
 use crate::sql::RowCollector;
 
 const REFUSED: &str = "the statement is not allowed: it may not begin or end a transaction (there \
@@ -64,6 +64,7 @@ fn is_vacuum(text: &str) -> bool {
 
 /// Runs a statement in the open transaction.
 pub(super) fn run(connection: &Guarded, statement: &SqlStatement) -> Result<SqlReply, SqlError> {
+    connection.counters().note_transaction();
     run_prepared(connection, prepare(connection, statement)?, statement)
 }
 
@@ -152,6 +153,8 @@ fn run_prepared(
     mut prepared: Compiled<'_>,
     statement: &SqlStatement,
 ) -> Result<SqlReply, SqlError> {
+    let counters = connection.counters();
+    counters.start_statement(connection.of_component(), &statement.text, prepared.readonly());
     let before = connection.of_component().total_changes();
     let (mut answer, mut columns) = (RowCollector::default(), None);
     let mut rows = prepared.raw_query();
@@ -172,6 +175,7 @@ fn run_prepared(
         describe(&prepared, &mut answer);
     }
     drop(prepared);
+    counters.finish_statement();
     let (foreign_keys, connection) = (connection.foreign_keys(), connection.of_component());
     let total_changes = connection.total_changes() - before;
     foreign_keys.finish_statement(connection, total_changes)?;
@@ -263,6 +267,7 @@ pub(super) fn explain(error: Error) -> SqlError {
             return SqlError::new(SqlErrorKind::TooLarge, why);
         }
         // SQLite has no specific codes for these errors.
+        ErrorCode::Unknown if message == counters::UNKNOWN => SqlErrorKind::Refused,
         ErrorCode::Unknown if message.starts_with("no such table") => SqlErrorKind::NoSuchTable,
         ErrorCode::Unknown if message.starts_with("not authorized") => {
             return SqlError::new(SqlErrorKind::Refused, REFUSED);

@@ -390,3 +390,73 @@ fn the_last_connection_takes_over_the_lock_of_the_first() {
         assert!(!file.with_extension("sqlite-wal").exists());
     }
 }
+
+#[tokio::test]
+async fn the_counters_of_another_caller_are_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(folder.path());
+    databases.run(DEFAULT, execute("CREATE TABLE t (a)", &[])).await.unwrap();
+    for function in ["last_insert_rowid", "changes", "total_changes"] {
+        for verb in ["SELECT", "INSERT INTO t SELECT"] {
+            databases.run(DEFAULT, execute("INSERT INTO t VALUES (1)", &[])).await.unwrap();
+            let ask = query(&format!("{verb} {function}()"), &[]);
+            let error = databases.run(DEFAULT, ask).await.unwrap_err();
+            assert_eq!(error.kind, SqlErrorKind::Refused, "{verb} {function}: {error}");
+            assert!(error.why.contains("RETURNING"), "{error}");
+        }
+    }
+    for ask in ["SELECT last_insert_rowid()", "SELECT changes()"] {
+        let mut transaction = databases.begin(DEFAULT).await.unwrap();
+        let error = transaction.run(query(ask, &[])).await.unwrap_err();
+        assert_eq!(error.kind, SqlErrorKind::Refused, "{ask}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn transactions_and_triggers_have_their_own_counters() {
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(folder.path());
+    for statement in [
+        "CREATE TABLE t (a)",
+        "CREATE TABLE seen (n)",
+        "CREATE TRIGGER note AFTER INSERT ON t BEGIN \
+         INSERT INTO seen VALUES (last_insert_rowid()); INSERT INTO seen VALUES (changes()); END",
+        "INSERT INTO t (rowid) VALUES (10)",
+        "INSERT INTO t (rowid) VALUES (20)",
+    ] {
+        databases.run(DEFAULT, execute(statement, &[])).await.expect(statement);
+    }
+    assert_eq!(number(&*databases, "SELECT sum(n) FROM seen").await, 32);
+    let mut transaction = databases.begin(DEFAULT).await.unwrap();
+    for (statement, expected) in [
+        ("SELECT last_insert_rowid(), changes()", vec![0, 0]),
+        ("INSERT INTO seen VALUES (0), (0)", vec![]),
+        ("SELECT last_insert_rowid(), changes(), total_changes()", vec![6, 2, 2]),
+        ("DELETE FROM seen WHERE n < 0", vec![]),
+        ("SELECT changes()", vec![0]),
+    ] {
+        let found = transaction.run(query(statement, &[])).await.expect(statement);
+        let SqlReply::Rows(found) = found else { panic!("{found:?}") };
+        let expected: Vec<_> = expected.into_iter().map(SqlValue::Integer).collect();
+        assert_eq!(found.rows.concat(), expected, "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn neither_the_temp_schema_nor_a_pragma_reaches_the_next_caller() {
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(folder.path());
+    databases.run(DEFAULT, execute("CREATE TABLE t (a)", &[])).await.unwrap();
+    let objects = "SELECT count(*) FROM temp.sqlite_master";
+    for (change, ask) in [
+        ("CREATE TABLE TEMP.mine (a)", objects),
+        ("CREATE VIEW temp.mine AS SELECT 1", objects),
+        ("CREATE VIRTUAL TABLE temp.mine USING fts5 (a)", objects),
+        ("CREATE TRIGGER temp.mine AFTER INSERT ON t BEGIN SELECT 1; END", objects),
+        ("PRAGMA temp.user_version = 7", "PRAGMA temp.user_version"),
+        ("PRAGMA defer_foreign_keys = ON", "PRAGMA defer_foreign_keys"),
+    ] {
+        databases.run(DEFAULT, execute(change, &[])).await.expect(change);
+        assert_eq!(number(&*databases, ask).await, 0, "{change}");
+    }
+}
