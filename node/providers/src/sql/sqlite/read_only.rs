@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::future::{self, BoxFuture};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
+use super::connection::Guarded;
 use super::pool::Pool;
 use super::statement;
 use crate::error::BackendError;
@@ -26,7 +27,9 @@ impl ReadOnlyFile {
     fn query(&self, request: SqlStatement) -> BoxFuture<'static, Result<SqlReply, SqlError>> {
         let Self { pool, refusal } = self.clone();
         Box::pin(async move {
-            let run = move |connection: &_| {
+            let run = move |connection: &Guarded| {
+                // `spin:sqlite` reads the counters before a write, which must get the refusal below.
+                connection.counters().note_transaction();
                 let prepared = statement::prepare(connection, &request)?;
                 if !prepared.readonly() {
                     return Err(SqlError::new(SqlErrorKind::Refused, refusal));
