@@ -102,6 +102,8 @@ async fn recover_move(
     is_home: bool,
 ) -> Result<bool> {
     let (tables, name) = (&stores.keyvalue, store.to_string());
+    // The note of a move outlasts it. If the node has since got a replica, the files under this name are that replica's.
+    let is_replica = || stores.providers.replicas().has(store);
     match handoff {
         Handoff::Moved { to, attempt, record: Some(record) } => {
             let (status, _) = mpsc::channel(1);
@@ -126,7 +128,7 @@ async fn recover_move(
             let to = present(&stores.state, to)?;
             let serves =
                 ask_node(&stores.state, to, store, &Transfer::Serves).await? == Answer::Is(true);
-            if serves {
+            if serves && !is_replica() {
                 tables.clear(&name).await?;
             }
             Ok(serves)
@@ -145,11 +147,14 @@ async fn recover_move(
             let Sender { node: sender, attempt } = from;
             let sends = Transfer::Sends { attempt };
             match ask_node(&stores.state, present(&stores.state, sender)?, store, &sends).await? {
-                Answer::Is(true) => Ok(false),
-                Answer::Is(false) => tables.discard(&name, from).await.map(|()| false),
+                Answer::Is(false) if !is_replica() => {
+                    tables.discard(&name, from).await.map(|()| false)
+                }
+                Answer::Is(_) => Ok(false),
                 other => bail!("unexpected response: {other:?}"),
             }
         }
+        Handoff::Discarding { .. } if is_replica() => Ok(false),
         Handoff::Discarding { from } => tables.discard(&name, from).await.map(|()| false),
     }
 }
