@@ -49,8 +49,10 @@ impl Planner<'_> {
             self.kind(true).find_map(|one| self.adjust_vote(one)),
             self.remove_surplus(false, replicas),
             self.remove_surplus(true, has_tiebreaker.into()),
+            self.hand_over_to_fitting(),
             self.invite(false, replicas),
             self.invite(true, has_tiebreaker.into()),
+            self.release_tiebreaker(),
             (dissolves && is_home_alone).then_some(Step::Dissolve),
         ];
         steps.into_iter().flatten()
@@ -107,6 +109,32 @@ impl Planner<'_> {
             return None;
         }
         if worst.member.id == self.me { Some(Step::HandOver) } else { self.remove(worst) }
+    }
+
+    /// A node accepts invitations only from nodes with the store's labels, so a leader without them makes way.
+    fn hand_over_to_fitting(&self) -> Option<Step> {
+        let me = self.members.iter().find(|one| one.member.id == self.me)?;
+        let is_successor = |one: &Seen| {
+            one.member.is_voter && one.is_current && one.is_responsive && self.fits(one)
+        };
+        let must_go = !self.placement.dissolves && !self.fits(me);
+        (must_go && self.kind(false).any(is_successor)).then_some(Step::HandOver)
+    }
+
+    /// Removes a tiebreaker whose node is needed for a replica. A member can't change its role, so it is then invited again.
+    fn release_tiebreaker(&self) -> Option<Step> {
+        let fitting = self.kind(false).filter(|one| self.fits(one)).count();
+        // With no fitting replica, it would ignore the invitation.
+        if !(1..self.placement.replicas).contains(&fitting) {
+            return None;
+        }
+        let is_needed = |one: &&Seen| {
+            let candidate = self.placement.candidate(one.member.node);
+            one.member.id != self.me
+                && one.is_responsive
+                && candidate.is_some_and(|it| it.as_tiebreaker == Some(false))
+        };
+        self.kind(true).filter(is_needed).find_map(|one| self.remove(one))
     }
 
     fn invite(&self, is_tiebreaker: bool, wanted: usize) -> Option<Step> {

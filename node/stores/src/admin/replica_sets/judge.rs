@@ -224,11 +224,14 @@ impl Judge<'_> {
         let is_final = |one: &Member| {
             !(self.is_gone)(one.node) && (one.is_voter == votes || !node(one).is_some_and(is_alive))
         };
-        let is_member = |node| members.iter().any(|one| one.node == node);
+        // The leader turns a tiebreaker into a replica if one is needed.
+        let is_taken = |node| {
+            members.iter().any(|one| one.node == node && (is_tiebreaker || !one.is_tiebreaker))
+        };
         kind().count() <= wanted
             && kind().all(is_final)
             && (kind().filter(fits).count() == wanted
-                || !self.has_free_node(is_tiebreaker, is_member))
+                || !self.has_free_node(is_tiebreaker, is_taken))
     }
 
     fn has_free_node(&self, is_tiebreaker: bool, is_member: impl Fn(NodeId) -> bool) -> bool {
