@@ -125,10 +125,17 @@ impl DatabaseFile {
         let state = &mut *self.state.write();
         state.is_replaying |= is_replay;
         state.is_torn = true;
-        self.resize(state, effect.size)?;
+        // The file shrinks only after the changes have matched it. A leader with other data must not cut it down.
+        let shrinks = effect.size < state.size;
+        if !shrinks {
+            self.resize(state, effect.size)?;
+        }
         let runs = effect.changes.chunk_by(|one, next| one.number + 1 == next.number);
         runs.flat_map(|run| run.chunks(MAX_RUN_PAGES))
             .try_for_each(|run| self.write(state, run))?;
+        if shrinks {
+            self.resize(state, effect.size)?;
+        }
         state.is_torn = false;
         state.proposed.pop_front();
         Ok(())

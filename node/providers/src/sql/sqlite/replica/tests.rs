@@ -253,6 +253,22 @@ async fn damage_is_reported_and_never_hidden_by_a_change_beside_it() {
 }
 
 #[tokio::test]
+async fn an_effect_that_does_not_match_a_database_leaves_it_whole() {
+    let pair = Pair::new().await;
+    let file = folder(&pair.follower).join(FILE);
+    let before = fs::read(&file).unwrap();
+    let mut first_page = [0; PAGE_BYTES];
+    first_page[0] = 1;
+    let mut of_empty_leader = Encoder::new(DEFAULT, 1);
+    let checksum = xxhash_rust::xxh3::xxh3_64(&first_page);
+    of_empty_leader.add(0, Some(&[0; PAGE_BYTES]), &first_page, checksum);
+
+    let applied = pair.follower.apply(vec![(1, of_empty_leader.finish())]).await;
+    assert!(matches!(applied, Err(BackendError::Damaged(_))));
+    assert!(fs::read(&file).unwrap() == before);
+}
+
+#[tokio::test]
 async fn a_replica_starts_only_when_no_tool_reads_its_files_directly() {
     let Pair { follower, root: _root, .. } = Pair::new().await;
     let restarted = SqliteReplica::new(&follower.store.folder);
