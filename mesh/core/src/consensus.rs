@@ -179,6 +179,7 @@ impl Replica {
     pub fn status(&self) -> Option<ReplicaStatus> {
         let state = match self.meta.standing {
             Standing::Absent | Standing::Retired | Standing::Dissolved => return None,
+            Standing::Member if self.data.is_missing() => ReplicaState::Detached,
             Standing::Member if self.tenure.is_serving() => ReplicaState::Leader,
             Standing::Member | Standing::Dissolving => ReplicaState::Follower,
             Standing::Joining | Standing::Copying { .. } => ReplicaState::Copying,
@@ -201,7 +202,7 @@ impl Replica {
             members: self.membership.members.iter().map(status).collect(),
             last: self.log().last(),
             commit,
-            has_data: self.has_data(),
+            has_data: self.has_data() && !self.data.is_missing(),
             verified: self.verifier.passes(),
             problem: self.data.problem().or(self.verifier.problem()).map(str::to_owned),
         })

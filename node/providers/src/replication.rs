@@ -38,6 +38,12 @@ pub trait Machine: Send + Sync {
     /// of those. It must not wait for a commit.
     fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>>;
 
+    /// The files that hold flushed data and that no effect deletes, relative to the store's folder. `None` if the data is
+    /// not in files, but in the same database as the log.
+    fn lasting_files(&self) -> Option<Vec<String>> {
+        None
+    }
+
     /// Reads about `size` bytes of the applied data from `cursor`, which is empty at first. Replicas with the same data
     /// return the same piece, also during a tenure.
     fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>>;

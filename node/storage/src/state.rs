@@ -13,6 +13,7 @@ mod records;
 mod replica_logs;
 mod reserve;
 mod snapshot;
+mod stamp;
 
 pub use artifacts::{ArtifactStore, StoreArtifactError};
 pub use copy::{DatabaseSnapshot, check_database_copy};
@@ -31,3 +32,4 @@ pub use records::RecordTable;
 pub use replica_logs::{ReplicaLogs, ReplicaName};
 pub use reserve::Reserve;
 pub use snapshot::{BlobSnapshot, FileChanges, StoreWrite};
+pub use stamp::{Stamp, StampMismatch};

@@ -58,6 +58,8 @@ enum Mutant {
     ConstantChecksum,
     /// A fenced replica deletes its data without setting it aside.
     SkipSetAside,
+    /// A replica whose folder is gone continues with an empty one.
+    OpenLostFolder,
 }
 
 /// The result of a run.
@@ -127,7 +129,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
         nodes: (0..NODES).map(Node::new).collect(),
         clients: Vec::new(),
         conditions: Conditions::draw(&mut rng),
-        operator: Operator::draw(&mut rng),
+        operator: Operator::draw(&mut rng, seed),
         history: History::default(),
         last_activity: Time::ZERO,
         events: 0,
@@ -260,6 +262,7 @@ fn each_mutant_is_caught() {
         (CopyOverOldData, 5),
         (ConstantChecksum, 6),
         (SkipSetAside, 27),
+        (OpenLostFolder, 1),
     ] {
         let violation = |seed| Some((seed, run(seed, Some(mutant)).violation?));
         let caught = (first..first + 3000).find_map(violation);

@@ -1,7 +1,9 @@
-//! An SQLite provider that becomes replicated, loses its leader, and becomes an ordinary store again.
+//! A replicated SQLite provider whose members change, crash, or lose their files.
 
 use std::fs;
+use std::path::PathBuf;
 
+use serde_json::Value;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
@@ -27,8 +29,44 @@ async fn insert(node: &TestNode, id: u32) {
     sql(node, &format!("INSERT OR IGNORE INTO orders VALUES ({id}, randomblob(100000))")).await;
 }
 
+fn folder(node: &TestNode) -> PathBuf {
+    node.data().join("providers").join(STORE)
+}
+
 fn file(node: &TestNode) -> Option<Vec<u8>> {
-    fs::read(node.data().join("providers").join(STORE).join("default/data.sqlite")).ok()
+    fs::read(folder(node).join("default/data.sqlite")).ok()
+}
+
+/// Starts nodes whose label `n` is their name.
+async fn start<const N: usize>(mesh: &TestMesh, names: [&str; N]) -> [TestNode; N] {
+    let nodes = Up::start_all(names.map(|name| mesh.node(name).label("n", name))).await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    nodes
+}
+
+async fn first_order(node: &TestNode) {
+    sql(node, "CREATE TABLE IF NOT EXISTS orders (id INTEGER PRIMARY KEY, receipt)").await;
+    insert(node, 1).await;
+}
+
+async fn orders(node: &TestNode) -> u32 {
+    let count = sql(node, "SELECT count(*) FROM orders WHERE length(receipt) = 100000").await;
+    count.lines().last().unwrap().parse().unwrap()
+}
+
+async fn replicas(node: &TestNode) -> Value {
+    node.api("/v1/stores").await[0]["replication"].take()
+}
+
+/// Waits until all `nodes` are members with the same database.
+async fn identical(nodes: &[TestNode]) {
+    eventually("all nodes have the database", PATIENCE, async || {
+        let set = replicas(&nodes[0]).await;
+        let files: Vec<_> = nodes.iter().map(file).collect();
+        let are_equal = files.iter().all(|file| file.is_some() && *file == files[0]);
+        holds(are_equal && set["complete"] == true, set)
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -81,4 +119,111 @@ async fn a_database_keeps_its_rows_from_one_replica_to_three_through_a_crash_and
     insert(&nodes[2], 4).await;
     let ids = sql(&nodes[2], "SELECT id FROM orders WHERE length(receipt) = 100000").await;
     assert_eq!(ids.lines().collect::<Vec<_>>(), ["id", "1", "2", "3", "4"]);
+}
+
+#[tokio::test]
+async fn a_replica_with_lost_or_older_files_is_copied_again() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = start(&mesh, ["a", "b", "c"]).await;
+    declare(&mesh, &nodes[0], "").await;
+    first_order(&nodes[0]).await;
+    declare(&mesh, &nodes[0], "replicas = 3").await;
+    let leader = replicas(&nodes[0]).await["leader"].take();
+    nodes.sort_by_key(|node| leader != node.id());
+    identical(&nodes).await;
+
+    let old = mesh.folder().join("old");
+    nodes[2].kill();
+    fs::rename(folder(&nodes[2]), &old).unwrap();
+    nodes[2].restart().await;
+    nodes[2].has_logged("shop/orders is missing").await;
+    insert(&nodes[0], 2).await;
+    identical(&nodes).await;
+
+    nodes[2].kill();
+    fs::remove_dir_all(folder(&nodes[2])).unwrap();
+    fs::rename(&old, folder(&nodes[2])).unwrap();
+    nodes[2].restart().await;
+    identical(&nodes).await;
+    assert_eq!(orders(&nodes[2]).await, 2);
+}
+
+#[tokio::test]
+async fn a_replica_waits_for_its_disk_while_no_other_has_the_data() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = start(&mesh, ["a", "b"]).await;
+    declare(&mesh, &nodes[0], "").await;
+    first_order(&nodes[0]).await;
+    declare(&mesh, &nodes[0], "replicas = 2\nduring_partition = \"majority\"").await;
+    let leader = replicas(&nodes[0]).await["leader"].take();
+    nodes.sort_by_key(|node| leader != node.id());
+    identical(&nodes).await;
+
+    let unmounted = mesh.folder().join("unmounted");
+    nodes.iter_mut().for_each(TestNode::kill);
+    let [_, last] = &mut nodes;
+    fs::rename(folder(last), &unmounted).unwrap();
+    last.restart().await;
+    last.has_logged("mount its disk").await;
+    let take_over = ["store", "take-over", STORE, "--yes"];
+    last.verb(take_over).await.refused();
+
+    fs::rename(&unmounted, folder(last)).unwrap();
+    eventually("the replica takes over", PATIENCE, async || {
+        let answer = last.verb(take_over).await;
+        holds(answer.code == Some(0), answer)
+    })
+    .await;
+    assert_eq!(orders(last).await, 1);
+}
+
+#[tokio::test]
+async fn a_former_home_keeps_its_replica_through_a_restart() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = start(&mesh, ["a", "b"]).await;
+    declare(&mesh, &nodes[0], "").await;
+    first_order(&nodes[0]).await;
+    nodes.sort_by_key(|node| file(node).is_none());
+    nodes[0].verb(["store", "mv", STORE, "--to", nodes[1].name()]).await.ok();
+    declare(&mesh, &nodes[0], "replicas = 2\nduring_partition = \"majority\"").await;
+    identical(&nodes).await;
+
+    nodes[0].kill();
+    nodes[0].restart().await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    // Nothing shows that the cleanup of moves has run, which it does every 3 seconds.
+    tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+    assert!(file(&nodes[0]).is_some());
+    assert_eq!(replicas(&nodes[1]).await["generation"], 0, "no replica was lost");
+}
+
+#[tokio::test]
+async fn replicas_move_off_their_leader_and_swap_with_their_tiebreaker() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = start(&mesh, ["a", "b", "c", "d"]).await;
+    let place = async |one: &TestNode, other: &TestNode, tiebreaker: &TestNode| {
+        let settings = format!(
+            "replicas = 2\non = {{ n = {:?} }}\ntiebreaker = {{ n = {:?} }}",
+            [one.name(), other.name()],
+            tiebreaker.name()
+        );
+        declare(&mesh, one, &settings).await;
+        let set = replicas(one).await;
+        let members = set["members"].as_array().unwrap();
+        let is_tiebreaker = |node: &TestNode| {
+            members.iter().find(|it| it["node"] == node.id()).map(|it| it["role"] == "tiebreaker")
+        };
+        let roles = [one, other, tiebreaker].map(is_tiebreaker);
+        assert_eq!((members.len(), roles), (3, [false, false, true].map(Some)), "{set}");
+    };
+    place(&nodes[0], &nodes[1], &nodes[2]).await;
+    first_order(&nodes[0]).await;
+    let leader = replicas(&nodes[0]).await["leader"].take();
+    nodes.sort_by_key(|node| leader != node.id());
+
+    let [_, staying, c, d] = &nodes;
+    place(staying, d, c).await;
+    staying.has_logged(&format!("{} is now the leader of", staying.name())).await;
+    place(staying, c, d).await;
+    assert_eq!(orders(c).await, 1);
 }

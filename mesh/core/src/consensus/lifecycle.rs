@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 use wattle_contracts::consensus::{
-    Base, Body, Entry, EntryKind, Lineage, Member, Membership, Position,
+    Base, Body, Entry, EntryKind, Lineage, Member, Membership, Position, RaftKind,
 };
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
@@ -50,7 +50,7 @@ impl Replica {
         if self.meta.fenced_by.is_some() {
             return Err(TakeOverError::Fenced);
         }
-        if !self.has_data() {
+        if !self.has_data() || self.data.is_missing() {
             return Err(TakeOverError::NoData);
         }
         let (id, last, mut meta) = (self.new_id(), self.log().last(), self.meta.clone());
@@ -76,12 +76,7 @@ impl Replica {
 
     /// Reports that the data is damaged. The replica gives up its vote, and gets a new copy. The only voter keeps its data.
     pub fn detach(&mut self) {
-        // A replica whose data can't be opened has not read the changes of members in its log.
-        let latest = self.log().after(0).rev().find_map(|entry| match convert::kind(entry) {
-            EntryKind::Members(members) => Some(members),
-            _ => None,
-        });
-        let members = latest.as_ref().unwrap_or(&self.membership.members);
+        let members = self.latest_members();
         let is_only_voter = members.iter().all(|one| one.is_voter == (one.id == self.meta.id));
         if self.meta.standing != Standing::Member || !is_only_voter {
             self.give_up(false);
@@ -92,6 +87,28 @@ impl Replica {
     pub fn probe(&mut self, node: NodeId) {
         if self.tenure.is_serving() && self.membership.on(node).is_none() {
             self.send((node, 0), Body::Removed(self.membership.index));
+        }
+    }
+
+    /// The newest members in the log. A replica whose data can't be opened has not read the changes there.
+    pub(super) fn latest_members(&self) -> Vec<Member> {
+        let latest = self.log().after(0).rev().find_map(|entry| match convert::kind(entry) {
+            EntryKind::Members(members) => Some(members),
+            _ => None,
+        });
+        latest.unwrap_or_else(|| self.membership.members.clone())
+    }
+
+    /// Stops waiting for missing data if a message of this `kind` shows that the store can do without it.
+    ///
+    /// A leader has every committed entry. So has the other one of two voters, which can't become the leader before this
+    /// one has given up.
+    pub(super) fn detach_if_replaceable(&mut self, kind: RaftKind) {
+        let voters = self.latest_members().iter().filter(|one| one.is_voter).count();
+        if matches!(kind, RaftKind::Append | RaftKind::Heartbeat)
+            || (kind == RaftKind::PreVote && voters == 2)
+        {
+            self.detach();
         }
     }
 

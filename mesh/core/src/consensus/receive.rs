@@ -46,6 +46,12 @@ impl Replica {
             }
             return;
         }
+        if let Body::Raft(message) = &body
+            && self.data.is_missing()
+            && to != 0
+        {
+            return self.detach_if_replaceable(message.kind);
+        }
         if !self.is_active() {
             return;
         }

@@ -96,6 +96,17 @@ impl Standing {
     pub fn owns_data(&self) -> bool {
         !matches!(self, Self::Absent | Self::Retired | Self::Dissolved)
     }
+
+    /// Whether the log counts on the data that was last flushed, so that the driver must prove it before it is opened.
+    pub fn relies_on_data(&self) -> bool {
+        matches!(
+            self,
+            Self::Member
+                | Self::Dissolving
+                | Self::Copying { cursor: Some(_), .. }
+                | Self::Detached { has_data: true, is_restored: false }
+        )
+    }
 }
 
 impl Meta {

@@ -67,6 +67,8 @@ pub enum Worked {
     Checksum(u64, Option<Vec<u8>>),
     /// The data is damaged.
     Damaged(String),
+    /// The data that the log counts on is not there: the files are gone, older, or another replica's. Nothing was opened.
+    Missing(String),
     /// The work has failed, and may succeed later.
     Failed(String),
 }
@@ -97,6 +99,7 @@ pub(super) struct Data {
     job: Option<Job>,
     is_open: bool,
     is_new: bool,
+    is_missing: bool,
     needs_follow: bool,
     /// Whether it has been told that its replay is complete.
     has_caught_up: bool,
@@ -125,6 +128,11 @@ impl Data {
     /// Whether it has no log yet, and is still to be opened.
     pub(super) fn is_new(&self) -> bool {
         self.is_new
+    }
+
+    /// Whether it can't be opened, since it is [`Worked::Missing`].
+    pub(super) fn is_missing(&self) -> bool {
+        self.is_missing && !self.is_open
     }
 
     pub(super) fn applied(&self) -> u64 {
@@ -175,9 +183,14 @@ impl Replica {
     pub fn handle_worked(&mut self, now: Time, result: Worked) {
         let Some(job) = self.data.job.take() else { return };
         let is_leaving = matches!(self.meta.standing, Standing::Leaving { .. });
+        if matches!(job, Job::Open) {
+            self.data.is_missing = matches!(result, Worked::Missing(_));
+        }
         match (job, result) {
             (Job::Obsolete, _) => {}
-            (job, Worked::Damaged(_)) if is_leaving && !matches!(job, Job::Clear) => {
+            (job, Worked::Damaged(_) | Worked::Missing(_))
+                if is_leaving && !matches!(job, Job::Clear) =>
+            {
                 (self.data.is_open, self.data.needs_follow) = (true, false);
                 self.enter(Standing::Leaving { sets_aside: false });
             }
@@ -187,6 +200,12 @@ impl Replica {
                 // Only deleting it helps, which needs no preparation.
                 self.data.is_open |= matches!(self.meta.standing, Standing::Detached { .. });
                 self.handle_failed(now, &job, why);
+            }
+            // The replica takes no part, but keeps its place: its disk may yet be mounted, and no other copy may be left.
+            (job, Worked::Missing(why)) => {
+                self.handle_failed(now, &job, why);
+                // A sleeping leader would not notice.
+                self.ping_members();
             }
             (job, Worked::Failed(why)) => self.handle_failed(now, &job, why),
             (job, result) => {
@@ -251,6 +270,7 @@ impl Replica {
                 }
                 _ => {
                     self.retire(Standing::Retired);
+                    self.data.is_missing = false;
                     self.data.is_open = false;
                 }
             },

@@ -82,8 +82,11 @@ impl SqliteDatabases {
         // The name becomes part of a path, so guard against path traversal.
         SqlRequest::check_name(database)?;
         let folder = self.files.join(database);
+        let is_database =
+            |entry: &fs::DirEntry| !entry.file_name().as_encoded_bytes().starts_with(b".");
+        let count = |all: fs::ReadDir| all.flatten().filter(is_database).count();
         if !folder.exists()
-            && fs::read_dir(&self.files).is_ok_and(|all| all.count() >= MAX_DATABASES)
+            && fs::read_dir(&self.files).is_ok_and(|all| count(all) >= MAX_DATABASES)
         {
             return Err(too_many_databases());
         }

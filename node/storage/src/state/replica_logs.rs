@@ -1,5 +1,7 @@
 //! The logs of this node's `majority` replicas. They share the database's group commit, and so one sync.
 
+use std::sync::Arc;
+
 use anyhow::{Context as _, Result, ensure};
 use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
 use serde::{Deserialize, Serialize};
@@ -7,9 +9,9 @@ use wattle_contracts::consensus::Entry;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire;
-use wattle_mesh_core::consensus::{DiskWrite, Meta, Saved};
+use wattle_mesh_core::consensus::{DiskWrite, Meta, Saved, Standing};
 
-use super::{DamagedPage, Database};
+use super::{DamagedPage, Database, Stamp};
 
 /// For each replica its entries, and then its [`Head`], so that an append changes one page. The table has the type that
 /// backups of every release assume.
@@ -38,6 +40,23 @@ impl ReplicaName {
 #[derive(Serialize, Deserialize)]
 enum Head {
     V1 { name: ReplicaName, meta: Meta, last: u64 },
+}
+
+/// The part of a replica's metadata that changes with its files.
+///
+/// A stamp is saved with it, and counts only while it is unchanged. Version 0.3 ignores stamps, so after a rollback it
+/// may have replaced the files.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct Progress {
+    id: u64,
+    standing: Standing,
+    applied: u64,
+}
+
+impl Progress {
+    fn of(meta: &Meta) -> Self {
+        Self { id: meta.id, standing: meta.standing.clone(), applied: meta.applied }
+    }
 }
 
 /// A handle on the logs; cheap to clone.
@@ -108,14 +127,31 @@ impl ReplicaLogs {
         })
     }
 
-    /// Makes `writes` in one transaction. With `room`, it is refused unless the disk has that many bytes to spare.
+    /// The stamp that the files of the replica with the saved `meta` must have, if one is known. Blocks.
+    pub fn stamp(&self, storage: &ComponentId, meta: &Meta) -> Result<Option<Stamp>> {
+        if !meta.standing.relies_on_data() {
+            return Ok(None);
+        }
+        Database::read_again(|| {
+            let table = self.database.read()?.open_table(REPLICAS)?;
+            let Some(row) = table.get(&*stamp_key(&storage.to_string()))? else { return Ok(None) };
+            let (progress, stamp): (Progress, Stamp) = wire::decode(row.value())?;
+            Ok((progress == Progress::of(meta)).then_some(stamp))
+        })
+    }
+
+    /// Makes `writes` in one transaction, with the `stamp` of the last flush. With `room`, it is refused unless the disk
+    /// has that many bytes to spare.
     pub async fn write(
         &self,
         name: ReplicaName,
         writes: Vec<DiskWrite>,
+        stamp: Option<Arc<Stamp>>,
         room: Option<u64>,
     ) -> Result<()> {
-        let change = move |transaction: &WriteTransaction| write(transaction, name, writes);
+        let change = move |transaction: &WriteTransaction| {
+            write(transaction, name, writes, stamp.as_deref())
+        };
         match room {
             Some(bytes) => self.database.write_with_room(bytes, change).await,
             None => self.database.write(change).await,
@@ -156,13 +192,21 @@ impl ReplicaLogs {
     }
 }
 
-fn write(transaction: &WriteTransaction, name: ReplicaName, writes: Vec<DiskWrite>) -> Result<()> {
+fn write(
+    transaction: &WriteTransaction,
+    name: ReplicaName,
+    writes: Vec<DiskWrite>,
+    stamp: Option<&Stamp>,
+) -> Result<()> {
     let (storage, mut table) = (name.storage.to_string(), transaction.open_table(REPLICAS)?);
     let head = head_key(&storage);
     // The range of the entries that the table may have.
-    let (mut base, mut end) = match table.get(&*head)?.map(|row| wire::decode(row.value())) {
-        Some(Ok(Head::V1 { meta, last, .. })) => (meta.base.position.index, last),
-        _ => (0, u64::MAX - 1),
+    let (mut base, mut end, before) = match table.get(&*head)?.map(|row| wire::decode(row.value()))
+    {
+        Some(Ok(Head::V1 { meta, last, .. })) => {
+            (meta.base.position.index, last, Some(Progress::of(&meta)))
+        }
+        _ => (0, u64::MAX - 1, None),
     };
     let mut newest = None;
     for DiskWrite { meta, entries, last, .. } in writes {
@@ -181,6 +225,14 @@ fn write(transaction: &WriteTransaction, name: ReplicaName, writes: Vec<DiskWrit
         (base, end, newest) = (next_base, last, Some(meta));
     }
     if let Some(meta) = newest {
+        let progress = Progress::of(&meta);
+        if before.as_ref() != Some(&progress) {
+            let key = stamp_key(&storage);
+            match stamp {
+                Some(stamp) => table.insert(&*key, wire::encode(&(progress, stamp))?.as_slice())?,
+                None => table.remove(&*key)?,
+            };
+        }
         table.insert(&*head, wire::encode(&Head::V1 { name, meta, last: end })?.as_slice())?;
     }
     Ok(())
@@ -194,10 +246,13 @@ fn head_key(storage: &str) -> String {
     format!("{storage}\0h")
 }
 
+fn stamp_key(storage: &str) -> String {
+    format!("{storage}\0s")
+}
+
 #[cfg(test)]
 mod tests {
     use wattle_contracts::consensus::{EntryKind, Position};
-    use wattle_mesh_core::consensus::Standing;
 
     use super::*;
 
@@ -212,18 +267,39 @@ mod tests {
         DiskWrite { number: 0, meta, last: *indexes.end(), entries: indexes.map(entry).collect() }
     }
 
-    #[tokio::test]
-    async fn a_log_is_loaded_as_its_writes_have_left_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let logs = ReplicaLogs::new(Database::open(&folder.path().join("state.redb")).unwrap());
-        let name = |storage: &str| ReplicaName {
+    fn name(storage: &str) -> ReplicaName {
+        ReplicaName {
             storage: storage.parse().unwrap(),
             store: storage.parse().unwrap(),
             site: None,
             contract: "wasi:keyvalue".into(),
-        };
+        }
+    }
+
+    #[tokio::test]
+    async fn a_stamp_counts_only_for_the_progress_that_it_was_saved_with() {
+        let folder = tempfile::tempdir().unwrap();
+        let logs = ReplicaLogs::new(Database::open(&folder.path().join("state.redb")).unwrap());
+        let own = name("shop/a");
+        let stamp =
+            Stamp::write(&folder.path().join("providers/shop/a"), None, Vec::new()).unwrap();
+        let write = change(1, 1, 2..=9);
+        let mut meta = write.meta.clone();
+        logs.write(own.clone(), vec![write], Some(Arc::new(stamp.clone())), None).await.unwrap();
+        assert_eq!(logs.stamp(&own.storage, &meta).unwrap(), Some(stamp));
+
+        let continued_by_0_3 = Meta { applied: 5, ..meta.clone() };
+        assert_eq!(logs.stamp(&own.storage, &continued_by_0_3).unwrap(), None);
+        meta.mark_restored();
+        assert_eq!(logs.stamp(&own.storage, &meta).unwrap(), None);
+    }
+
+    #[tokio::test]
+    async fn a_log_is_loaded_as_its_writes_have_left_it() {
+        let folder = tempfile::tempdir().unwrap();
+        let logs = ReplicaLogs::new(Database::open(&folder.path().join("state.redb")).unwrap());
         let (own, other) = (name("shop/a"), name("shop/a-b"));
-        logs.write(other.clone(), vec![change(0, 1, 1..=3)], None).await.unwrap();
+        logs.write(other.clone(), vec![change(0, 1, 1..=3)], None, None).await.unwrap();
         let mut expected = Saved::default();
         // Append, replace the end with less, compact, and jump ahead as after a copy.
         for writes in [
@@ -231,7 +307,7 @@ mod tests {
             vec![change(1, 2, 5..=6), change(4, 2, 7..=7)],
             vec![change(20, 3, 21..=22)],
         ] {
-            logs.write(own.clone(), writes.clone(), None).await.unwrap();
+            logs.write(own.clone(), writes.clone(), None, None).await.unwrap();
             writes.into_iter().for_each(|write| expected.apply(write));
             assert_eq!(logs.load(&own.storage).unwrap(), expected);
         }

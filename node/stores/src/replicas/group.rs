@@ -10,7 +10,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::{Placement, Standing, TakeOverError};
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::replication::Tenure;
-use wattle_node_storage::state::ReplicaName;
+use wattle_node_storage::state::{ReplicaName, Stamp};
 
 /// The maximum number of commands that wait for a replica.
 const MAX_COMMANDS: usize = 1024;
@@ -51,6 +51,8 @@ pub(super) struct Shared {
     pub(super) is_retired: bool,
     pub(super) status: Option<ReplicaStatus>,
     pub(super) serving: Option<(Service, Tenure)>,
+    /// The stamp of the last flush of the replica's files.
+    pub(super) stamp: Option<Arc<Stamp>>,
 }
 
 impl Group {

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
 use wattle_contracts::consensus::ReplicaStatus;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::consensus::{DiskWrite, Output, Replica, Standing, Work};
 use wattle_mesh_core::drain::handover_patience;
 use wattle_mesh_core::time::Time;
@@ -44,7 +45,7 @@ pub(super) fn spawn(host: &Arc<ReplicaHost>, group: &Arc<Group>) {
             let outcome = outcome.unwrap_or_else(|_| Err(anyhow!("its task has panicked")));
             task.finish().await;
             let Err(error) = outcome else { break };
-            let problem = format!("the replica can't keep its log: {error:#}");
+            let problem = Reason::LogFailed.with(format_args!("{error:#}"));
             if last_problem.replace(problem.clone()).as_ref() != Some(&problem) {
                 tracing::error!(store = %group.instance, "{problem}");
             }
@@ -165,7 +166,12 @@ impl<'a> Task<'a> {
 
     async fn load(&mut self) -> Result<Replica> {
         let (logs, storage) = (self.host.logs.clone(), self.group.name.storage.clone());
-        let saved = spawn_blocking(move || logs.load(&storage)).await??;
+        let load = move || {
+            let saved = logs.load(&storage)?;
+            logs.stamp(&storage, &saved.meta).map(|stamp| (saved, stamp))
+        };
+        let (saved, stamp) = spawn_blocking(load).await??;
+        self.group.with(|shared| shared.stamp = stamp.map(Arc::new));
         let state = &self.host.state;
         let (me, meta) = (state.mesh_started()?.first(state.id()), saved.meta.clone());
         let mut replica = match Replica::new(state.now(), me, saved, rand::random()) {
@@ -267,8 +273,11 @@ impl<'a> Task<'a> {
         // A leader's service has checked the room.
         let room = (bytes >= LARGE_WRITE && !is_leader).then_some(bytes as u64);
         let logs = &self.host.logs;
+        let stamp = self.group.with(|shared| shared.stamp.clone());
         self.writing =
-            Some(Box::pin(async move { logs.write(name, writes, room).await.map(|()| number) }));
+            Some(Box::pin(
+                async move { logs.write(name, writes, stamp, room).await.map(|()| number) },
+            ));
     }
 
     fn publish(&mut self, replica: &Replica) {
@@ -289,7 +298,7 @@ impl<'a> Task<'a> {
             let before = std::mem::replace(&mut shared.status, status);
             (shared.owns_data, shared.is_retired) = (owns_data, *standing == Standing::Retired);
             if let Some(status) = &shared.status {
-                work::log_change(&self.group.instance, before.as_ref(), status);
+                work::log_change(&self.host.state, &self.group.instance, before.as_ref(), status);
             }
             had_data != owns_data
                 || before.is_some() != shared.status.is_some()

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
-use wattle_contracts::id::{ComponentId, Digest};
+use tokio::task::spawn_blocking;
+use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::record::{ProviderKind, StoreInstance};
 use wattle_mesh_core::consensus::{Work, Worked};
+use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::replication::{Machine, Piece, Tenure};
 use wattle_node_providers::{blobstore, keyvalue, sql};
-use wattle_node_storage::state::StoreGate;
+use wattle_node_storage::state::{Stamp, StampMismatch, StoreGate};
 
 use super::ReplicaHost;
 use super::group::{Group, derived_name};
@@ -85,10 +87,24 @@ impl ReplicaHost {
             }
         };
         match work {
-            Work::Open { is_new } => machine.open(is_new).await?,
+            Work::Open { is_new } => {
+                if is_new {
+                    group.with(|shared| shared.stamp = None);
+                }
+                if let Some(why) = self.stamp_mismatch(group).await? {
+                    return Ok(Worked::Missing(format!(
+                        "{why}; unless another replica has the data, mount its disk or restore a backup"
+                    )));
+                }
+                machine.open(is_new).await?;
+            }
             Work::Apply(effects) => machine.apply(effects).await?,
             Work::CaughtUp => machine.caught_up().await?,
-            Work::Flush => return machine.flush().await.map(Worked::Flushed),
+            Work::Flush => {
+                let first_left = machine.flush().await?;
+                self.write_stamp(group, &*machine).await?;
+                return Ok(Worked::Flushed(first_left));
+            }
             Work::Read(cursor, size) => {
                 let Piece { effect, next } = machine.read(cursor, size).await?;
                 return Ok(Worked::Piece(effect, next));
@@ -99,7 +115,10 @@ impl ReplicaHost {
                 return Ok(Worked::Checksum(u64::from_be_bytes(sum), next));
             }
             Work::SetAside => self.set_aside(group, &*machine).await?,
-            Work::Clear => machine.clear().await?,
+            Work::Clear => {
+                group.with(|shared| shared.stamp = None);
+                machine.clear().await?;
+            }
             Work::Lead(_) => {
                 let tenure = tenure.ok_or_else(|| BackendError::other("the tenure has ended"))?;
                 done.service = Some(machine.lead(tenure).await?);
@@ -107,6 +126,30 @@ impl ReplicaHost {
             Work::Follow => machine.follow().await?,
         }
         Ok(Worked::Done)
+    }
+
+    /// Compares a replica's files with the stamp of their last flush.
+    async fn stamp_mismatch(&self, group: &Group) -> Result<Option<StampMismatch>, BackendError> {
+        let Some(stamp) = group.with(|shared| shared.stamp.clone()) else { return Ok(None) };
+        let folder = self.files.of(&group.name.storage);
+        let compared = spawn_blocking(move || stamp.mismatch(&folder)).await;
+        compared.map_err(BackendError::other)?.map_err(BackendError::other)
+    }
+
+    /// Stamps the files of a replica that has just flushed them, if it has files.
+    async fn write_stamp(&self, group: &Group, machine: &dyn Machine) -> Result<(), BackendError> {
+        let Some(files) = machine.lasting_files() else { return Ok(()) };
+        // Files that are deleted or replaced while they are open still accept writes.
+        if let Some(why) = self.stamp_mismatch(group).await? {
+            return Err(BackendError::Damaged(why.into()));
+        }
+
+        let folder = self.files.of(&group.name.storage);
+        let last = group.with(|shared| shared.stamp.clone());
+        let written = spawn_blocking(move || Stamp::write(&folder, last.as_deref(), files)).await;
+        let stamp = written.map_err(BackendError::other)?.map_err(BackendError::other)?;
+        group.with(|shared| shared.stamp = Some(Arc::new(stamp)));
+        Ok(())
     }
 
     /// Ends the embedded backend's use of the files of `storage`.
@@ -178,6 +221,7 @@ pub(super) fn fail(status: &mut ReplicaStatus, problem: &str) {
 
 /// Logs the changes of a replica that concern an operator.
 pub(super) fn log_change(
+    state: &NodeState,
     store: &StoreInstance,
     before: Option<&ReplicaStatus>,
     now: &ReplicaStatus,
@@ -187,8 +231,39 @@ pub(super) fn log_change(
     {
         tracing::error!(%store, "the replica has a problem: {problem}");
     }
-    if before.is_some_and(|before| before.state != now.state || before.lineage != now.lineage) {
-        let (state, generation) = (now.state, now.lineage.generation);
-        tracing::info!(%store, ?state, generation, "the replica's state has changed");
+    let Some(before) = before else { return };
+    if before.state != now.state || before.lineage != now.lineage {
+        let role = match now.state {
+            ReplicaState::Leader => "serves",
+            ReplicaState::Follower => "follows",
+            ReplicaState::Copying => "is copying the data",
+            ReplicaState::Detached => "is detached, and has no vote",
+            ReplicaState::Fenced => "was fenced or removed",
+        };
+        let generation = now.lineage.generation;
+        tracing::info!(generation, "this node's replica of {store} {role}");
     }
+    if let Some(leader) = now.leader.filter(|_| before.leader != now.leader) {
+        tracing::info!("{} is now the leader of {store}", node_name(state, leader));
+    }
+
+    let members = || now.members.iter().map(|one| one.member);
+    if !members().eq(before.members.iter().map(|one| one.member)) {
+        let describe = |one: Member| {
+            let role = match (one.is_tiebreaker, one.is_voter) {
+                (true, _) => " (tiebreaker)",
+                (false, false) => " (learner)",
+                (false, true) => "",
+            };
+            format!("{}{role}", node_name(state, one.node))
+        };
+        let names: Vec<String> = members().map(describe).collect();
+        tracing::info!("the members of {store} are now {}", names.join(", "));
+    }
+}
+
+/// The name of the node whose first key was `node`, or else its short id.
+fn node_name(state: &NodeState, node: NodeId) -> String {
+    let name = state.mesh().and_then(|mesh| mesh.view().node(mesh.present(node))?.name.clone());
+    name.unwrap_or_else(|| node.short())
 }

@@ -69,12 +69,14 @@ pub(super) struct Data {
     pub(super) flushed: Values,
     /// Whether all work on it fails.
     pub(super) is_damaged: bool,
+    /// Whether the damage is that its folder is gone.
+    pub(super) is_missing: bool,
 }
 
 impl Data {
     pub(super) fn initial() -> Self {
         let values = Values::from([(COLD, vec![0])]);
-        Self { flushed: values.clone(), values, is_damaged: false }
+        Self { flushed: values.clone(), values, ..Self::default() }
     }
 
     /// Keeps an arbitrary part of the changes since the last flush.

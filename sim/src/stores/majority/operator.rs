@@ -11,6 +11,7 @@ use wattle_contracts::record::{
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::consensus::{KnownNode, Placement, Replica, Standing};
 
+use super::data::Data;
 use super::node::{Input, Node, id_of, number_of};
 use super::{Checked, FIRST_TIEBREAKER, NODES, World};
 use crate::rng::Seeded;
@@ -42,16 +43,20 @@ pub(super) struct Operator {
     pub(super) is_settled: bool,
     /// Whether one of those changes was the loss of a replica.
     has_loss: bool,
+    /// Whether folders are lost instead of damaged.
+    loses_folders: bool,
 }
 
 impl Operator {
-    pub(super) fn draw(rng: &mut Seeded) -> Self {
+    pub(super) fn draw(rng: &mut Seeded, seed: u64) -> Self {
         Self {
             shape: SHAPES[rng.random_range(0..SHAPES.len() - 1)],
             revoked: Vec::new(),
             is_reckless: rng.random_ratio(1, 4),
             is_settled: false,
             has_loss: false,
+            // Not drawn, so that the seeds of known rare sequences keep their schedules.
+            loses_folders: seed % 4 == 1,
         }
     }
 }
@@ -96,6 +101,12 @@ impl World {
                 self.end(victim, 0, time);
                 self.operator.revoked.push(victim);
                 "revoked nodes"
+            }
+            13 if may_lose && self.operator.loses_folders => {
+                self.end(victim, 0, time / 4);
+                self.nodes[victim].data =
+                    Data { is_damaged: true, is_missing: true, ..Data::default() };
+                "lost folders"
             }
             13 if may_lose => {
                 node.data.is_damaged = true;

@@ -99,6 +99,10 @@ impl Machine for Replica {
         })
     }
 
+    fn lasting_files(&self) -> Option<Vec<String>> {
+        Some(Vec::new())
+    }
+
     fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>> {
         self.with(move |state| state.reader.read(&cursor, size))
     }

@@ -130,6 +130,13 @@ impl Machine for SqliteReplica {
         })
     }
 
+    fn lasting_files(&self) -> Option<Vec<String>> {
+        // An empty database was never committed, and may not survive a crash.
+        let databases = self.store.databases().into_iter();
+        let written = databases.filter(|database| database.state.read().size > 0);
+        Some(written.map(|database| format!("{}/{FILE}", database.name)).collect())
+    }
+
     fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>> {
         self.work(move |store| store.read(&cursor, size))
     }
