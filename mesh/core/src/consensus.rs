@@ -21,6 +21,7 @@ mod timing;
 mod verify;
 mod work;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 use raft::{RawNode, StateRole};
@@ -199,7 +200,7 @@ impl Replica {
             is_tiebreaker: self.meta.is_tiebreaker,
             lineage: self.meta.lineage,
             leader: self.leader(),
-            members: self.membership.members.iter().map(status).collect(),
+            members: self.known_members().iter().map(status).collect(),
             last: self.log().last(),
             commit,
             has_data: self.has_data() && !self.data.is_missing(),
@@ -228,9 +229,18 @@ impl Replica {
         member.or_else(|| self.heard.get(&id).map(|(node, _)| *node))
     }
 
+    /// The committed members. A replica without its data commits nothing, so it goes by the newest in its log.
+    fn known_members(&self) -> Cow<'_, [Member]> {
+        if self.data.is_missing() {
+            self.latest_members().into()
+        } else {
+            self.membership.members.as_slice().into()
+        }
+    }
+
     /// The other members.
     fn others(&self) -> Vec<Member> {
-        self.membership.members.iter().filter(|one| one.id != self.meta.id).copied().collect()
+        self.known_members().iter().filter(|one| one.id != self.meta.id).copied().collect()
     }
 
     /// Sends `body` to the replica `to` on `node`, once all changes of this replica's identity and vote are on disk.

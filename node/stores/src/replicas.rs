@@ -28,7 +28,7 @@ use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::{Backends, Service};
 use wattle_node_providers::replication::Tenure;
-use wattle_node_storage::state::{KeyValueTables, ProviderFiles, ReplicaLogs};
+use wattle_node_storage::state::{KeyValueTables, ProviderFiles, ReplicaLogs, StampMismatch};
 
 use self::group::{Command, Group};
 use self::locate::Locators;
@@ -184,6 +184,24 @@ impl ReplicaHost {
         if let Some(group) = group {
             group.send(Command::Detach).await;
         }
+    }
+
+    /// The replicas whose files don't belong to their logs, by the names of their data.
+    pub(crate) fn mismatches(&self) -> Vec<(ComponentId, StampMismatch)> {
+        let mismatch = |group: Arc<Group>| {
+            Some((group.name.storage.clone(), group.with(|shared| shared.mismatch.clone())?))
+        };
+        self.all().into_iter().filter_map(mismatch).collect()
+    }
+
+    /// Lets the replica under the name `storage` continue with the files that it has, if it is the store's only one.
+    pub(crate) fn accept_files(&self, storage: &ComponentId) {
+        let Some(group) = self.groups().by_storage.get(storage).cloned() else { return };
+        group.with(|shared| {
+            if shared.status.as_ref().is_some_and(|status| status.members.len() == 1) {
+                shared.forget_stamp();
+            }
+        });
     }
 
     /// Forgets the replica under the name `storage`, and deletes its data.

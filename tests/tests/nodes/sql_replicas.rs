@@ -122,7 +122,7 @@ async fn a_database_keeps_its_rows_from_one_replica_to_three_through_a_crash_and
 }
 
 #[tokio::test]
-async fn a_replica_with_lost_or_older_files_is_copied_again() {
+async fn a_replica_with_lost_or_foreign_files_is_copied_again() {
     let mesh = TestMesh::new().await;
     let mut nodes = start(&mesh, ["a", "b", "c"]).await;
     declare(&mesh, &nodes[0], "").await;
@@ -144,6 +144,7 @@ async fn a_replica_with_lost_or_older_files_is_copied_again() {
     fs::remove_dir_all(folder(&nodes[2])).unwrap();
     fs::rename(&old, folder(&nodes[2])).unwrap();
     nodes[2].restart().await;
+    nodes[2].has_logged("belong to another replica").await;
     identical(&nodes).await;
     assert_eq!(orders(&nodes[2]).await, 2);
 }
@@ -174,6 +175,18 @@ async fn a_replica_waits_for_its_disk_while_no_other_has_the_data() {
         holds(answer.code == Some(0), answer)
     })
     .await;
+    assert_eq!(orders(last).await, 1);
+
+    // A copy by hand leaves out the hidden folder.
+    last.kill();
+    fs::remove_dir_all(folder(last).join(".replica")).unwrap();
+    last.restart().await;
+    eventually("the check reports the files", PATIENCE, async || {
+        let answer = last.verb(["store", "check", "shop"]).await;
+        holds(format!("{answer:?}").contains("put the files back"), answer)
+    })
+    .await;
+    last.verb(["store", "repair", STORE, "--yes"]).await.ok();
     assert_eq!(orders(last).await, 1);
 }
 

@@ -2,7 +2,7 @@
 
 use rand::Rng as _;
 use wattle_contracts::consensus::{
-    Base, Body, Entry, EntryKind, Lineage, Member, Membership, Position, RaftKind,
+    Base, Body, Entry, EntryKind, Lineage, Member, Membership, Position, RaftKind, RaftMessage,
 };
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
@@ -99,15 +99,19 @@ impl Replica {
         latest.unwrap_or_else(|| self.membership.members.clone())
     }
 
-    /// Stops waiting for missing data if a message of this `kind` shows that the store can do without it.
+    /// Stops waiting for missing data if a message of the replica `from` shows that the store can do without it.
     ///
     /// A leader has every committed entry. So has the other one of two voters, which can't become the leader before this
     /// one has given up.
-    pub(super) fn detach_if_replaceable(&mut self, kind: RaftKind) {
-        let voters = self.latest_members().iter().filter(|one| one.is_voter).count();
-        if matches!(kind, RaftKind::Append | RaftKind::Heartbeat)
-            || (kind == RaftKind::PreVote && voters == 2)
-        {
+    pub(super) fn detach_if_replaceable(&mut self, from: u64, message: &RaftMessage) {
+        let voters = self.latest_members().into_iter().filter(|one| one.is_voter);
+        let others = voters.map(|one| one.id).filter(|id| *id != self.meta.id);
+        let has_all_commits = match message.kind {
+            RaftKind::Append | RaftKind::Heartbeat => message.term >= self.meta.term,
+            RaftKind::PreVote => others.eq([from]),
+            _ => false,
+        };
+        if has_all_commits {
             self.detach();
         }
     }

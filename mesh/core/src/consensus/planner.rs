@@ -43,16 +43,20 @@ impl Planner<'_> {
     pub(super) fn steps(&self) -> impl Iterator<Item = Step> {
         let Placement { replicas, has_tiebreaker, dissolves, home, .. } = *self.placement;
         let is_home_alone = matches!(self.members, [me] if Some(me.member.node) == home);
+        let additions = [
+            self.invite(false, replicas),
+            self.invite(true, has_tiebreaker.into()),
+            self.release_tiebreaker(),
+        ];
+        let addition = additions.into_iter().flatten().next();
         let steps = [
             self.members.iter().filter(|one| self.is_gone(one)).find_map(|one| self.remove(one)),
             self.kind(false).filter(|one| !one.member.is_voter).find_map(|one| self.promote(one)),
             self.kind(true).find_map(|one| self.adjust_vote(one)),
             self.remove_surplus(false, replicas),
             self.remove_surplus(true, has_tiebreaker.into()),
-            self.hand_over_to_fitting(),
-            self.invite(false, replicas),
-            self.invite(true, has_tiebreaker.into()),
-            self.release_tiebreaker(),
+            self.hand_over_to_fitting().filter(|_| addition.is_some()),
+            addition,
             (dissolves && is_home_alone).then_some(Step::Dissolve),
         ];
         steps.into_iter().flatten()

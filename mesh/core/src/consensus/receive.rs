@@ -50,7 +50,7 @@ impl Replica {
             && self.data.is_missing()
             && to != 0
         {
-            return self.detach_if_replaceable(message.kind);
+            return self.detach_if_replaceable(from, message);
         }
         if !self.is_active() {
             return;

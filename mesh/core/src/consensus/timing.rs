@@ -166,10 +166,7 @@ impl Replica {
     }
 
     pub(super) fn ping_members(&mut self) {
-        // Without its data, a replica has not committed the changes of members in its log.
-        let members = if self.data.is_missing() { self.latest_members() } else { self.others() };
-        let me = self.meta.id;
-        for member in members.into_iter().filter(|one| one.id != me) {
+        for member in self.others() {
             let to = if self.meta.fenced_by.is_some() { 0 } else { member.id };
             self.send((member.node, to), Body::Ping);
         }

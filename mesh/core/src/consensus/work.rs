@@ -188,9 +188,7 @@ impl Replica {
         }
         match (job, result) {
             (Job::Obsolete, _) => {}
-            (job, Worked::Damaged(_) | Worked::Missing(_))
-                if is_leaving && !matches!(job, Job::Clear) =>
-            {
+            (job, Worked::Damaged(_)) if is_leaving && !matches!(job, Job::Clear) => {
                 (self.data.is_open, self.data.needs_follow) = (true, false);
                 self.enter(Standing::Leaving { sets_aside: false });
             }

@@ -72,7 +72,10 @@ impl ProviderHost {
                 "it was restored, and waits for the other replicas; without them: {}",
                 instance.take_over_command()
             ),
-            (ReplicaState::Detached, _) => "it is damaged, and waits for a new copy".into(),
+            (ReplicaState::Detached, Some(problem)) => {
+                format!("it is damaged, and waits for a new copy: {problem}")
+            }
+            (ReplicaState::Detached, None) => "it is damaged, and waits for a new copy".into(),
             _ if !self.has_quorum(instance, status) => {
                 let store = self.store_status(instance, status);
                 let (working, all) = (store.working(), store.voters().count());

@@ -86,14 +86,18 @@ fn folders(root: &Path) -> Result<Vec<(PathBuf, &'static FolderReader)>> {
     };
     let mut folders = Vec::new();
     for entry in entries {
-        let folder = entry?.path();
+        let entry = entry?;
+        if entry.file_name().as_encoded_bytes().starts_with(b".") {
+            continue;
+        }
+        let folder = entry.path();
         let mut readers = formats().filter_map(|format| format.reader.as_ref());
         match readers.find(|format| (format.is_format_of)(&folder)) {
             Some(format) => folders.push((folder, format)),
             None if formats().any(|format| format.reader.is_none()) => {
                 bail!("this build of Wattle can't read {}", folder.display())
             }
-            // Drafts, and folders that are being created.
+            // Folders that are being created.
             None => {}
         }
     }

@@ -31,7 +31,7 @@ pub struct Stamp {
 }
 
 /// The reason why a replica's files don't belong to its log.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub enum StampMismatch {
     /// The folder, or a file in it, is gone.
     #[error("the replica's data in {} is missing", .0.display())]

@@ -89,6 +89,7 @@ impl StoreAdmin {
             // The background check repairs them.
             note_damage();
         }
+        self.add_mismatches(app.as_ref(), &mut findings);
         self.compare_replicas(app.as_ref(), &mut findings).await;
         Ok(findings)
     }
@@ -122,10 +123,12 @@ impl StoreAdmin {
             // Its connections may lead to a database that was set aside.
             stores.providers.backends().retain(|provider| *provider != store);
             repaired?;
+            stores.providers.replicas().accept_files(&store);
             tracing::warn!(%store, "discarded the damaged data");
             // A rebuild affects the other stores in the database too.
             let mut findings = stores.check_now(None, is_cancelled)?;
             database.delete_damaged_copy()?;
+            stores.add_mismatches(None, &mut findings);
             findings.checked.retain(|store| *store == name);
             findings.damaged.retain(|damage| damage.store == name);
             findings.unchecked.retain(|(store, _)| *store == name || store == DATABASE);

@@ -10,7 +10,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::{Placement, Standing, TakeOverError};
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::replication::Tenure;
-use wattle_node_storage::state::{ReplicaName, Stamp};
+use wattle_node_storage::state::{ReplicaName, Stamp, StampMismatch};
 
 /// The maximum number of commands that wait for a replica.
 const MAX_COMMANDS: usize = 1024;
@@ -53,6 +53,15 @@ pub(super) struct Shared {
     pub(super) serving: Option<(Service, Tenure)>,
     /// The stamp of the last flush of the replica's files.
     pub(super) stamp: Option<Arc<Stamp>>,
+    /// The reason why the files can't be opened with that stamp.
+    pub(super) mismatch: Option<StampMismatch>,
+}
+
+impl Shared {
+    pub(super) fn forget_stamp(&mut self) {
+        self.stamp = None;
+        self.mismatch = None;
+    }
 }
 
 impl Group {

@@ -133,7 +133,7 @@ impl<'a> Task<'a> {
                 }
                 Some(done) = OptionFuture::from(self.working.as_mut()) => {
                     self.working = None;
-                    self.handle_done(&mut replica, done?);
+                    self.handle_done(&mut replica, done?)?;
                 }
                 Ok(()) = placement.changed() => {
                     replica.set_placement(now(), placement.borrow_and_update().clone());
@@ -212,14 +212,20 @@ impl<'a> Task<'a> {
         }
     }
 
-    fn handle_done(&mut self, replica: &mut Replica, Done { result, machine, service }: Done) {
+    fn handle_done(&mut self, replica: &mut Replica, done: Done) -> Result<()> {
+        let Done { result, machine, service, lost_files } = done;
         self.machine = machine;
+        // Deleted files still accept writes. Loading the replica again closes them, and replays the log if they return.
+        if let Some(why) = lost_files {
+            return Err(why.into());
+        }
         if let Some((service, leading)) = service.zip(self.leading.as_ref()) {
             self.group.with(|shared| shared.serving = Some((service, leading.tenure.clone())));
             tracing::debug!(store = %self.group.instance, "this node leads");
             self.host.leads.send_replace(());
         }
         replica.handle_worked(self.host.state.now(), result);
+        Ok(())
     }
 
     fn execute(&mut self, output: Output) {
@@ -297,6 +303,10 @@ impl<'a> Task<'a> {
         let has_changed = self.group.with(|shared| {
             let before = std::mem::replace(&mut shared.status, status);
             (shared.owns_data, shared.is_retired) = (owns_data, *standing == Standing::Retired);
+            // The files are about to be set aside or deleted, whatever they are. The next copy gets its own stamp.
+            if !standing.relies_on_data() {
+                shared.forget_stamp();
+            }
             if let Some(status) = &shared.status {
                 work::log_change(&self.host.state, &self.group.instance, before.as_ref(), status);
             }

@@ -1,5 +1,6 @@
 //! Executes a replica's work on its data.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ pub(super) struct Done {
     /// The data, which the first work opens.
     pub(super) machine: Option<Arc<dyn Machine>>,
     pub(super) service: Option<Service>,
+    /// The files were deleted or replaced while they were open, which makes the result void.
+    pub(super) lost_files: Option<StampMismatch>,
 }
 
 pub(super) async fn run(
@@ -45,7 +48,7 @@ pub(super) async fn run(
     work: Work,
     tenure: Option<Tenure>,
 ) -> Done {
-    let mut done = Done { result: Worked::Done, machine, service: None };
+    let mut done = Done { result: Worked::Done, machine, service: None, lost_files: None };
     done.result = match host.work(&group, &mut done, work, tenure).await {
         Ok(result) => result,
         Err(BackendError::Damaged(why)) => Worked::Damaged(why.to_string()),
@@ -88,10 +91,9 @@ impl ReplicaHost {
         };
         match work {
             Work::Open { is_new } => {
-                if is_new {
-                    group.with(|shared| shared.stamp = None);
-                }
-                if let Some(why) = self.stamp_mismatch(group).await? {
+                let mismatch = self.stamp_mismatch(group).await?;
+                group.with(|shared| shared.mismatch.clone_from(&mismatch));
+                if let Some(why) = mismatch {
                     return Ok(Worked::Missing(format!(
                         "{why}; unless another replica has the data, mount its disk or restore a backup"
                     )));
@@ -102,7 +104,10 @@ impl ReplicaHost {
             Work::CaughtUp => machine.caught_up().await?,
             Work::Flush => {
                 let first_left = machine.flush().await?;
-                self.write_stamp(group, &*machine).await?;
+                done.lost_files = self.stamp_mismatch(group).await?;
+                if done.lost_files.is_none() {
+                    self.write_stamp(group, &*machine).await?;
+                }
                 return Ok(Worked::Flushed(first_left));
             }
             Work::Read(cursor, size) => {
@@ -115,10 +120,7 @@ impl ReplicaHost {
                 return Ok(Worked::Checksum(u64::from_be_bytes(sum), next));
             }
             Work::SetAside => self.set_aside(group, &*machine).await?,
-            Work::Clear => {
-                group.with(|shared| shared.stamp = None);
-                machine.clear().await?;
-            }
+            Work::Clear => machine.clear().await?,
             Work::Lead(_) => {
                 let tenure = tenure.ok_or_else(|| BackendError::other("the tenure has ended"))?;
                 done.service = Some(machine.lead(tenure).await?);
@@ -139,16 +141,17 @@ impl ReplicaHost {
     /// Stamps the files of a replica that has just flushed them, if it has files.
     async fn write_stamp(&self, group: &Group, machine: &dyn Machine) -> Result<(), BackendError> {
         let Some(files) = machine.lasting_files() else { return Ok(()) };
-        // Files that are deleted or replaced while they are open still accept writes.
-        if let Some(why) = self.stamp_mismatch(group).await? {
-            return Err(BackendError::Damaged(why.into()));
-        }
-
         let folder = self.files.of(&group.name.storage);
         let last = group.with(|shared| shared.stamp.clone());
+        let is_first = last.is_none();
         let written = spawn_blocking(move || Stamp::write(&folder, last.as_deref(), files)).await;
-        let stamp = written.map_err(BackendError::other)?.map_err(BackendError::other)?;
-        group.with(|shared| shared.stamp = Some(Arc::new(stamp)));
+        let is_full = |kind| matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+        match written.map_err(BackendError::other)? {
+            Ok(stamp) => group.with(|shared| shared.stamp = Some(Arc::new(stamp))),
+            // The log may hold the deletions that make room, so the first stamp waits for a later flush.
+            Err(error) if is_first && is_full(error.kind()) => {}
+            Err(error) => return Err(BackendError::other(error)),
+        }
         Ok(())
     }
 

@@ -277,7 +277,9 @@ impl World {
             Work::Open { .. } if data.is_missing && mutant == Some(Mutant::OpenLostFolder) => {
                 *data = Data::default();
             }
-            Work::Open { .. } if data.is_missing => return Ok(Worked::Missing("missing".into())),
+            Work::Open { .. } if data.is_missing && node.saved.meta.standing.relies_on_data() => {
+                return Ok(Worked::Missing("missing".into()));
+            }
             _ if data.is_damaged => return Ok(Worked::Damaged("damaged".into())),
             Work::Apply(_) | Work::Flush | Work::SetAside if is_full => {
                 return Ok(Worked::Failed("the disk is full".into()));

@@ -64,6 +64,21 @@ impl StoreAdmin {
         }
     }
 
+    /// Adds the replicas whose files don't belong to their logs. Each file may be sound, so only the replica can tell.
+    pub(super) fn add_mismatches(&self, app: Option<&AppName>, findings: &mut Findings) {
+        let replaceable = self.replaceable_replicas();
+        for (storage, why) in self.providers.replicas().mismatches() {
+            let mut damage = Damage::lost(&storage.to_string(), why.to_string());
+            if replaceable.iter().any(|one| one.storage == storage) {
+                damage.remedy = REMEDY.into();
+            }
+            damage.remedy.insert_str(0, "put the files back; otherwise, ");
+            if is_of(&damage.store, app) {
+                findings.damaged.push(damage);
+            }
+        }
+    }
+
     /// The replicas that have lost data according to `findings`.
     pub(super) fn damaged_replicas(&self, findings: &Findings) -> Vec<LocalReplica> {
         let mut all = self.replaceable_replicas();
