@@ -32,6 +32,9 @@ use crate::{
     RecordRequest, RollbackTargets, WITH_VERSIONS, json_lines,
 };
 
+/// The `User-Agent` header of requests to nodes and registries.
+pub const USER_AGENT: &str = concat!("wattle/", env!("CARGO_PKG_VERSION"));
+
 /// Size in bytes at which a batch of records is full: half of a node's limit for a request over the network.
 const BATCH_SIZE: usize = 4 << 20;
 
@@ -391,24 +394,28 @@ impl Client {
         body: RequestBody,
     ) -> Result<Response<Incoming>, ClientError> {
         let mut sender = self.transport.open().await?;
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(header::HOST, self.transport.host())
-            .header(header::CONTENT_TYPE, "application/json");
-        if let Some(authorization) = self.transport.authorization() {
-            request = request.header(header::AUTHORIZATION, authorization);
-        }
-        let request = match (&self.operator_key, path.starts_with("/v1/records")) {
-            (Some(_), false) => request.header(DRAFT, WITH_VERSIONS).header(DRAFT_PINNED, "1"),
-            _ => request,
-        };
-        let request = request.body(body).map_err(ClientError::broken)?;
+        let request = self.request_head(method, path).body(body).map_err(ClientError::broken)?;
         let response = sender.send_request(request).await.map_err(ClientError::broken)?;
         if let Some(notice) = response.headers().get(NOTICE).and_then(|text| text.to_str().ok()) {
             Self::notices().insert(notice.to_owned());
         }
         Ok(response)
+    }
+
+    fn request_head(&self, method: Method, path: &str) -> http::request::Builder {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, self.transport.host())
+            .header(header::USER_AGENT, USER_AGENT)
+            .header(header::CONTENT_TYPE, "application/json");
+        if let Some(authorization) = self.transport.authorization() {
+            request = request.header(header::AUTHORIZATION, authorization);
+        }
+        match (&self.operator_key, path.starts_with("/v1/records")) {
+            (Some(_), false) => request.header(DRAFT, WITH_VERSIONS).header(DRAFT_PINNED, "1"),
+            _ => request,
+        }
     }
 
     /// The notices that nodes have sent to this process. A command prints them after its result, which scripts expect first.
@@ -442,5 +449,13 @@ mod tests {
         let batches = in_batches(vec![half, half, 1, 2 * BATCH_SIZE, 2], |size| *size);
         assert_eq!(batches, [vec![half, half], vec![1, 2 * BATCH_SIZE], vec![2]]);
         assert!(in_batches(Vec::new(), |size| *size).is_empty());
+    }
+
+    #[test]
+    fn a_request_names_the_version_of_the_client() {
+        let client = Client::new(Path::new("unused.sock"), None);
+        let request = client.request_head(Method::GET, "/v1/nodes").body(()).unwrap();
+        let agent = request.headers().get(header::USER_AGENT).unwrap().to_str().unwrap();
+        assert_eq!(agent.strip_prefix("wattle/"), Some(env!("CARGO_PKG_VERSION")));
     }
 }

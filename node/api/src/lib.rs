@@ -14,7 +14,9 @@ pub mod tls;
 mod types;
 
 pub use base64_wire::{Base64Wire, Base64WireError};
-pub use client::{ApiTransport, Client, ClientError, NetworkAddress, NetworkAddressError};
+pub use client::{
+    ApiTransport, Client, ClientError, NetworkAddress, NetworkAddressError, USER_AGENT,
+};
 pub use json_lines::json_lines;
 pub use names::Names;
 pub use rollback::RollbackTargets;

@@ -1,10 +1,10 @@
 //! The replicas of a store, and take-overs.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::ReplicationMode;
+
+use crate::ReplicaRole;
 
 /// The replicas of one store at one site, as they report themselves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,47 +55,6 @@ pub struct ReplicaInfo {
     pub problem: Option<String>,
 }
 
-/// The role of a replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum ReplicaRole {
-    /// It serves a store in majority mode.
-    Leader,
-    /// It has the data, and may become the leader.
-    Follower,
-    /// It serves a store in each-side mode.
-    Replica,
-    /// It has the data, and never serves it.
-    Tiebreaker,
-    /// It is getting the data.
-    Learner,
-    /// It was restored from a backup or is damaged, and waits for a repair or a take-over.
-    Detached,
-    /// It was left behind by a take-over, and waits to be replaced.
-    Fenced,
-}
-
 /// The name of the question that makes a replica the only one of its store. Its argument is the store's site, and
 /// its answer an [`AssignStatus`](crate::AssignStatus).
 pub const TAKE_OVER_QUESTION: &str = "take-over-store";
-
-impl ReplicaRole {
-    /// Whether a replica in this role has the data, and follows the changes.
-    pub fn works(self) -> bool {
-        !matches!(self, Self::Learner | Self::Detached | Self::Fenced)
-    }
-}
-
-impl fmt::Display for ReplicaRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Replica => "replica",
-            Self::Tiebreaker => "tiebreaker",
-            Self::Learner => "learner",
-            Self::Detached => "detached",
-            Self::Fenced => "fenced",
-        })
-    }
-}

@@ -227,11 +227,66 @@ impl From<Origin> for SettingOrigin {
     }
 }
 
+open_enum! {
+    /// The role of a store's data on one node.
+    #[derive(PartialOrd, Ord)]
+    StoreState {
+        /// An app declares the store, with this node as its home.
+        Home = "home",
+        /// No app declares it (any more).
+        Undeclared = "undeclared",
+        /// The store is being moved to this node.
+        Arriving = "arriving",
+        /// The store has another home.
+        Copy = "copy",
+        /// Another provider serves its calls, and this data is outdated.
+        Switched = "switched",
+        /// The store has moved away, and another change of its app has made this node its home again.
+        Disputed = "disputed",
+        /// It is a replica, or a tiebreaker's copy.
+        Replica = "replica",
+        /// A replica had it when a take-over fenced it. It may include writes that the store lacks.
+        Fenced = "fenced",
+        /// It is the copy of an offline site's store, which bundles keep up to date.
+        OfficeCopy = "office-copy",
+    }
+}
+
+open_enum! {
+    /// The role of a replica.
+    #[derive(PartialOrd, Ord)]
+    ReplicaRole {
+        /// It serves a store in majority mode.
+        Leader = "leader",
+        /// It has the data, and may become the leader.
+        Follower = "follower",
+        /// It serves a store in each-side mode.
+        Replica = "replica",
+        /// It has the data, and never serves it.
+        Tiebreaker = "tiebreaker",
+        /// It is getting the data.
+        Learner = "learner",
+        /// It was restored from a backup or is damaged, and waits for a repair or a take-over.
+        Detached = "detached",
+        /// It was left behind by a take-over, and waits to be replaced.
+        Fenced = "fenced",
+    }
+}
+
+impl ReplicaRole {
+    /// Whether a replica in this role is known to have the data, and to follow the changes.
+    pub fn works(&self) -> bool {
+        matches!(self, Self::Leader | Self::Follower | Self::Replica | Self::Tiebreaker)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{from_value, json};
+    use wattle_node_local::store_report::StoreSize;
 
     use super::*;
+    use crate::StoreInfo;
 
     #[test]
     fn a_state_serialises_as_its_name_even_if_the_name_is_unknown() {
@@ -240,5 +295,23 @@ mod tests {
             assert_eq!(from_value::<UpdateState>(json!(word)).unwrap(), state);
             assert_eq!((json!(state), state.to_string()), (json!(word), word.to_owned()));
         }
+    }
+
+    #[test]
+    fn a_store_in_an_unknown_state_is_decoded_and_keeps_its_state() {
+        let mut sent = json!(StoreSize::default());
+        let fields = sent.as_object_mut().unwrap();
+        fields.insert("store".into(), json!("chain/shop"));
+        fields.insert("state".into(), json!("archived"));
+        let info: StoreInfo = from_value(sent.clone()).unwrap();
+        assert_eq!(info.state, StoreState::Other("archived".into()));
+        assert_eq!(json!(info), sent);
+    }
+
+    #[test]
+    fn a_replica_in_an_unknown_role_does_not_count_as_working() {
+        let works = |word: &str| from_value::<ReplicaRole>(json!(word)).unwrap().works();
+        assert_eq!(["leader", "follower", "replica", "tiebreaker"].map(works), [true; 4]);
+        assert_eq!(["learner", "detached", "fenced", "observer"].map(works), [false; 4]);
     }
 }

@@ -8,7 +8,7 @@ use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, StoreInstance, StoreSite};
 use wattle_node_local::store_report::{Damage, StoreSize};
 
-use crate::{Base64Wire, ReplicaSet};
+use crate::{Base64Wire, ReplicaSet, StoreState};
 
 /// The reason why a revoked node must not continue a store.
 pub const NODE_IS_REVOKED: &str =
@@ -74,30 +74,6 @@ pub struct OfficeCopy {
     pub taken_ms: u64,
     /// The number of its keys, databases or objects, and the size of its backup.
     pub size: StoreSize,
-}
-
-/// The role of a store's data on one node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum StoreState {
-    /// An app declares the store, with this node as its home.
-    Home,
-    /// No app declares it (any more).
-    Undeclared,
-    /// The store is being moved to this node.
-    Arriving,
-    /// The store has another home.
-    Copy,
-    /// Another provider serves its calls, and this data is outdated.
-    Switched,
-    /// The store has moved away, and another change of its app has made this node its home again.
-    Disputed,
-    /// It is a replica, or a tiebreaker's copy.
-    Replica,
-    /// A replica had it when a take-over fenced it. It may include writes that the store lacks.
-    Fenced,
-    /// It is the copy of an offline site's store, which bundles keep up to date.
-    OfficeCopy,
 }
 
 /// The answer to a request for a check or a repair.

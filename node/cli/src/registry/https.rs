@@ -6,11 +6,12 @@ use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
 use reqwest::{Certificate, Client, Url};
 use wattle_contracts::id::Digest;
+use wattle_node_api::USER_AGENT;
 
 use super::access;
 use super::cache::DownloadCache;
 use super::error::RegistryError;
-use super::transfer::{IDLE_TIMEOUT, USER_AGENT};
+use super::transfer::IDLE_TIMEOUT;
 
 pub(super) async fn pull(url: Url, digest: Digest, cache: &DownloadCache) -> Result<PathBuf> {
     if let Some(file) = cache.get(digest) {

@@ -16,13 +16,14 @@ use oci_client::{Client, Reference, RegistryOperation};
 use serde_json::json;
 use tokio::sync::OnceCell;
 use wattle_contracts::id::Digest;
+use wattle_node_api::USER_AGENT;
 use wattle_node_local::input::read_file;
 use wattle_runtime::InterfaceNames;
 
 use super::access;
 use super::cache::DownloadCache;
 use super::error::{RegistryError, quoted};
-use super::transfer::{IDLE_TIMEOUT, USER_AGENT};
+use super::transfer::IDLE_TIMEOUT;
 
 const CONFIG_TYPE: &str = "application/vnd.wasm.config.v0+json";
 const LAYER_TYPE: &str = "application/wasm";

@@ -13,8 +13,6 @@ use crate::units::{SECONDS, duration};
 /// Timeout of a connection attempt, and of a download that receives nothing.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(super) const USER_AGENT: &str = concat!("wattle/", env!("CARGO_PKG_VERSION"));
-
 /// Default timeout of a whole transfer.
 const TIMEOUT: Duration = Duration::from_secs(600);
 

@@ -129,7 +129,7 @@ impl Ls {
         rows.iter_mut().for_each(|row| row.offline = far.contains(&row.node));
         rows.sort_by_cached_key(|row| {
             let role = row.replica.as_ref().map(ReplicaRow::role);
-            (row.store.clone(), row.site.clone(), role.is_none(), role, row.state, row.node)
+            (row.store.clone(), row.site.clone(), role.is_none(), role, row.state.clone(), row.node)
         });
         let problems: BTreeSet<&String> =
             elected().chain(&replicated).filter_map(|one| one.problem.as_ref()).collect();
@@ -311,7 +311,7 @@ impl Row {
 
     fn cells(&self, names: &Names) -> [String; 5] {
         let dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
-        let state = match (self.state, self.reachable) {
+        let state = match (&self.state, self.reachable) {
             _ if self.damaged => "damaged (see wattle store check)".into(),
             _ if self.offline => "across an air gap".into(),
             (StoreState::Replica, _) => self
@@ -340,6 +340,7 @@ impl Row {
             (StoreState::Disputed, _) => {
                 "not served: its data has moved (see wattle store mv)".into()
             }
+            (StoreState::Other(word), _) => format!("{} (unknown to this version)", shown(word)),
         };
         [
             self.store.to_string(),

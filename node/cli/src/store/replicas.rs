@@ -22,7 +22,7 @@ impl ReplicaRow {
         let members = set.members.iter().take(MAX_LISTED).cloned().collect();
         let text = [state(member)].into_iter().chain(outage(set)).collect::<Vec<_>>().join(", ");
         Self {
-            role: member.role,
+            role: member.role.clone(),
             lag: member.lag,
             replication: ReplicaSet { members, ..*set },
             text,
@@ -30,7 +30,7 @@ impl ReplicaRow {
     }
 
     pub(super) fn role(&self) -> ReplicaRole {
-        self.role
+        self.role.clone()
     }
 }
 

@@ -191,7 +191,7 @@ impl Judge<'_> {
 
     /// The set of these `members`, before it is judged.
     fn set(&self, mut members: Vec<ReplicaInfo>) -> ReplicaSet {
-        members.sort_by_key(|one| one.role);
+        members.sort_by_key(|one| one.role.clone());
         let eligible = self.group.nodes.iter().filter(|node| node.status != NodeStatus::Left);
         ReplicaSet {
             mode: self.replication().map_or(ReplicationMode::Majority, |one| one.mode),
