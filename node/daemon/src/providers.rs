@@ -157,9 +157,19 @@ impl ProviderHost {
     /// Ends the transactions of components whose nodes have left, or are reached by no node.
     pub(crate) fn end_abandoned_transactions(&self, view: &View) {
         let is_gone = |status| matches!(status, NodeStatus::Unreachable | NodeStatus::Left);
-        self.backends.transactions().end_all_of(|node| {
+        let owners = self.backends.transactions().end_all_of(|node| {
             view.node(node).is_some_and(|node| !node.is_self && is_gone(node.status))
         });
+        for owner in owners {
+            let Some(node) = view.node(owner.node) else { continue };
+            let name = node.name.clone().unwrap_or_else(|| node.id.to_string());
+            let why = if node.status == NodeStatus::Left { "has left" } else { "is unreachable" };
+            tracing::warn!(
+                "rolled back a transaction of {} in {}: its node {name} {why}",
+                owner.component,
+                owner.provider
+            );
+        }
     }
 }
 

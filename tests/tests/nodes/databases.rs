@@ -84,3 +84,42 @@ async fn a_component_has_its_database_on_another_node_or_on_a_server() {
     put_password(&compute, &mesh, "guestbook/guests").await;
     signs(&compute).await;
 }
+
+const TILL: &str = r#"app = "chain"
+
+[component.till]
+wasm = "clerk.wasm"
+uses = ["shop"]
+
+[provider.shop]
+contract = "wattle:sql"
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_is_rolled_back_when_the_node_of_its_caller_dies() {
+    let mesh = TestMesh::new().await;
+    let [mut compute, store] = Up::start_all([mesh.node("compute"), mesh.node("store")]).await;
+    meet(&[&compute, &store], PATIENCE).await;
+    let text = ManifestText::new(TILL).on("component.till", "compute").on("provider.shop", "store");
+    store.run(&text.write(&mesh, "chain.toml").await, "chain/till", &compute).await;
+    let sql = |statement: &'static str| store.verb(["sql", "chain/shop", "--csv", statement]);
+    sql("CREATE TABLE sales (what text)").await.ok();
+
+    let endless = "\"begin; INSERT INTO sales VALUES ('lost'); \
+        WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) \
+        INSERT INTO sales SELECT max(i) FROM n\"";
+    let mut command = compute.command(["call", "chain/till", "run", endless]);
+    let _call = command.kill_on_drop(true).spawn().unwrap();
+    eventually("the transaction holds the write lock", PATIENCE, async || {
+        let answer = sql("DELETE FROM sales").await;
+        holds(answer.code != Some(0), answer.stderr)
+    })
+    .await;
+    compute.kill();
+
+    // A transaction that reaches its timeout is not logged.
+    store.has_logged("of chain/till in chain/shop: its node compute is unreachable").await;
+    sql("INSERT INTO sales VALUES ('kept')").await.ok();
+    let sales = sql("SELECT group_concat(what) FROM sales").await.ok();
+    assert_eq!(sales.lines().nth(1), Some("kept"));
+}

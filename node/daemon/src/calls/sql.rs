@@ -194,6 +194,9 @@ impl CallRouter {
         let request: SqlRequest =
             wire::decode_large(&payload).map_err(|error| unreadable_request(provider, &error))?;
         drop((permit, payload));
+        let caller_status =
+            || self.state.view().ok().and_then(|view| Some(view.node(authorized.origin)?.status));
+        let status_at_begin = matches!(request.operation, Op::Begin).then(caller_status);
         let reply = match request.check() {
             Ok(()) => {
                 self.check_function(route, request.function())?;
@@ -218,6 +221,10 @@ impl CallRouter {
             }
             Err(error) => SqlReply::Failed(error),
         };
+        // The scheduler ends abandoned transactions, and has missed this one if its caller died in the wait for the lock.
+        if status_at_begin.is_some_and(|status| status != caller_status()) {
+            self.state.wake_scheduler();
+        }
         Ok(reply_in_parts(encode(provider, &reply)?))
     }
 }

@@ -9,6 +9,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement};
 
@@ -42,11 +43,14 @@ struct Open {
     /// `None` while a statement runs, so that cancelling the statement drops the transaction.
     transaction: Option<Box<dyn Transaction>>,
     timer: AbortHandle,
+    /// Interrupts the running statement, which would otherwise keep the locks of an ended transaction.
+    ended: CancellationToken,
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
         self.timer.abort();
+        self.ended.cancel();
     }
 }
 
@@ -66,7 +70,8 @@ impl Transactions {
         // The id is random, so that other components can't guess it.
         let id = SmallRng::from_os_rng().random();
         let timer = tokio::spawn(end_in_time(Arc::downgrade(&self.0), id, until)).abort_handle();
-        table.insert(id, Open { owner, until, transaction: Some(transaction), timer });
+        let ended = CancellationToken::new();
+        table.insert(id, Open { owner, until, transaction: Some(transaction), timer, ended });
         Ok(id)
     }
 
@@ -78,19 +83,20 @@ impl Transactions {
         owner: &Owner,
         statement: SqlStatement,
     ) -> Result<SqlReply, SqlError> {
-        let (mut transaction, until) = {
+        let (mut transaction, until, ended) = {
             let mut table = self.0.lock();
             let open = table.get_mut(&id).filter(|open| open.owner == *owner);
-            let found = open.and_then(|open| Some((open.transaction.take()?, open.until)));
+            let found = open
+                .and_then(|open| Some((open.transaction.take()?, open.until, open.ended.clone())));
             found.ok_or_else(is_over)?
         };
-        let ran = timeout_at(until, transaction.serve(statement)).await;
-        let reply = ran.unwrap_or_else(|_| Err(is_over())).inspect_err(|_| {
+        let ran = timeout_at(until, ended.run_until_cancelled(transaction.serve(statement))).await;
+        let reply = ran.ok().flatten().unwrap_or_else(|| Err(is_over())).inspect_err(|_| {
             self.0.lock().remove(&id);
         })?;
         match self.0.lock().get_mut(&id) {
             Some(open) => open.transaction = Some(transaction),
-            // Its deadline has just passed.
+            // It has just been rolled back.
             None => return Err(is_over()),
         }
         Ok(reply)
@@ -114,10 +120,11 @@ impl Transactions {
     }
 
     /// Rolls back the transactions of components on nodes that are gone, since their locks block other callers.
-    pub fn end_all_of(&self, is_gone: impl Fn(NodeId) -> bool) {
+    /// Returns the owner of each.
+    pub fn end_all_of(&self, is_gone: impl Fn(NodeId) -> bool) -> Vec<Owner> {
         let ended: Vec<_> = self.0.lock().extract_if(|_, open| is_gone(open.owner.node)).collect();
-        // Not under the lock: it may wait for the database.
-        drop(ended);
+        // Not dropped under the lock: that may wait for the database.
+        ended.into_iter().map(|(_, open)| open.owner.clone()).collect()
     }
 }
 
@@ -133,8 +140,8 @@ async fn end_in_time(table: Weak<Mutex<Table>>, id: u64, until: Instant) {
 pub fn is_over() -> SqlError {
     SqlError::new(
         SqlErrorKind::RolledBack,
-        "the transaction is over and was rolled back: one of its statements failed, or it was \
-         open for too long; begin another one",
+        "the transaction is over and was rolled back: one of its statements failed, it was \
+         open for too long, or the caller's node was unreachable; begin another one",
     )
 }
 
@@ -236,6 +243,22 @@ mod tests {
         tested.all.end_all_of(|node| node == owner(1).node);
         assert_eq!(tested.counts(), [0, 1]);
         assert_eq!(tested.run(id, "one").await, Err(SqlErrorKind::RolledBack));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_running_statement_of_a_node_that_is_gone_is_interrupted() {
+        let tested = Tested::new();
+        let (id, begun) = (tested.begin(), Instant::now());
+        let (ran, owners) = tokio::join!(tested.run(id, "hang"), async {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            tested.all.end_all_of(|node| node == owner(1).node)
+        });
+        assert!(begun.elapsed() < Duration::from_secs(2));
+        assert_eq!(ran, Err(SqlErrorKind::RolledBack));
+        assert_eq!(owners, [owner(1)]);
+        assert_eq!(tested.counts(), [0, 1]);
+        let late = tested.all.end(id, &owner(1), true).await.unwrap_err();
+        assert_eq!(late.kind, SqlErrorKind::RolledBack);
     }
 
     #[tokio::test(start_paused = true)]
