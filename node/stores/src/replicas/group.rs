@@ -27,6 +27,8 @@ pub(super) enum Command {
     Verify,
     Detach,
     Stop,
+    /// Load the replica again, since its open files were deleted or replaced.
+    Reload(StampMismatch),
     /// Pass the leadership to the member with this Raft id.
     HandOver(u64),
     TakeOver(oneshot::Sender<Result<(), TakeOverError>>),

@@ -1,4 +1,5 @@
-//! Moves the leadership away from a node whose disk is nearly full, since a leader refuses writes then.
+//! Moves the leadership away from a node whose disk is nearly full, since a leader refuses writes then, or whose files
+//! have vanished.
 //!
 //! If all replicas are short of room, the leader stays, and serves reads and deletions.
 
@@ -33,6 +34,7 @@ impl ReplicaHost {
                     self.seek_successor(&group).await;
                 }
             }
+            self.check_files_of_leaders().await;
             sleep(INTERVAL.max(MIN_PAUSE_FACTOR * begun.elapsed())).await;
         }
     }
@@ -46,6 +48,17 @@ impl ReplicaHost {
 
     fn is_short_of_room(&self) -> bool {
         self.logs.room().is_some_and(|room| room < MIN_ROOM)
+    }
+
+    /// A follower notices the loss of its files with the next change. A leader without them makes none.
+    async fn check_files_of_leaders(&self) {
+        for group in self.all() {
+            if group.with(|shared| shared.serving.is_some())
+                && let Ok(Some(why)) = self.stamp_mismatch(&group).await
+            {
+                group.offer(Command::Reload(why));
+            }
+        }
     }
 
     async fn seek_successor(&self, group: &Group) {

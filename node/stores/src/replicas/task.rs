@@ -142,11 +142,11 @@ impl<'a> Task<'a> {
                     Event::Request(request) => self.handle_request(&mut replica, request),
                     Event::Drained => replica.handle_drained(),
                 },
-                Some(command) = inbox.recv() => self.handle_command(&mut replica, command),
+                Some(command) = inbox.recv() => self.handle_command(&mut replica, command)?,
                 () = &mut timer, if deadline != Time::NEVER => deadline = Time::NEVER,
             }
             for command in std::iter::from_fn(|| inbox.try_recv().ok()).take(MAX_BATCH) {
-                self.handle_command(&mut replica, command);
+                self.handle_command(&mut replica, command)?;
             }
             for _ in 0..MAX_BATCH {
                 let request = self.leading.as_mut().and_then(|it| it.requests.try_recv().ok());
@@ -187,7 +187,7 @@ impl<'a> Task<'a> {
         Ok(replica)
     }
 
-    fn handle_command(&self, replica: &mut Replica, command: Command) {
+    fn handle_command(&self, replica: &mut Replica, command: Command) -> Result<()> {
         let (now, wall) = (self.host.state.now(), || WallClock::default().now());
         match command {
             Command::Message(from, message) => replica.handle_message(now, from, message),
@@ -199,7 +199,9 @@ impl<'a> Task<'a> {
             Command::Stop => replica.stop(now),
             Command::HandOver(to) => replica.step_down_for(now, to),
             Command::TakeOver(done) => _ = done.send(replica.take_over(now, wall())),
+            Command::Reload(why) => return Err(why.into()),
         }
+        Ok(())
     }
 
     fn handle_request(&mut self, replica: &mut Replica, Request { effect, done }: Request) {

@@ -54,6 +54,9 @@ pub(super) async fn run(
         Err(BackendError::Damaged(why)) => Worked::Damaged(why.to_string()),
         Err(error) => Worked::Failed(error.to_string()),
     };
+    if matches!(done.result, Worked::Failed(_)) {
+        done.lost_files = host.stamp_mismatch(&group).await.unwrap_or_default();
+    }
     done
 }
 
@@ -131,7 +134,10 @@ impl ReplicaHost {
     }
 
     /// Compares a replica's files with the stamp of their last flush.
-    async fn stamp_mismatch(&self, group: &Group) -> Result<Option<StampMismatch>, BackendError> {
+    pub(super) async fn stamp_mismatch(
+        &self,
+        group: &Group,
+    ) -> Result<Option<StampMismatch>, BackendError> {
         let Some(stamp) = group.with(|shared| shared.stamp.clone()) else { return Ok(None) };
         let folder = self.files.of(&group.name.storage);
         let compared = spawn_blocking(move || stamp.mismatch(&folder)).await;

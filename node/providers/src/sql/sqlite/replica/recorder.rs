@@ -40,6 +40,8 @@ struct Progress {
     has_begun: bool,
     /// The number of frames that have been recorded since the log started over.
     frames: u32,
+    /// SQLite has written to the log, so its index must exist.
+    has_log: bool,
 }
 
 impl Recorder {
@@ -55,7 +57,13 @@ impl Recorder {
             self.propose(view, size, [(0, 0)].into(), |at, page| view.read(at, page))?;
             progress.has_begun = true;
         }
-        let committed = committed_frames(view)?;
+        let committed = committed_frames(view);
+        // SQLite goes on writing deleted files. Finding no commit here would acknowledge one that no replica has.
+        view.check_in_place()?;
+        let committed = match committed {
+            Err(error) if error.kind() == ErrorKind::NotFound && !progress.has_log => 0,
+            committed => committed?,
+        };
         if committed <= progress.frames {
             return Ok(());
         }
@@ -77,7 +85,9 @@ impl Recorder {
     /// Observes a write to the log at `at`, and refuses a transaction before it outgrows an effect.
     pub(super) fn admit(&self, view: &View, at: u64) -> io::Result<()> {
         if at == 0 {
-            self.progress.lock().frames = 0;
+            let mut progress = self.progress.lock();
+            progress.frames = 0;
+            progress.has_log = true;
         }
         let fits =
             || at < frame_offset(self.progress.lock().frames.saturating_add(self.lead.max_pages));
@@ -127,10 +137,7 @@ fn frame_offset(frame: u32) -> u64 {
 
 /// The number of frames that readers see, from the header of the log's index.
 fn committed_frames(view: &View) -> io::Result<u32> {
-    let index = match File::open(view.side_file("-shm")) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
-        index => index?,
-    };
+    let index = File::open(view.side_file("-shm"))?;
     let mut copies = [[0; INDEX_HEADER_BYTES]; 2];
     for _ in 0..INDEX_ATTEMPTS {
         match index.read_exact_at(copies.as_flattened_mut(), 0) {

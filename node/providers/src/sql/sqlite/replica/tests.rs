@@ -269,6 +269,19 @@ async fn an_effect_that_does_not_match_a_database_leaves_it_whole() {
 }
 
 #[tokio::test]
+async fn a_leader_whose_files_are_deleted_acknowledges_no_write() {
+    for suffix in ["", "-shm"] {
+        let mut pair = Pair::new().await;
+        pair.execute(INSERT).await.unwrap();
+        let files = fs::read_dir(folder(&pair.leader)).unwrap().map(|entry| entry.unwrap().path());
+        for file in files.filter(|file| file.to_str().unwrap().ends_with(suffix)) {
+            fs::remove_file(file).unwrap();
+        }
+        assert_eq!(pair.execute(INSERT).await, Err(SqlErrorKind::Unavailable), "{suffix}");
+    }
+}
+
+#[tokio::test]
 async fn a_replica_starts_only_when_no_tool_reads_its_files_directly() {
     let Pair { follower, root: _root, .. } = Pair::new().await;
     let restarted = SqliteReplica::new(&follower.store.folder);

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -32,6 +33,8 @@ pub(in crate::sql::sqlite) struct View {
     pub(super) id: u64,
     pub(super) database: Arc<DatabaseFile>,
     path: PathBuf,
+    /// The inode of the file that was created at `path`.
+    inode: u64,
     was_settled: bool,
     /// Only a leader's view has one.
     recorder: Option<Recorder>,
@@ -47,11 +50,13 @@ impl View {
         let path = database.folder.join(format!("{PREFIX}{id}"));
         let mut state = database.state.write();
         database.check_size(&state)?;
-        let (overlay, was_settled) =
-            (Overlay::new(open_private(&path)?, state.size), state.is_settled());
+        let file = open_private(&path)?;
+        let inode = file.metadata()?.ino();
+        let overlay = Overlay::new(file, state.size);
+        let was_settled = state.is_settled();
         state.overlays.insert(id, overlay);
         drop(state);
-        let view = Arc::new(Self { id, database, path, was_settled, recorder });
+        let view = Arc::new(Self { id, database, path, inode, was_settled, recorder });
         VIEWS.lock().insert(id, Arc::downgrade(&view));
         Ok(view)
     }
@@ -81,6 +86,15 @@ impl View {
     /// The path of one of SQLite's files beside the view.
     pub(super) fn side_file(&self, suffix: &str) -> PathBuf {
         self.path.with_file_name(format!("{PREFIX}{}{suffix}", self.id))
+    }
+
+    /// Fails if the view's folder was deleted or replaced. Its paths then lead to other files than those that SQLite writes.
+    pub(super) fn check_in_place(&self) -> io::Result<()> {
+        if fs::metadata(&self.path).is_ok_and(|file| file.ino() == self.inode) {
+            Ok(())
+        } else {
+            Err(io::Error::other("the files of the database were deleted or replaced"))
+        }
     }
 
     /// The size, in bytes.
