@@ -147,6 +147,15 @@ async fn a_replica_with_lost_or_foreign_files_is_copied_again() {
     nodes[2].has_logged("belong to another replica").await;
     identical(&nodes).await;
     assert_eq!(orders(&nodes[2]).await, 2);
+
+    // The leader loses its files while it has them open.
+    let leader = replicas(&nodes[0]).await["leader"].take();
+    nodes.sort_by_key(|node| leader != node.id());
+    fs::rename(folder(&nodes[0]), &old).unwrap();
+    insert(&nodes[1], 3).await;
+    identical(&nodes).await;
+    nodes[0].kill();
+    assert_eq!(orders(&nodes[1]).await, 3);
 }
 
 #[tokio::test]
@@ -168,6 +177,9 @@ async fn a_replica_waits_for_its_disk_while_no_other_has_the_data() {
     last.has_logged("mount its disk").await;
     let take_over = ["store", "take-over", STORE, "--yes"];
     last.verb(take_over).await.refused();
+    let backup = mesh.folder().join("backup");
+    let refused = last.verb(["backup", backup.to_str().unwrap()]).await.refused();
+    assert!(refused.contains("is missing"), "{refused}");
 
     fs::rename(&unmounted, folder(last)).unwrap();
     eventually("the replica takes over", PATIENCE, async || {

@@ -9,7 +9,9 @@ use wattle_contracts::id::{Digest, NodeId};
 use wattle_node_api::Progress;
 use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS};
 use wattle_node_providers::backends::{DatabaseFormat, FileSnapshot, StoreFile};
-use wattle_node_storage::state::{BlobSnapshot, Database, DatabaseSnapshot};
+use wattle_node_storage::state::{
+    BlobSnapshot, Database, DatabaseSnapshot, ProviderFiles, ReplicaLogs,
+};
 
 use super::OnProgress;
 use super::files::{self, unless_missing};
@@ -178,6 +180,7 @@ impl Staging<'_> {
                 self.add_file(file, &source).with_context(failed)?;
             }
         }
+        check_replicas(self.data_dir, database)?;
         on_progress(Progress::of_files(all.len(), all.len()))
     }
 
@@ -249,6 +252,20 @@ impl Staging<'_> {
 fn check(file: &Path, copy: &Path) -> Result<()> {
     let kind = Kind::of(file);
     kind.check(copy).map_err(|why| anyhow!("it is damaged ({why:#}): {}", kind.remedy()))
+}
+
+/// Fails if a replica lacks its files, since the previous backup may have the last copy of them.
+fn check_replicas(data_dir: &DataDir, database: &Database) -> Result<()> {
+    let logs = ReplicaLogs::new(database.clone());
+    let files = ProviderFiles::new(data_dir.providers());
+    for (name, meta) in logs.list()? {
+        if let Some(stamp) = logs.stamp(&name.storage, &meta)?
+            && let Some(why) = stamp.mismatch(&files.of(&name.storage))?
+        {
+            bail!("can't back up {}: {why}; see: wattle store check", name.instance());
+        }
+    }
+    Ok(())
 }
 
 /// Takes a snapshot of every database of a backend in the data folder `root`.
