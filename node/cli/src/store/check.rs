@@ -135,6 +135,10 @@ impl Repair {
         let mut nodes = BTreeSet::new();
         for one in declared_stores(client, &query).await? {
             let Some(set) = one.replication else { continue };
+            // An only replica has none to copy from, and is repaired in place.
+            if set.members.len() == 1 && awaited.is_empty() {
+                continue;
+            }
             let waiting =
                 set.members.iter().filter(|member| member.reachable && !member.role.works());
             let waiting: Vec<NodeId> = waiting.map(|member| member.node).collect();

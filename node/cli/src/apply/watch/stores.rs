@@ -63,7 +63,12 @@ pub(super) async fn until_serving(
             let timeout = if is_copying { MAX_START_TIMEOUT } else { START_TIMEOUT };
             let since = arrivals.of_store(&store.instance.store).map_or(begun, |at| at.max(begun));
             if Instant::now() >= until.unwrap_or(since + timeout) {
-                let late = || format!("{} still lacks replicas", store.instance);
+                let late = || {
+                    format!(
+                        "{} still lacks replicas (they move only while `on` selects a present one)",
+                        store.instance
+                    )
+                };
                 let why = shown(&store.problem.clone().unwrap_or_else(late));
                 return Err(NotRunning::StoreNotReady { app: app.name.clone(), why }.into());
             }
