@@ -98,7 +98,8 @@ contract = "wattle:sql"
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_is_rolled_back_when_the_node_of_its_caller_dies() {
     let mesh = TestMesh::new().await;
-    let [mut compute, store] = Up::start_all([mesh.node("compute"), mesh.node("store")]).await;
+    let compute = mesh.node("compute").args(["--name", "compute"]);
+    let [mut compute, store] = Up::start_all([compute, mesh.node("store")]).await;
     meet(&[&compute, &store], PATIENCE).await;
     let text = ManifestText::new(TILL).on("component.till", "compute").on("provider.shop", "store");
     store.run(&text.write(&mesh, "chain.toml").await, "chain/till", &compute).await;

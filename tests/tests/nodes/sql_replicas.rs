@@ -39,7 +39,9 @@ fn file(node: &TestNode) -> Option<Vec<u8>> {
 
 /// Starts nodes whose label `n` is their name.
 async fn start<const N: usize>(mesh: &TestMesh, names: [&str; N]) -> [TestNode; N] {
-    let nodes = Up::start_all(names.map(|name| mesh.node(name).label("n", name))).await;
+    let nodes =
+        Up::start_all(names.map(|name| mesh.node(name).args(["--name", name]).label("n", name)))
+            .await;
     meet(&nodes.each_ref(), PATIENCE).await;
     nodes
 }

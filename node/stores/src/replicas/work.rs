@@ -260,7 +260,8 @@ pub(super) fn log_change(
     if !members().eq(before.members.iter().map(|one| one.member)) {
         let describe = |one: Member| {
             let role = match (one.is_tiebreaker, one.is_voter) {
-                (true, _) => " (tiebreaker)",
+                (true, true) => " (tiebreaker)",
+                (true, false) => " (tiebreaker without a vote)",
                 (false, false) => " (learner)",
                 (false, true) => "",
             };
