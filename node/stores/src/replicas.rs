@@ -194,14 +194,18 @@ impl ReplicaHost {
         self.all().into_iter().filter_map(mismatch).collect()
     }
 
-    /// Lets the replica under the name `storage` continue with the files that it has, if it is the store's only one.
-    pub(crate) fn accept_files(&self, storage: &ComponentId) {
-        let Some(group) = self.groups().by_storage.get(storage).cloned() else { return };
-        group.with(|shared| {
-            if shared.status.as_ref().is_some_and(|status| status.members.len() == 1) {
-                shared.forget_stamp();
-            }
-        });
+    /// Lets a store's only replica continue with files that don't belong to its log. Returns its store, if it had such files.
+    pub(crate) async fn accept_files(
+        &self,
+        storage: &ComponentId,
+    ) -> Result<Option<StoreInstance>> {
+        let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(None) };
+        let Some(mismatch) = self.stamp_mismatch(&group).await? else { return Ok(None) };
+        let fit_log = matches!(mismatch, StampMismatch::Unstamped(_));
+        let (done, outcome) = oneshot::channel();
+        group.send(Command::AcceptFiles { fit_log, done }).await;
+        outcome.await.context("the replica is restarting: try again")?.context(mismatch)?;
+        Ok(Some(group.instance.clone()))
     }
 
     /// Forgets the replica under the name `storage`, and deletes its data.

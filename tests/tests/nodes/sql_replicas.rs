@@ -60,6 +60,16 @@ async fn replicas(node: &TestNode) -> Value {
     node.api("/v1/stores").await[0]["replication"].take()
 }
 
+async fn restart_and_repair(node: &mut TestNode) {
+    node.restart().await;
+    eventually("the check reports the files", PATIENCE, async || {
+        let answer = node.verb(["store", "check", "shop"]).await;
+        holds(format!("{answer:?}").contains("put the files back"), answer)
+    })
+    .await;
+    node.verb(["store", "repair", STORE, "--yes"]).await.ok();
+}
+
 /// Waits until all `nodes` are members with the same database.
 async fn identical(nodes: &[TestNode]) {
     eventually("all nodes have the database", PATIENCE, async || {
@@ -194,14 +204,41 @@ async fn a_replica_waits_for_its_disk_while_no_other_has_the_data() {
     // A copy by hand leaves out the hidden folder.
     last.kill();
     fs::remove_dir_all(folder(last).join(".replica")).unwrap();
-    last.restart().await;
-    eventually("the check reports the files", PATIENCE, async || {
-        let answer = last.verb(["store", "check", "shop"]).await;
-        holds(format!("{answer:?}").contains("put the files back"), answer)
-    })
-    .await;
-    last.verb(["store", "repair", STORE, "--yes"]).await.ok();
+    restart_and_repair(last).await;
     assert_eq!(orders(last).await, 1);
+}
+
+#[tokio::test]
+async fn an_only_replica_continues_with_older_files_after_a_repair() {
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").start().await;
+    declare(&mesh, &node, "replicas = 1").await;
+    first_order(&node).await;
+    let stamp = folder(&node).join(".replica/stamp");
+    eventually("the files are stamped", PATIENCE, async || holds(stamp.exists(), &stamp)).await;
+    node.stop(PATIENCE).await;
+    let old = mesh.folder().join("old");
+    let copy = std::process::Command::new("cp").arg("-r").arg(folder(&node)).arg(&old).status();
+    assert!(copy.unwrap().success());
+
+    // A flush is in the log before the next one begins, and the last write is in the log alone.
+    node.restart().await;
+    for id in 2..=3 {
+        let before = fs::read(&stamp).unwrap();
+        insert(&node, id).await;
+        eventually("the files are flushed", PATIENCE, async || {
+            holds(fs::read(&stamp).unwrap() != before, id)
+        })
+        .await;
+    }
+    insert(&node, 4).await;
+    node.kill();
+    fs::remove_dir_all(folder(&node)).unwrap();
+    fs::rename(&old, folder(&node)).unwrap();
+    restart_and_repair(&mut node).await;
+    node.has_logged("are older than the replica's log").await;
+    assert_eq!(orders(&node).await, 1);
+    node.verb(["backup", mesh.folder().join("backup").to_str().unwrap()]).await.ok();
 }
 
 #[tokio::test]

@@ -47,16 +47,45 @@ impl Replica {
 
     /// Makes this replica the only voter of a new lineage, which has all entries of its log.
     pub fn take_over(&mut self, now: Time, wall: UnixMillis) -> Result<(), TakeOverError> {
+        if self.data.is_missing() {
+            return Err(TakeOverError::NoData);
+        }
+        let is_restored =
+            matches!(self.meta.standing, Standing::Detached { is_restored: true, .. });
+        self.begin_lineage(now, wall, !is_restored)
+    }
+
+    /// Lets a store's only replica continue with the files that it could not open, as after a take-over.
+    ///
+    /// Effects would corrupt older or foreign files, so the log is dropped unless the files `fit_log`.
+    pub fn accept_files(
+        &mut self,
+        now: Time,
+        wall: UnixMillis,
+        fit_log: bool,
+    ) -> Result<(), TakeOverError> {
+        if self.data.is_open() || self.latest_members().len() != 1 {
+            return Err(TakeOverError::NoData);
+        }
+        self.begin_lineage(now, wall, fit_log)
+    }
+
+    fn begin_lineage(
+        &mut self,
+        now: Time,
+        wall: UnixMillis,
+        keeps_log: bool,
+    ) -> Result<(), TakeOverError> {
         if self.meta.fenced_by.is_some() {
             return Err(TakeOverError::Fenced);
         }
-        if !self.has_data() || self.data.is_missing() {
+        if !self.has_data() {
             return Err(TakeOverError::NoData);
         }
         let (id, last, mut meta) = (self.new_id(), self.log().last(), self.meta.clone());
         meta.lineage = self.next_lineage(wall.0);
         let mut entries: Vec<Entry> = self.log().after(0).map(convert::entry_from_raft).collect();
-        if matches!(meta.standing, Standing::Detached { is_restored: true, .. }) {
+        if !keeps_log {
             entries.clear();
             (meta.base.position, meta.applied, meta.last_effect) = (last, last.index, last.index);
         }

@@ -73,13 +73,18 @@ impl ReplicaLogs {
 
     /// All replicas. Blocks. Those behind a damaged page are left out, and count as lost.
     pub fn list(&self) -> Result<Vec<(ReplicaName, Meta)>> {
-        match Database::read_again(|| self.heads()) {
+        match self.list_unrepaired() {
             Err(error) if error.is::<DamagedPage>() => {
                 self.database.repair(super::DATABASE, &|| false)?;
-                Database::read_again(|| self.heads())
+                self.list_unrepaired()
             }
             listed => listed,
         }
+    }
+
+    /// All replicas, or an error if a page is damaged. Blocks.
+    pub fn list_unrepaired(&self) -> Result<Vec<(ReplicaName, Meta)>> {
+        Database::read_again(|| self.heads())
     }
 
     fn heads(&self) -> Result<Vec<(ReplicaName, Meta)>> {

@@ -36,6 +36,9 @@ pub enum StampMismatch {
     /// The folder, or a file in it, is gone.
     #[error("the replica's data in {} is missing", .0.display())]
     Missing(PathBuf),
+    /// Only the stamp is gone, as after a copy that skips hidden files.
+    #[error("the hidden folder {} is missing", .0.join(FOLDER).display())]
+    Unstamped(PathBuf),
     /// The folder comes from another node or store.
     #[error("the files in {} belong to another replica", .0.display())]
     Foreign(PathBuf),
@@ -69,23 +72,24 @@ impl Stamp {
 
     /// Compares the store's `folder` with this stamp of the log; `None` if they belong together. Blocks.
     pub fn mismatch(&self, folder: &Path) -> io::Result<Option<StampMismatch>> {
+        let files = self.files.iter().map(|file| folder.join(file));
+        for path in [folder.to_owned()].into_iter().chain(files) {
+            if !path.try_exists()? {
+                return Ok(Some(StampMismatch::Missing(path)));
+            }
+        }
         let bytes = match fs::read(folder.join(FOLDER).join(FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             bytes => bytes?,
         };
         let [copy, flushes] = bytes.as_chunks().0 else {
-            return Ok(Some(StampMismatch::Missing(folder.into())));
+            return Ok(Some(StampMismatch::Unstamped(folder.into())));
         };
         if u64::from_be_bytes(*copy) != self.copy {
             return Ok(Some(StampMismatch::Foreign(folder.into())));
         }
         if u64::from_be_bytes(*flushes) < self.flushes {
             return Ok(Some(StampMismatch::Older(folder.into())));
-        }
-        for file in self.files.iter().map(|file| folder.join(file)) {
-            if !file.try_exists()? {
-                return Ok(Some(StampMismatch::Missing(file)));
-            }
         }
         Ok(None)
     }

@@ -104,7 +104,11 @@ impl StoreAdmin {
                 return self.repair_replica(replica).await;
             }
         }
-        self.discard_damaged(store).await
+        let findings = self.discard_damaged(store.clone()).await?;
+        match self.providers.replicas().accept_files(&store).await? {
+            Some(instance) => self.check_accepted(&instance).await,
+            None => Ok(findings),
+        }
     }
 
     /// Removes the damaged data of `store`, and checks its app again.
@@ -123,12 +127,10 @@ impl StoreAdmin {
             // Its connections may lead to a database that was set aside.
             stores.providers.backends().retain(|provider| *provider != store);
             repaired?;
-            stores.providers.replicas().accept_files(&store);
             tracing::warn!(%store, "discarded the damaged data");
             // A rebuild affects the other stores in the database too.
             let mut findings = stores.check_now(None, is_cancelled)?;
             database.delete_damaged_copy()?;
-            stores.add_mismatches(None, &mut findings);
             findings.checked.retain(|store| *store == name);
             findings.damaged.retain(|damage| damage.store == name);
             findings.unchecked.retain(|(store, _)| *store == name || store == DATABASE);

@@ -138,6 +138,7 @@ struct Staging<'a> {
 
 impl Staging<'_> {
     fn copy_all(&mut self, database: &Database, on_progress: &mut OnProgress<'_>) -> Result<()> {
+        check_replicas(self.data_dir, database)?;
         let root = self.data_dir.root();
         let (blobs, begun) = BlobSnapshot::take(&self.data_dir.providers(), || {
             anyhow::Ok((begin_snapshots(root)?, DatabaseSnapshot::begin(database)?))
@@ -180,6 +181,7 @@ impl Staging<'_> {
                 self.add_file(file, &source).with_context(failed)?;
             }
         }
+        // Files may have vanished during the copy.
         check_replicas(self.data_dir, database)?;
         on_progress(Progress::of_files(all.len(), all.len()))
     }
@@ -258,11 +260,14 @@ fn check(file: &Path, copy: &Path) -> Result<()> {
 fn check_replicas(data_dir: &DataDir, database: &Database) -> Result<()> {
     let logs = ReplicaLogs::new(database.clone());
     let files = ProviderFiles::new(data_dir.providers());
-    for (name, meta) in logs.list()? {
+    for (name, meta) in logs.list_unrepaired()? {
         if let Some(stamp) = logs.stamp(&name.storage, &meta)?
             && let Some(why) = stamp.mismatch(&files.of(&name.storage))?
         {
-            bail!("can't back up {}: {why}; see: wattle store check", name.instance());
+            bail!(
+                "can't back up {}: {why}; put the files back, or run wattle store check while the node runs",
+                name.instance()
+            );
         }
     }
     Ok(())

@@ -32,6 +32,10 @@ pub(super) enum Command {
     /// Pass the leadership to the member with this Raft id.
     HandOver(u64),
     TakeOver(oneshot::Sender<Result<(), TakeOverError>>),
+    AcceptFiles {
+        fit_log: bool,
+        done: oneshot::Sender<Result<(), TakeOverError>>,
+    },
 }
 
 pub(super) struct Group {

@@ -21,7 +21,7 @@ use wattle_node_providers::replication::{Machine, Request, Tenure};
 use wattle_node_storage::state::GateSeal;
 
 use super::ReplicaHost;
-use super::group::{Command, Group};
+use super::group::{Command, Group, Shared};
 use super::work::{self, Done};
 
 /// The pause before a replica is loaded again after a failure.
@@ -199,6 +199,13 @@ impl<'a> Task<'a> {
             Command::Stop => replica.stop(now),
             Command::HandOver(to) => replica.step_down_for(now, to),
             Command::TakeOver(done) => _ = done.send(replica.take_over(now, wall())),
+            Command::AcceptFiles { fit_log, done } => {
+                let accepted = replica.accept_files(now, wall(), fit_log);
+                if accepted.is_ok() {
+                    self.group.with(Shared::forget_stamp);
+                }
+                _ = done.send(accepted);
+            }
             Command::Reload(why) => return Err(why.into()),
         }
         Ok(())

@@ -174,6 +174,8 @@ impl ReplicaHost {
 
     /// Copies any data of a replica to a store that no app declares.
     async fn set_aside(&self, group: &Group, machine: &dyn Machine) -> Result<(), BackendError> {
+        // The whole log is applied, so a page that still differs is damaged, and waiting would not help.
+        machine.caught_up().await?;
         let mut piece = machine.read(Vec::new(), PIECE_BYTES).await?;
         if piece == Piece::default() {
             return Ok(());

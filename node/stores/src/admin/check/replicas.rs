@@ -25,6 +25,9 @@ const STABLE_QUERIES: usize = 20;
 /// Timeout for the leader to take the vote of a detached replica.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Timeout for an only replica to open its files and serve.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+
 const REMEDY: &str = "the node gets a new copy by itself if the other replicas have a quorum without it; if they never \
      will, stop this node and run wattle store take-over";
 
@@ -126,6 +129,21 @@ impl StoreAdmin {
         self.wait_for(&replica.instance, COMPARISON_TIMEOUT, |set| set.settled).await?;
         let mut findings = self.check_stores(Some(replica.storage.app.clone())).await?;
         findings.damaged.retain(|damage| damage.store == replica.storage.to_string());
+        Ok(findings)
+    }
+
+    /// Waits until a replica serves with the files that an operator has accepted, and returns their damage.
+    pub(super) async fn check_accepted(
+        self: &Arc<Self>,
+        instance: &StoreInstance,
+    ) -> Result<Findings> {
+        let until = Instant::now() + OPEN_TIMEOUT;
+        while self.providers.replicas().service(&instance.store).is_none() {
+            ensure!(Instant::now() < until, "{instance} does not serve yet; see: wattle store ls");
+            sleep(POLL_INTERVAL).await;
+        }
+        let mut findings = self.check_stores(Some(instance.store.app.clone())).await?;
+        findings.damaged.retain(|damage| damage.store == instance.store.to_string());
         Ok(findings)
     }
 
