@@ -127,7 +127,10 @@ impl ReplicaHost {
     pub fn tenure(&self, store: &ComponentId) -> Option<(Service, Tenure)> {
         let groups = self.groups();
         let group = groups.by_storage.get(store).filter(|group| self.is_own(group))?;
-        group.with(|shared| shared.serving.clone())
+        group.with(|shared| {
+            shared.was_used = shared.serving.is_some();
+            shared.serving.clone()
+        })
     }
 
     /// Changes when this node begins or ceases to serve a store.

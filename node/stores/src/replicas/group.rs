@@ -57,6 +57,8 @@ pub(super) struct Shared {
     pub(super) is_retired: bool,
     pub(super) status: Option<ReplicaStatus>,
     pub(super) serving: Option<(Service, Tenure)>,
+    /// Whether it has served since its files were last checked. An idle store is not checked.
+    pub(super) was_used: bool,
     /// The stamp of the last flush of the replica's files.
     pub(super) stamp: Option<Arc<Stamp>>,
     /// The reason why the files can't be opened with that stamp.
