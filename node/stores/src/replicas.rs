@@ -189,12 +189,14 @@ impl ReplicaHost {
         }
     }
 
-    /// The replicas whose files don't belong to their logs, by the names of their data.
-    pub(crate) fn mismatches(&self) -> Vec<(ComponentId, StampMismatch)> {
-        let mismatch = |group: Arc<Group>| {
-            Some((group.name.storage.clone(), group.with(|shared| shared.mismatch.clone())?))
-        };
-        self.all().into_iter().filter_map(mismatch).collect()
+    /// Compares the files under the name `storage` with their log. A replica that has the wrong ones open is loaded again.
+    pub(crate) async fn check_files(&self, storage: &ComponentId) -> Result<Option<StampMismatch>> {
+        let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(None) };
+        let Some(why) = self.stamp_mismatch(&group).await? else { return Ok(None) };
+        if group.with(|shared| shared.status.as_ref().is_some_and(|status| status.has_data)) {
+            group.offer(Command::Reload(why.clone()));
+        }
+        Ok(Some(why))
     }
 
     /// Lets a store's only replica continue with files that don't belong to its log. Returns its store, if it had such files.
@@ -204,9 +206,8 @@ impl ReplicaHost {
     ) -> Result<Option<StoreInstance>> {
         let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(None) };
         let Some(mismatch) = self.stamp_mismatch(&group).await? else { return Ok(None) };
-        let fit_log = matches!(mismatch, StampMismatch::Unstamped(_));
         let (done, outcome) = oneshot::channel();
-        group.send(Command::AcceptFiles { fit_log, done }).await;
+        group.send(Command::AcceptFiles(done)).await;
         outcome.await.context("the replica is restarting: try again")?.context(mismatch)?;
         Ok(Some(group.instance.clone()))
     }

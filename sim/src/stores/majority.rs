@@ -262,7 +262,7 @@ fn each_mutant_is_caught() {
         (CopyOverOldData, 5),
         (ConstantChecksum, 6),
         (SkipSetAside, 27),
-        (OpenLostFolder, 1),
+        (OpenLostFolder, 81),
     ] {
         let violation = |seed| Some((seed, run(seed, Some(mutant)).violation?));
         let caught = (first..first + 3000).find_map(violation);

@@ -1,7 +1,7 @@
 //! A replicated SQLite provider whose members change, crash, or lose their files.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use wattle_tests::node::meet;
@@ -58,6 +58,14 @@ async fn orders(node: &TestNode) -> u32 {
 
 async fn replicas(node: &TestNode) -> Value {
     node.api("/v1/stores").await[0]["replication"].take()
+}
+
+/// Waits until the file `stamp` has changed from `before`.
+async fn flushed(stamp: &Path, before: &[u8]) {
+    eventually("the files are flushed", PATIENCE, async || {
+        holds(fs::read(stamp).unwrap() != before, stamp)
+    })
+    .await;
 }
 
 async fn restart_and_repair(node: &mut TestNode) {
@@ -226,10 +234,7 @@ async fn an_only_replica_continues_with_older_files_after_a_repair() {
     for id in 2..=3 {
         let before = fs::read(&stamp).unwrap();
         insert(&node, id).await;
-        eventually("the files are flushed", PATIENCE, async || {
-            holds(fs::read(&stamp).unwrap() != before, id)
-        })
-        .await;
+        flushed(&stamp, &before).await;
     }
     insert(&node, 4).await;
     node.kill();
@@ -238,7 +243,16 @@ async fn an_only_replica_continues_with_older_files_after_a_repair() {
     restart_and_repair(&mut node).await;
     node.has_logged("are older than the replica's log").await;
     assert_eq!(orders(&node).await, 1);
+    let before = fs::read(&stamp).unwrap();
+    insert(&node, 2).await;
+    flushed(&stamp, &before).await;
+    insert(&node, 3).await;
     node.verb(["backup", mesh.folder().join("backup").to_str().unwrap()]).await.ok();
+
+    // A check also finds files that vanish while the node runs.
+    fs::rename(folder(&node), &old).unwrap();
+    let answer = node.verb(["store", "check", "shop"]).await;
+    assert!(answer.code != Some(0) && format!("{answer:?}").contains("is missing"), "{answer:?}");
 }
 
 #[tokio::test]

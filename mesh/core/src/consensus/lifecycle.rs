@@ -57,17 +57,12 @@ impl Replica {
 
     /// Lets a store's only replica continue with the files that it could not open, as after a take-over.
     ///
-    /// Effects would corrupt older or foreign files, so the log is dropped unless the files `fit_log`.
-    pub fn accept_files(
-        &mut self,
-        now: Time,
-        wall: UnixMillis,
-        fit_log: bool,
-    ) -> Result<(), TakeOverError> {
+    /// Effects would corrupt older or foreign files, so the log is dropped.
+    pub fn accept_files(&mut self, now: Time, wall: UnixMillis) -> Result<(), TakeOverError> {
         if self.data.is_open() || self.latest_members().len() != 1 {
             return Err(TakeOverError::NoData);
         }
-        self.begin_lineage(now, wall, fit_log)
+        self.begin_lineage(now, wall, false)
     }
 
     fn begin_lineage(

@@ -89,7 +89,7 @@ impl StoreAdmin {
             // The background check repairs them.
             note_damage();
         }
-        self.add_mismatches(app.as_ref(), &mut findings);
+        self.add_mismatches(app.as_ref(), &mut findings).await;
         self.compare_replicas(app.as_ref(), &mut findings).await;
         Ok(findings)
     }

@@ -32,10 +32,7 @@ pub(super) enum Command {
     /// Pass the leadership to the member with this Raft id.
     HandOver(u64),
     TakeOver(oneshot::Sender<Result<(), TakeOverError>>),
-    AcceptFiles {
-        fit_log: bool,
-        done: oneshot::Sender<Result<(), TakeOverError>>,
-    },
+    AcceptFiles(oneshot::Sender<Result<(), TakeOverError>>),
 }
 
 pub(super) struct Group {
@@ -61,15 +58,6 @@ pub(super) struct Shared {
     pub(super) was_used: bool,
     /// The stamp of the last flush of the replica's files.
     pub(super) stamp: Option<Arc<Stamp>>,
-    /// The reason why the files can't be opened with that stamp.
-    pub(super) mismatch: Option<StampMismatch>,
-}
-
-impl Shared {
-    pub(super) fn forget_stamp(&mut self) {
-        self.stamp = None;
-        self.mismatch = None;
-    }
 }
 
 impl Group {

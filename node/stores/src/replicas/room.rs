@@ -53,10 +53,9 @@ impl ReplicaHost {
     /// A follower notices the loss of its files with the next change. A leader without them makes none.
     async fn check_files_of_leaders(&self) {
         for group in self.all() {
-            if group.with(|shared| std::mem::take(&mut shared.was_used))
-                && let Ok(Some(why)) = self.stamp_mismatch(&group).await
-            {
-                group.offer(Command::Reload(why));
+            if group.with(|shared| std::mem::take(&mut shared.was_used)) {
+                // A disk that can't be read fails the requests themselves.
+                _ = self.check_files(&group.name.storage).await;
             }
         }
     }

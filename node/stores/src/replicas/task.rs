@@ -21,7 +21,7 @@ use wattle_node_providers::replication::{Machine, Request, Tenure};
 use wattle_node_storage::state::GateSeal;
 
 use super::ReplicaHost;
-use super::group::{Command, Group, Shared};
+use super::group::{Command, Group};
 use super::work::{self, Done};
 
 /// The pause before a replica is loaded again after a failure.
@@ -199,10 +199,10 @@ impl<'a> Task<'a> {
             Command::Stop => replica.stop(now),
             Command::HandOver(to) => replica.step_down_for(now, to),
             Command::TakeOver(done) => _ = done.send(replica.take_over(now, wall())),
-            Command::AcceptFiles { fit_log, done } => {
-                let accepted = replica.accept_files(now, wall(), fit_log);
+            Command::AcceptFiles(done) => {
+                let accepted = replica.accept_files(now, wall());
                 if accepted.is_ok() {
-                    self.group.with(Shared::forget_stamp);
+                    self.group.with(|shared| shared.stamp = None);
                 }
                 _ = done.send(accepted);
             }
@@ -314,7 +314,7 @@ impl<'a> Task<'a> {
             (shared.owns_data, shared.is_retired) = (owns_data, *standing == Standing::Retired);
             // The files are about to be set aside or deleted, whatever they are. The next copy gets its own stamp.
             if !standing.relies_on_data() {
-                shared.forget_stamp();
+                shared.stamp = None;
             }
             if let Some(status) = &shared.status {
                 work::log_change(&self.host.state, &self.group.instance, before.as_ref(), status);

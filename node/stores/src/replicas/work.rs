@@ -94,11 +94,9 @@ impl ReplicaHost {
         };
         match work {
             Work::Open { is_new } => {
-                let mismatch = self.stamp_mismatch(group).await?;
-                group.with(|shared| shared.mismatch.clone_from(&mismatch));
-                if let Some(why) = mismatch {
+                if let Some(why) = self.stamp_mismatch(group).await? {
                     return Ok(Worked::Missing(format!(
-                        "{why}; unless another replica has the data, mount its disk or restore a backup"
+                        "{why}; unless another replica has the data, mount its disk or see: wattle store check"
                     )));
                 }
                 machine.open(is_new).await?;

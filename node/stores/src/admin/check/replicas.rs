@@ -10,6 +10,7 @@ use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_node_api::{Findings, ReplicaSet};
 use wattle_node_local::store_report::Damage;
+use wattle_node_storage::state::StampMismatch;
 
 use super::folder::is_of;
 use crate::admin::StoreAdmin;
@@ -68,17 +69,20 @@ impl StoreAdmin {
     }
 
     /// Adds the replicas whose files don't belong to their logs. Each file may be sound, so only the replica can tell.
-    pub(super) fn add_mismatches(&self, app: Option<&AppName>, findings: &mut Findings) {
-        let replaceable = self.replaceable_replicas();
-        for (storage, why) in self.providers.replicas().mismatches() {
-            let mut damage = Damage::lost(&storage.to_string(), why.to_string());
-            if replaceable.iter().any(|one| one.storage == storage) {
-                damage.remedy = REMEDY.into();
+    pub(super) async fn add_mismatches(&self, app: Option<&AppName>, findings: &mut Findings) {
+        let replicas = self.providers.replicas();
+        for LocalReplica { storage, status, .. } in replicas.statuses() {
+            let name = storage.to_string();
+            if !is_of(&name, app) {
+                continue;
             }
-            damage.remedy.insert_str(0, "put the files back; otherwise, ");
-            if is_of(&damage.store, app) {
-                findings.damaged.push(damage);
-            }
+            let describe = |why: StampMismatch| {
+                let damage = Damage::lost(&name, why.to_string());
+                let otherwise = if status.members.len() > 1 { REMEDY } else { &damage.remedy };
+                Damage { remedy: format!("put the files back; otherwise, {otherwise}"), ..damage }
+            };
+            let found = replicas.check_files(&storage).await;
+            findings.add(&name, found.map(|why| Vec::from_iter(why.map(describe))));
         }
     }
 
