@@ -224,12 +224,16 @@ async fn an_only_replica_continues_with_older_files_after_a_repair() {
     first_order(&node).await;
     let stamp = folder(&node).join(".replica/stamp");
     eventually("the files are stamped", PATIENCE, async || holds(stamp.exists(), &stamp)).await;
+    // The log has recorded a flush once the next one has begun.
+    let before = fs::read(&stamp).unwrap();
+    sql(&node, "CREATE TABLE IF NOT EXISTS notes (text)").await;
+    flushed(&stamp, &before).await;
     node.stop(PATIENCE).await;
     let old = mesh.folder().join("old");
     let copy = std::process::Command::new("cp").arg("-r").arg(folder(&node)).arg(&old).status();
     assert!(copy.unwrap().success());
 
-    // A flush is in the log before the next one begins, and the last write is in the log alone.
+    // The last write is in the log alone.
     node.restart().await;
     for id in 2..=3 {
         let before = fs::read(&stamp).unwrap();
