@@ -6,11 +6,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::id::NodeId;
+use crate::store_identity::Epoch;
 
 /// One history of a store. A take-over begins another one, and the greater one fences the other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
-    /// The number of earlier lineages.
+    /// Its [`Epoch`].
     pub generation: u64,
     /// The time at which it began, in milliseconds since the Unix epoch.
     pub began: u64,
@@ -21,7 +22,12 @@ pub struct Lineage {
 }
 
 impl Lineage {
-    /// Whether this lineage fences `other`. Within a generation the older one wins, since it has served for longer.
+    /// Its rank among the histories of its store.
+    pub fn epoch(&self) -> Epoch {
+        Epoch(self.generation)
+    }
+
+    /// Whether this lineage fences `other`. Equal epochs are ordered as in Wattle 0.3, which may be in the same group.
     pub fn fences(&self, other: &Self) -> bool {
         (self.generation, other.began, self.id) > (other.generation, self.began, other.id)
     }
@@ -183,7 +189,7 @@ pub enum Body {
     Removed(u64),
     /// The checksum for the `Verify` entry with this index.
     Checksum(u64, u64),
-    /// The receiver's data differs from that of the majority.
+    /// From the leader: the receiver's data differs from that of the majority. To it: an effect does not fit the sender's data.
     Diverged,
 }
 

@@ -25,6 +25,7 @@ pub mod schedule;
 pub mod seal;
 pub mod secret;
 pub mod signed_statement;
+pub mod store_identity;
 pub mod trust;
 pub mod websocket;
 pub mod wire;

@@ -34,6 +34,8 @@ mod revocation;
 mod route;
 mod secret;
 mod site_update;
+mod store_deletion;
+mod store_epochs;
 mod summary;
 mod timer;
 mod timer_runs;
@@ -81,6 +83,8 @@ pub use secret::{SealedKey, Secret};
 pub use site_update::{
     PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
 };
+pub use store_deletion::StoreDeletion;
+pub use store_epochs::{StoreEpochs, StoreEvent, StoreEventKind};
 pub use summary::{CellMember, Declaration, Summary};
 pub use timer::{CatchUp, DuringPartition, TimerSpec};
 pub use timer_runs::{TimerRun, TimerRuns};
