@@ -5,8 +5,10 @@
 //!
 //! The driver calls any of the input methods, then [`Replica::poll`], and executes the outputs in order.
 
+mod aside;
 mod convert;
 mod copy;
+mod divergence;
 mod lifecycle;
 mod log;
 mod members;
@@ -16,9 +18,11 @@ mod ready;
 mod receipts;
 mod receive;
 mod saved;
+mod succession;
 mod tenure;
 mod timing;
 mod verify;
+mod watchdog;
 mod work;
 
 use std::borrow::Cow;
@@ -32,11 +36,12 @@ use wattle_contracts::consensus::{
 };
 use wattle_contracts::id::NodeId;
 
-pub use self::lifecycle::TakeOverError;
+pub use self::aside::Aside;
 use self::log::Log;
 pub use self::placement::{KnownNode, Placement};
 pub use self::receipts::{Recalled, Receipts, RequestTag};
 pub use self::saved::{DiskWrite, Meta, Saved, Standing};
+pub use self::succession::{Choice, TakeOverError};
 pub use self::work::{Work, Worked};
 use crate::time::Time;
 
@@ -85,6 +90,10 @@ pub struct Replica {
     timing: timing::Timing,
     members: members::Members,
     verifier: verify::Verifier,
+    watchdog: watchdog::Watchdog,
+    resumption: Option<succession::Resumption>,
+    /// The time until which it answers the leader with an objection.
+    objects_until: Time,
     out: Vec<Output>,
 }
 
@@ -103,7 +112,10 @@ struct Disk {
 impl Replica {
     /// The replica on `node` as it was `saved`. With the default, the node has none yet. `seed` must be random.
     pub fn new(now: Time, node: NodeId, saved: Saved, seed: u64) -> Result<Self, InvalidLog> {
-        let Saved { meta, entries } = saved;
+        let Saved { mut meta, entries } = saved;
+        if meta.standing == Standing::Dissolving {
+            meta.standing = Standing::Member;
+        }
         let mut random = SmallRng::seed_from_u64(seed);
         let raft = log::start(&meta, entries)?;
         Ok(Self {
@@ -119,6 +131,9 @@ impl Replica {
             timing: timing::Timing::new(now, &mut random),
             members: members::Members::default(),
             verifier: verify::Verifier::default(),
+            watchdog: watchdog::Watchdog::default(),
+            resumption: None,
+            objects_until: Time::ZERO,
             out: Vec::new(),
             random,
             meta,
@@ -129,6 +144,7 @@ impl Replica {
     /// Does the work that is due, and returns the actions. Call it after inputs, and at [`Self::next_deadline`].
     pub fn poll(&mut self, now: Time) -> Vec<Output> {
         self.tick(now);
+        self.watch_disk(now);
         if self.is_active() {
             self.begin_confirmation();
             self.process_ready(now);
@@ -139,6 +155,7 @@ impl Replica {
         }
         self.advance_copy(now);
         self.advance_work(now);
+        self.watchdog.note_outputs(now, &self.out);
         std::mem::take(&mut self.out)
     }
 
@@ -148,7 +165,7 @@ impl Replica {
         let verifying = if may_verify { self.verifier.deadline() } else { Time::NEVER };
         let leading = self.members.deadline().min(verifying);
         let leading = if self.is_leader() { leading } else { Time::NEVER };
-        self.timing.deadline().min(self.data.deadline()).min(leading)
+        self.timing.deadline().min(self.data.deadline()).min(self.watchdog.deadline()).min(leading)
     }
 
     /// The state that is saved, or is being saved.
@@ -195,6 +212,7 @@ impl Replica {
                 .filter(|matched| *matched > 0 && self.is_leader())
                 .map(|matched| commit.saturating_sub(matched)),
         };
+        let problem = self.data.problem().or(self.watchdog.problem()).or(self.verifier.problem());
         Some(ReplicaStatus {
             state,
             is_tiebreaker: self.meta.is_tiebreaker,
@@ -205,7 +223,7 @@ impl Replica {
             commit,
             has_data: self.has_data() && !self.data.is_missing(),
             verified: self.verifier.passes(),
-            problem: self.data.problem().or(self.verifier.problem()).map(str::to_owned),
+            problem: problem.map(str::to_owned),
         })
     }
 

@@ -18,7 +18,7 @@ use wattle_contracts::id::{
 use wattle_contracts::manifest::{ModelFolder, Process};
 use wattle_contracts::record::{
     App, ComponentSpec, Declaration, ProviderKind, ProviderSpec, Record, RecordBody, RecordKey,
-    Version,
+    StoreDeletion, Version,
 };
 
 use crate::homes::{ElectedStore, HomeDirectory, HomeDirectoryBuilder};
@@ -29,6 +29,7 @@ use crate::rollout::InForce;
 use crate::routes::Routes;
 use crate::routing::{CallTarget, carries};
 use crate::sites::{self, OwnSite};
+use crate::stores::Deletions;
 use crate::time::Time;
 use replaced_links::ReplacedLinks;
 pub use settings::{ConfigOverrides, OverrideValue};
@@ -58,6 +59,7 @@ pub struct DesiredState {
     /// The node for which it was built, if it is for one node.
     me: Option<NodeId>,
     homes: Arc<HomeDirectory>,
+    deletions: Deletions,
     elected: BTreeMap<AppName, Vec<ElectedStore>>,
 }
 
@@ -132,6 +134,7 @@ impl DesiredState {
         let mut settings = ConfigOverrides::default();
         let mut publishers = Vec::new();
         let mut offline_sites = OfflineSites::default();
+        let mut deletions = Deletions::default();
         let mut followed = BTreeMap::new();
         let mut unlocalized = BTreeMap::new();
         for record in records {
@@ -154,6 +157,7 @@ impl DesiredState {
             }
             claims.add(record);
             offline_sites.add(record);
+            StoreDeletion::of(&record.key).into_iter().for_each(|it| deletions.add(it));
             match (&record.key, &record.body) {
                 (RecordKey::Link(key), RecordBody::Link(link)) => {
                     links.push((&**key, &**link, version))
@@ -215,6 +219,7 @@ impl DesiredState {
             replaced,
             me,
             homes,
+            deletions,
             elected,
         }
     }
@@ -276,6 +281,11 @@ impl DesiredState {
     /// The labels of the node for which it was built, which define the sites of its per-site instances.
     pub fn labels(&self) -> &Labels {
         &self.labels
+    }
+
+    /// The recorded deletions of stores.
+    pub fn deletions(&self) -> &Deletions {
+        &self.deletions
     }
 
     /// The declared apps, by name.

@@ -56,6 +56,7 @@ pub mod scaling;
 pub mod sites;
 pub mod slow_links;
 pub mod statement;
+pub mod stores;
 pub mod time;
 pub mod timers;
 pub mod transfers;

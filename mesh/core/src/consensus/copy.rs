@@ -110,6 +110,9 @@ impl Replica {
         if !is_valid || self.raft.raft.term != term || self.raft.raft.leader_id != leader.1 {
             return;
         }
+        if self.has_committed_other(floor) || self.has_committed_other(base.position) {
+            return self.diverge();
+        }
         let log = &self.raft.raft.raft_log;
         let has = |it: Position| log.committed >= it.index || log.match_term(it.index, it.term);
         let (has_floor, has_base) = (has(floor), has(base.position));
@@ -122,13 +125,23 @@ impl Replica {
                 self.acknowledge(leader, floor.index);
             }
             // This leader's data is older than the pieces so far, and stays so until this replica's vote counts.
-            Standing::Copying { .. } if is_stalled && !has_base => {
-                self.enter(Standing::Copying { base, cursor: None });
-            }
+            Standing::Copying { .. } if is_stalled && !has_base => self.begin_copy(base),
             Standing::Copying { base: own, .. } if own.position.index >= floor.index => {}
             _ if has_floor => {}
-            _ => self.enter(Standing::Copying { base, cursor: None }),
+            _ => self.begin_copy(base),
         }
+    }
+
+    fn begin_copy(&mut self, base: Base) {
+        if !self.has_data() && !self.has_old_data() {
+            self.forget_old_data();
+        }
+        self.enter(Standing::Copying { base, cursor: None });
+    }
+
+    /// Notes that the files have nothing to keep, so that they are deleted before the copy.
+    pub(super) fn forget_old_data(&mut self) {
+        self.meta.whole_from = self.log().last().index + 1;
     }
 
     /// Tells the leader that this replica has its log up to `index`.

@@ -1,110 +1,52 @@
-//! The changes of a replica's [`Standing`]: founding, joining, detaching, leaving, and the take-over.
+//! The changes of a replica's [`Standing`] within a lineage and at its end: joining, detaching and leaving.
 
 use rand::Rng as _;
 use wattle_contracts::consensus::{
-    Base, Body, Entry, EntryKind, Lineage, Member, Membership, Position, RaftKind, RaftMessage,
+    Base, Body, Entry, EntryKind, Lineage, Member, Position, RaftKind, RaftMessage,
 };
 use wattle_contracts::id::NodeId;
-use wattle_contracts::trust::UnixMillis;
 
-use super::{Meta, Replica, Standing, convert, log};
+use super::{Aside, Meta, Replica, Standing, convert, log};
 use crate::time::Time;
 
-/// The reason why a replica can't take over its store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum TakeOverError {
-    /// The replica's data is incomplete or damaged.
-    #[error("this node has no complete and sound replica of the store: choose another node")]
-    NoData,
-    /// Another replica has taken over.
-    #[error("another node has already taken the store over, and this replica is fenced")]
-    Fenced,
-}
-
 impl Replica {
-    /// Makes the data that the node has the first replica of the store. Only the store's home may do that, and only while
-    /// it knows of no other replica.
-    pub fn found(&mut self, now: Time, wall: UnixMillis) {
-        if !matches!(self.meta.standing, Standing::Absent | Standing::Dissolved) {
-            return;
-        }
-        let lineage = match self.meta.standing {
-            Standing::Dissolved if self.meta.fenced_by.is_none() => self.next_lineage(wall.0),
-            Standing::Dissolved => return,
-            _ => Lineage { generation: 0, began: wall.0, id: self.new_id(), parent: None },
-        };
-        // The log begins after an entry that no one has, so that every other replica needs a copy.
-        // Its indexes continue those of a dissolved log, to which receipts may still refer.
-        let (id, index) = (self.new_id(), self.log().last().index + 1);
-        let base =
-            Base { position: Position { term: 1, index }, membership: self.alone(id, index) };
-        let standing = Standing::Member;
-        let meta = Meta { standing, lineage, id, term: 1, base, ..Meta::default() };
-        self.restart(Meta { applied: index, last_effect: index, ..meta }, Vec::new());
-        self.data.open_new();
-        self.wake(now);
-    }
-
-    /// Makes this replica the only voter of a new lineage, which has all entries of its log.
-    pub fn take_over(&mut self, now: Time, wall: UnixMillis) -> Result<(), TakeOverError> {
-        if self.data.is_missing() {
-            return Err(TakeOverError::NoData);
-        }
-        let is_restored =
-            matches!(self.meta.standing, Standing::Detached { is_restored: true, .. });
-        self.begin_lineage(now, wall, !is_restored)
-    }
-
-    /// Lets a store's only replica continue with the files that it could not open, as after a take-over.
-    ///
-    /// Effects would corrupt older or foreign files, so the log is dropped.
-    pub fn accept_files(&mut self, now: Time, wall: UnixMillis) -> Result<(), TakeOverError> {
-        if self.data.is_open() || self.latest_members().len() != 1 {
-            return Err(TakeOverError::NoData);
-        }
-        self.begin_lineage(now, wall, false)
-    }
-
-    fn begin_lineage(
-        &mut self,
-        now: Time,
-        wall: UnixMillis,
-        keeps_log: bool,
-    ) -> Result<(), TakeOverError> {
-        if self.meta.fenced_by.is_some() {
-            return Err(TakeOverError::Fenced);
-        }
-        if !self.has_data() {
-            return Err(TakeOverError::NoData);
-        }
-        let (id, last, mut meta) = (self.new_id(), self.log().last(), self.meta.clone());
-        meta.lineage = self.next_lineage(wall.0);
-        let mut entries: Vec<Entry> = self.log().after(0).map(convert::entry_from_raft).collect();
-        if !keeps_log {
-            entries.clear();
-            (meta.base.position, meta.applied, meta.last_effect) = (last, last.index, last.index);
-        }
-        for entry in entries.iter_mut().filter(|one| matches!(one.kind, EntryKind::Members(_))) {
-            entry.kind = EntryKind::Empty;
-        }
-        meta.base.membership = self.alone(id, meta.base.position.index);
-        (meta.standing, meta.id, meta.vote, meta.commit) = (Standing::Member, id, 0, last.index);
-        meta.term = meta.term.max(last.term);
-        let written: Vec<_> = entries.iter().map(convert::entry_to_raft).collect();
-        self.restart(meta, entries);
-        self.write(&written);
-        self.disk.barrier = self.disk.issued;
-        self.wake(now);
-        Ok(())
-    }
-
     /// Reports that the data is damaged. The replica gives up its vote, and gets a new copy. The only voter keeps its data.
     pub fn detach(&mut self) {
-        let members = self.latest_members();
-        let is_only_voter = members.iter().all(|one| one.is_voter == (one.id == self.meta.id));
-        if self.meta.standing != Standing::Member || !is_only_voter {
+        if !self.is_only_voter() {
             self.give_up(false);
         }
+    }
+
+    /// Reports a lineage of the store, from a message or a record. It fences this replica if it outranks all that it knew.
+    pub fn handle_lineage(&mut self, lineage: Lineage) {
+        if self.known_lineage().is_some_and(|known| lineage.fences(&known)) && !self.is_resuming() {
+            self.fence(lineage);
+        }
+    }
+
+    /// Ends the replica. Any data is set aside, also that of an unreplicated store.
+    pub fn leave(&mut self) {
+        let sets_aside = match self.meta.standing {
+            Standing::Leaving { .. } => return,
+            Standing::Absent | Standing::Dissolved => {
+                // Its data belongs to no lineage.
+                self.meta.id = 0;
+                self.data.open_new();
+                true
+            }
+            Standing::Joining | Standing::Retired => false,
+            Standing::Copying { .. } => self.has_old_data(),
+            _ if !self.has_data() || self.data.is_missing() => {
+                self.mark_unsound();
+                true
+            }
+            Standing::Detached { is_restored: true, .. } => {
+                self.drop_log_after(self.applied_position());
+                true
+            }
+            _ => true,
+        };
+        self.enter(Standing::Leaving { sets_aside });
     }
 
     /// Tells the replica on `node` this one's lineage. A leader calls it for nodes that have a replica and are no members.
@@ -121,6 +63,17 @@ impl Replica {
             _ => None,
         });
         latest.unwrap_or_else(|| self.membership.members.clone())
+    }
+
+    pub(super) fn is_only_voter(&self) -> bool {
+        self.meta.standing == Standing::Member
+            && self.latest_members().iter().all(|one| one.is_voter == (one.id == self.meta.id))
+    }
+
+    /// The greatest lineage that it knows. A node without data has no say: its notes may outlast the store.
+    pub(super) fn known_lineage(&self) -> Option<Lineage> {
+        let has_say = !matches!(self.meta.standing, Standing::Absent | Standing::Retired);
+        has_say.then(|| self.meta.fenced_by.unwrap_or(self.meta.lineage))
     }
 
     /// Stops waiting for missing data if a message of the replica `from` shows that the store can do without it.
@@ -149,11 +102,19 @@ impl Replica {
         }
     }
 
+    /// Whether it is about to copy the data, and still has the whole store as it was before.
+    pub(super) fn has_old_data(&self) -> bool {
+        matches!(self.meta.standing, Standing::Copying { cursor: None, .. })
+            && self.log().last().index >= self.meta.whole_from.max(1)
+    }
+
     /// Gives up the Raft id for good.
     pub(super) fn give_up(&mut self, is_sound: bool) {
         let has_data = is_sound && self.has_data();
         let is_restored = match self.meta.standing {
-            Standing::Joining | Standing::Copying { .. } | Standing::Member => false,
+            // It has nothing to take over with, and may know no member that could tell it to leave.
+            Standing::Joining | Standing::Copying { .. } => return self.leave(),
+            Standing::Member => false,
             Standing::Detached { is_restored, .. } => is_restored,
             _ => return,
         };
@@ -163,10 +124,6 @@ impl Replica {
     /// Notes a lineage that fences this replica's.
     pub(super) fn fence(&mut self, by: Lineage) {
         self.meta.fenced_by = Some(by);
-        // It has nothing to keep, and knows no member that could tell it to leave.
-        if self.meta.standing == Standing::Joining {
-            return self.leave();
-        }
         self.give_up(true);
         self.save();
     }
@@ -185,8 +142,7 @@ impl Replica {
             // Any data under the store's name belongs to another store.
             Standing::Absent | Standing::Dissolved => {
                 self.meta.fenced_by = Some(lineage);
-                self.data.open_new();
-                self.enter(Standing::Leaving { sets_aside: true });
+                self.leave();
             }
             Standing::Retired => {
                 let (standing, id) = (Standing::Joining, self.new_id());
@@ -206,47 +162,93 @@ impl Replica {
         }
     }
 
-    /// A serving leader has no member with the id `to`, or none on this node, at the membership `index`.
-    pub(super) fn handle_removed(&mut self, to: u64, index: u64) {
+    /// The serving leader `from` has no member with the id `to`, or none on this node, at the membership `index`.
+    pub(super) fn handle_removed(&mut self, from: u64, to: u64, index: u64) {
         let known = match &self.meta.standing {
             Standing::Detached { .. } => return self.leave(),
             Standing::Member => self.membership.index,
             Standing::Copying { base, .. } => base.membership.index,
             _ => return,
         };
-        // Its own membership lists it, so a later one that doesn't has removed it.
-        if index > known && (to == 0 || to == self.meta.id) {
-            self.leave();
+        // Its own membership lists it, so only a later one that doesn't has removed it.
+        if index <= known || (to != 0 && to != self.meta.id) {
+            return;
+        }
+
+        if self.meta.standing == Standing::Member {
+            let members = self.latest_members();
+            let is_announced = members.iter().all(|one| one.id != self.meta.id);
+            let is_plausible = members.iter().any(|one| one.id == from) && self.committed < index;
+            // Otherwise this replica may have gone on by itself, from a disk image.
+            if !is_announced && !is_plausible {
+                self.diverge();
+            } else if is_announced && !self.data.is_missing() {
+                return self.discard();
+            }
+        }
+        self.leave();
+    }
+
+    /// Deletes the data of a replica that its group has removed, which it does only once those that stay have the data.
+    pub(super) fn discard(&mut self) {
+        self.enter(Standing::Leaving { sets_aside: false });
+    }
+
+    /// The place of the data once the whole log is applied.
+    pub(super) fn aside(&self) -> Aside {
+        let last = self.log().last();
+        Aside {
+            lineage: (self.meta.id != 0).then_some(self.meta.lineage),
+            replica: self.meta.id,
+            last,
+            newest_write: self.newest_write(),
+            successor: self.meta.fenced_by,
+            is_whole: last.index >= self.meta.whole_from,
         }
     }
 
-    /// Deletes the data. It is set aside first if it may have writes that the fencing lineage lacks.
-    pub(super) fn leave(&mut self) {
-        let newest = self.log().after(0).rfind(|one| convert::kind(one) == EntryKind::Effect);
-        let newest = newest.map(convert::position);
-        let is_inherited = |by: Lineage| match (by.parent, newest) {
-            (Some((parent, _)), _) if parent != self.meta.lineage.id => false,
-            (Some((_, last)), Some(own)) => own.index <= last.index && own.term == last.term,
-            (Some((_, last)), None) => self.meta.last_effect <= last.index,
-            (None, _) => false,
-        };
-        let is_fenced = self.meta.fenced_by.is_some_and(|by| !is_inherited(by));
-        self.enter(Standing::Leaving { sets_aside: is_fenced && self.has_data() });
+    /// Notes that the data is not a whole store, so that it is kept as it is.
+    pub(super) fn mark_unsound(&mut self) {
+        let last = self.log().last();
+        self.drop_log_after(last);
+        self.meta.whole_from = last.index + 1;
     }
 
-    /// Forgets the log of a replica whose data is deleted, or is an unreplicated store now.
-    pub(super) fn retire(&mut self, standing: Standing) {
+    /// The last entry that the data on disk is known to include.
+    pub(super) fn applied_position(&self) -> Position {
+        let applied = self.log().after(0).find(|entry| entry.index == self.meta.applied);
+        applied.map_or(self.log().base(), convert::position)
+    }
+
+    /// Empties the log, and takes the data to be that of `position`. The caller saves that.
+    pub(super) fn drop_log_after(&mut self, position: Position) {
+        let meta = Meta {
+            commit: position.index,
+            applied: position.index,
+            whole_from: self.meta.whole_from.min(position.index),
+            last_effect: self.newest_write().index,
+            base: Base { position, membership: self.membership.clone() },
+            ..self.meta.clone()
+        };
+        self.restart(meta, Vec::new());
+    }
+
+    /// Forgets the log of a replica whose data is deleted.
+    pub(super) fn retire(&mut self) {
         let Meta { lineage, fenced_by, id, .. } = self.meta;
-        let base = Base { position: self.log().last(), membership: self.membership.clone() };
-        let (term, applied) = (base.position.term, base.position.index);
-        let meta =
-            Meta { standing, lineage, fenced_by, id, term, applied, base, ..Meta::default() };
+        let position = self.log().last();
+        let meta = Meta {
+            standing: Standing::Retired,
+            lineage,
+            fenced_by,
+            id,
+            term: position.term,
+            applied: position.index,
+            base: Base { position, membership: self.membership.clone() },
+            ..Meta::default()
+        };
         self.restart(meta, Vec::new());
         self.save();
-    }
-
-    pub(super) fn dissolve(&mut self) {
-        self.enter(Standing::Dissolving);
     }
 
     pub(super) fn enter(&mut self, standing: Standing) {
@@ -275,19 +277,13 @@ impl Replica {
         self.timing.interrupt();
     }
 
-    fn new_id(&mut self) -> u64 {
+    pub(super) fn new_id(&mut self) -> u64 {
         self.random.random_range(1..convert::MAX_NUMBER)
     }
 
-    fn next_lineage(&mut self, began: u64) -> Lineage {
-        let Lineage { generation, id: parent, .. } = self.meta.lineage;
-        let parent = Some((parent, self.log().last()));
-        Lineage { generation: generation + 1, began, id: self.new_id(), parent }
-    }
-
-    fn alone(&self, id: u64, index: u64) -> Membership {
-        let is_tiebreaker = self.meta.is_tiebreaker;
-        let me = Member { id, node: self.node, is_voter: true, is_tiebreaker };
-        Membership { index, members: vec![me] }
+    fn newest_write(&self) -> Position {
+        let newest = self.log().after(0).rfind(|one| convert::kind(one) == EntryKind::Effect);
+        let compacted = Position { term: self.log().base().term, index: self.meta.last_effect };
+        newest.map_or(compacted, convert::position)
     }
 }

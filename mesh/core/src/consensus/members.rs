@@ -6,7 +6,6 @@ use std::time::Duration;
 use raft::eraftpb::ConfChangeV2;
 use wattle_contracts::consensus::{Body, EntryKind, Member, Membership};
 use wattle_contracts::id::NodeId;
-use wattle_contracts::trust::UnixMillis;
 
 use super::planner::{Planner, Seen, Step};
 use super::{Placement, Replica, Standing, convert, ready};
@@ -33,6 +32,12 @@ pub(super) struct Members {
     is_due: bool,
     is_busy: bool,
     lost: BTreeSet<u64>,
+    /// The members whose data does not fit an effect of this leader.
+    pub(super) objectors: BTreeSet<u64>,
+    /// The member that has last passed the leadership to this one.
+    pub(super) predecessor: u64,
+    /// The node to which an operator moves this leader's replica.
+    target: Option<NodeId>,
     invitation: Option<Invitation>,
     ignoring: Vec<NodeId>,
     /// The time of the last change of members, or at which this replica began to lead.
@@ -64,6 +69,8 @@ impl Members {
     /// Drops the state of a leader.
     pub(super) fn forget(&mut self) {
         (self.invitation, self.changed, self.is_busy) = (None, None, false);
+        self.target = None;
+        self.objectors.clear();
     }
 }
 
@@ -77,7 +84,7 @@ impl Replica {
                 (placement.candidate(one.node).cloned(), placement.revoked.contains(&one.node))
             };
             let members: Vec<_> = self.membership.members.iter().map(of).collect();
-            (members, placement.replicas, placement.has_tiebreaker, placement.dissolves)
+            (members, placement.replicas, placement.has_tiebreaker, placement.pinned_to)
         };
         if before.is_none_or(|before| facts(&before) != facts(after)) {
             self.wake(now);
@@ -100,8 +107,15 @@ impl Replica {
                 && self.matched(to) >= self.log().base().index;
         if self.is_leader() && is_able && !self.tenure.is_handing_over() {
             self.wake(now);
-            self.hand_over(now, Some(to));
+            self.hand_over(now, to);
         }
+    }
+
+    /// Makes `node` the leader, in place of this replica unless it is a member already. `None` cancels that.
+    pub fn move_to(&mut self, now: Time, node: Option<NodeId>) {
+        self.members.target = node.filter(|node| self.is_leader() && *node != self.node);
+        self.members.reconsider();
+        self.wake(now);
     }
 
     pub(super) fn handle_join(&mut self, now: Time, (node, id): (NodeId, u64)) {
@@ -139,7 +153,7 @@ impl Replica {
                 }
             }
         } else if self.membership.get(self.meta.id).is_none() {
-            self.leave();
+            self.discard();
         }
     }
 
@@ -148,8 +162,7 @@ impl Replica {
             return;
         }
         if self.is_last_voter() {
-            // All committed entries needed this replica, so nothing is lost.
-            _ = self.take_over(now, UnixMillis(self.meta.lineage.began));
+            self.outlive(now);
             return self.members.lost.clear();
         }
         if !self.is_leader() {
@@ -170,9 +183,15 @@ impl Replica {
         let members: Vec<Seen> =
             self.membership.members.iter().map(|one| self.seen(now, changed, *one)).collect();
         let Some(placement) = &self.members.placement else { return };
-        let (me, ignoring) = (self.meta.id, &self.members.ignoring);
-        let steps: Vec<_> =
-            Planner { placement, me, members: &members, ignoring }.steps().collect();
+        let planner = Planner {
+            placement,
+            me: self.meta.id,
+            members: &members,
+            ignoring: &self.members.ignoring,
+            predecessor: self.members.predecessor,
+            target: self.members.target,
+        };
+        let steps: Vec<_> = planner.steps().collect();
         for step in steps {
             match step {
                 Step::Invite(node, is_tiebreaker) => {
@@ -181,7 +200,7 @@ impl Replica {
                 Step::Change(members) => return self.propose_members(now, members),
                 Step::HandOver if !self.hand_over_to_best(now) => continue,
                 Step::HandOver => {}
-                Step::Dissolve => self.hand_over(now, None),
+                Step::HandOverTo(id) => self.hand_over(now, id),
             }
             self.members.is_busy = true;
             return self.wake(now);
@@ -236,7 +255,7 @@ impl Replica {
         });
         let fits = |one: &Member| candidate(one).is_none_or(|it| it.as_tiebreaker == Some(false));
         let best = able.max_by_key(|one| (fits(one), self.matched(one.id)));
-        best.inspect(|best| self.hand_over(now, Some(best.id))).is_some()
+        best.inspect(|best| self.hand_over(now, best.id)).is_some()
     }
 
     fn invite(

@@ -19,10 +19,8 @@ pub struct KnownNode<'a> {
 pub struct Placement {
     pub(super) replicas: usize,
     pub(super) has_tiebreaker: bool,
-    /// The store's home, which keeps a replica if any is to be removed.
-    pub(super) home: Option<NodeId>,
-    /// Whether the store is to become an unreplicated one on its home.
-    pub(super) dissolves: bool,
+    /// The home of a group that Wattle 0.3 has declared without replicas. Its callers expect the only replica there.
+    pub(super) pinned_to: Option<NodeId>,
     /// The known nodes, the preferred ones first.
     pub(super) nodes: Vec<Candidate>,
     pub(super) revoked: Vec<NodeId>,
@@ -39,12 +37,13 @@ pub(super) struct Candidate {
 }
 
 impl Placement {
-    /// The placement of `instance`, which `spec` declares for all sites. `revoked` must include the revoked members.
+    /// The placement of `instance`, which `spec` declares for all sites. `members` are the nodes of its replicas.
     pub fn new<'a>(
         instance: &StoreInstance,
         (spec, home): (&ProviderSpec, Option<NodeId>),
         known: impl Iterator<Item = KnownNode<'a>>,
-        revoked: Vec<NodeId>,
+        members: &[NodeId],
+        is_revoked: impl Fn(NodeId) -> bool,
     ) -> Self {
         let replication = spec.replication.as_deref();
         let spread = replication.and_then(|replication| replication.spread.as_ref());
@@ -57,17 +56,20 @@ impl Placement {
             is_alive: node.is_alive,
             zone: spread.and_then(|label| node.labels.get(label)).cloned(),
         };
-        let mut nodes: Vec<_> =
-            known.filter(|node| !revoked.contains(&node.id)).map(candidate).collect();
+        // Other nodes are left out, so that their coming and going does not change the placement.
+        let is_relevant = |one: &Candidate| {
+            members.contains(&one.node) || (one.is_alive && one.as_tiebreaker.is_some())
+        };
+        let mut nodes: Vec<_> = known.map(candidate).filter(is_relevant).collect();
+        nodes.retain(|one| !is_revoked(one.node));
         let seed = mix(0, instance.to_string().as_bytes());
-        nodes.sort_by_cached_key(|one| (Some(one.node) != home, mix(seed, one.node.as_bytes())));
+        nodes.sort_by_cached_key(|one| mix(seed, one.node.as_bytes()));
         Self {
             replicas: replication.map_or(1, |replication| replication.replicas as usize),
             has_tiebreaker: replication.is_some_and(|one| one.tiebreaker.is_some()),
-            home,
-            dissolves: replication.is_none(),
+            pinned_to: home.filter(|_| replication.is_none()),
             nodes,
-            revoked,
+            revoked: members.iter().copied().filter(|node| is_revoked(*node)).collect(),
         }
     }
 

@@ -27,7 +27,8 @@ pub(super) enum Step {
     Change(Vec<Member>),
     /// Pass the leadership to another replica.
     HandOver,
-    Dissolve,
+    /// Pass it to the member with this id.
+    HandOverTo(u64),
 }
 
 pub(super) struct Planner<'a> {
@@ -36,13 +37,18 @@ pub(super) struct Planner<'a> {
     pub(super) members: &'a [Seen],
     /// The nodes that have not answered their invitations, the longest ago first.
     pub(super) ignoring: &'a [NodeId],
+    /// The previous leader. If it has handed over while there is a replica too many, it was to be replaced.
+    pub(super) predecessor: u64,
+    /// The node that is to lead.
+    pub(super) target: Option<NodeId>,
 }
 
 impl Planner<'_> {
     /// The steps that are possible, the most urgent first.
     pub(super) fn steps(&self) -> impl Iterator<Item = Step> {
-        let Placement { replicas, has_tiebreaker, dissolves, home, .. } = *self.placement;
-        let is_home_alone = matches!(self.members, [me] if Some(me.member.node) == home);
+        let Placement { replicas, has_tiebreaker, .. } = *self.placement;
+        let target = self.target.and_then(|node| self.placement.candidate(node));
+        let target = target.filter(|it| it.is_alive && it.as_tiebreaker == Some(false));
         let additions = [
             self.invite(false, replicas),
             self.invite(true, has_tiebreaker.into()),
@@ -53,11 +59,11 @@ impl Planner<'_> {
             self.members.iter().filter(|one| self.is_gone(one)).find_map(|one| self.remove(one)),
             self.kind(false).filter(|one| !one.member.is_voter).find_map(|one| self.promote(one)),
             self.kind(true).find_map(|one| self.adjust_vote(one)),
-            self.remove_surplus(false, replicas),
+            target
+                .map_or_else(|| self.remove_surplus(false, replicas), |it| self.approach(it.node)),
             self.remove_surplus(true, has_tiebreaker.into()),
             self.hand_over_to_fitting().filter(|_| addition.is_some()),
             addition,
-            (dissolves && is_home_alone).then_some(Step::Dissolve),
         ];
         steps.into_iter().flatten()
     }
@@ -71,7 +77,7 @@ impl Planner<'_> {
         let Member { node, is_tiebreaker, .. } = one.member;
         match self.placement.candidate(node) {
             Some(candidate) => candidate.as_tiebreaker == Some(is_tiebreaker),
-            None => !self.placement.dissolves || Some(node) == self.placement.home,
+            None => self.placement.pinned_to.is_none_or(|home| home == node),
         }
     }
 
@@ -102,9 +108,9 @@ impl Planner<'_> {
     fn remove_surplus(&self, is_tiebreaker: bool, wanted: usize) -> Option<Step> {
         let has_data = |one: &&Seen| one.member.is_voter || one.is_current;
         let worst = self.kind(is_tiebreaker).max_by_key(|one| {
-            let is_home = Some(one.member.node) == self.placement.home;
+            let is_replaced = one.member.id == self.predecessor;
             let is_me = one.member.id == self.me;
-            (!self.fits(one), !one.member.is_voter, !one.is_responsive, !is_home, !is_me)
+            (!self.fits(one), !one.member.is_voter, !one.is_responsive, is_replaced, !is_me)
         })?;
         let staying = self.kind(is_tiebreaker).filter(|one| one.member.id != worst.member.id);
         let is_useless = !worst.member.is_voter && !self.fits(worst) && !is_tiebreaker;
@@ -115,21 +121,32 @@ impl Planner<'_> {
         if worst.member.id == self.me { Some(Step::HandOver) } else { self.remove(worst) }
     }
 
-    /// A node accepts invitations only from nodes with the store's labels, so a leader without them makes way.
+    /// The next step of a move to `node`, unless it waits for the copy.
+    fn approach(&self, node: NodeId) -> Option<Step> {
+        let Some(one) = self.members.iter().find(|one| one.member.node == node) else {
+            return Some(Step::Invite(node, false));
+        };
+        if one.member.is_tiebreaker {
+            return self.remove(one);
+        }
+        let is_ready = one.member.is_voter && one.is_current && one.is_responsive;
+        is_ready.then_some(Step::HandOverTo(one.member.id))
+    }
+
+    /// A node may refuse the invitation of a leader without the store's labels, so that one makes way.
     fn hand_over_to_fitting(&self) -> Option<Step> {
         let me = self.members.iter().find(|one| one.member.id == self.me)?;
         let is_successor = |one: &Seen| {
             one.member.is_voter && one.is_current && one.is_responsive && self.fits(one)
         };
-        let must_go = !self.placement.dissolves && !self.fits(me);
+        let must_go = self.placement.pinned_to.is_none() && !self.fits(me);
         (must_go && self.kind(false).any(is_successor)).then_some(Step::HandOver)
     }
 
     /// Removes a tiebreaker whose node is needed for a replica. A member can't change its role, so it is then invited again.
     fn release_tiebreaker(&self) -> Option<Step> {
         let fitting = self.kind(false).filter(|one| self.fits(one)).count();
-        // With no fitting replica, it would ignore the invitation.
-        if !(1..self.placement.replicas).contains(&fitting) {
+        if fitting >= self.placement.replicas {
             return None;
         }
         let is_needed = |one: &&Seen| {

@@ -10,6 +10,7 @@ impl Replica {
     /// Reports that all writes up to `number` are on disk.
     pub fn handle_written(&mut self, number: u64) {
         self.disk.written = self.disk.written.max(number);
+        self.watchdog.note_written(number);
         while let Some((_, ready)) = self.disk.readies.pop_front_if(|(write, _)| *write <= number) {
             self.raft.on_persist_ready(ready);
         }

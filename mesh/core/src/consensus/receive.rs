@@ -11,36 +11,34 @@ use crate::time::Time;
 const MAX_HEARD: usize = 64;
 
 impl Replica {
-    /// Handles a message from `node`, which the driver has found to be a member or eligible as one.
+    /// Handles a message from `node`, which is [admitted](crate::stores::StoreFacts::admit).
     pub fn handle_message(&mut self, now: Time, node: NodeId, message: Message) {
         let Message { lineage, from, to, body } = message;
         let sender = (node, from);
-        let known = self.meta.fenced_by.unwrap_or(self.meta.lineage);
-        let is_absent = self.meta.standing == Standing::Absent;
-        if node == self.node || lineage.generation > MAX_NUMBER {
+        if node == self.node || lineage.generation > MAX_NUMBER || self.is_resuming() {
             return;
         }
-        if !is_absent && known.fences(&lineage) {
+        let known = self.known_lineage();
+        if known.is_some_and(|known| known.fences(&lineage)) {
             return self.send(sender, Body::Ping);
         }
-        if !is_absent && lineage.fences(&known) {
-            self.fence(lineage);
-        }
+        self.handle_lineage(lineage);
         match body {
             Body::Invite { is_tiebreaker } => {
                 return self.handle_invite(now, sender, (lineage, is_tiebreaker));
             }
-            Body::Removed(index) => return self.handle_removed(to, index),
+            Body::Removed(index) => return self.handle_removed(from, to, index),
             _ => {}
         }
         let is_gone = !self.meta.standing.owns_data()
             || matches!(self.meta.standing, Standing::Detached { .. } | Standing::Leaving { .. });
-        if self.meta.standing == Standing::Dissolved && lineage == known && from != 0 {
+        if self.meta.standing == Standing::Dissolved && known == Some(lineage) && from != 0 {
             return self.send(sender, Body::Removed(self.membership.index));
         }
         if to != 0 && (is_gone || to != self.meta.id) {
             if matches!(body, Body::Raft(_)) {
-                let lost = Message { lineage, from: to, to: from, body: Body::Lost };
+                let body = if now < self.objects_until { Body::Diverged } else { Body::Lost };
+                let lost = Message { lineage, from: to, to: from, body };
                 self.disk.held.push((self.disk.barrier, node, lost));
                 self.handle_written(self.disk.written);
             }
@@ -60,6 +58,9 @@ impl Replica {
         }
         match self.membership.get(from) {
             Some(member) if member.node != node => return,
+            Some(_) if body == Body::Ping && self.is_leader() && !self.is_suspended(from) => {
+                return self.wake(now);
+            }
             None if self.tenure.is_serving() && body != Body::Lost && from != 0 => {
                 self.send(sender, Body::Removed(self.membership.index));
             }
@@ -89,9 +90,9 @@ impl Replica {
                 self.handle_piece(now, (index, &cursor), (effect, next), newest);
             }
             Body::Sleep { term, commit } => self.handle_sleep(now, from, term, commit),
-            Body::Ping if is_member && self.is_leader() => self.wake(now),
             Body::Lost if is_member => self.handle_lost(now, from),
             Body::Checksum(index, sum) if is_member => self.handle_checksum(from, index, sum),
+            Body::Diverged if is_member && self.is_leader() => self.handle_objection(from),
             Body::Diverged if from == self.raft.raft.leader_id => self.detach(),
             _ => {}
         }
@@ -102,6 +103,9 @@ impl Replica {
         let numbers = [term, position.index, commit.index, message.rejection.unwrap_or(0)];
         if term == 0 || numbers.iter().any(|number| *number > MAX_NUMBER) {
             return;
+        }
+        if self.is_contradicted_by(&message) {
+            return self.diverge();
         }
         let (raft, is_member) = (&self.raft.raft, self.meta.standing == Standing::Member);
         let (last, is_current) = (raft.raft_log.last_index(), term >= raft.term);
@@ -116,7 +120,9 @@ impl Replica {
             RaftKind::AppendResponse => position.index <= last,
             // The leader knows that this replica had more entries, so its disk has gone back in time.
             RaftKind::Heartbeat if is_current && commit.index > last => return self.give_up(true),
-            RaftKind::TimeoutNow => is_member && !self.shuns_lead() && self.is_log_synced(),
+            RaftKind::TimeoutNow => {
+                is_member && !self.shuns_lead() && !self.is_stalled() && self.is_log_synced()
+            }
             _ => true,
         };
         if !is_valid {
@@ -124,6 +130,9 @@ impl Replica {
         }
         if is_current && matches!(kind, RaftKind::Append | RaftKind::Heartbeat) {
             self.floor = message.floor;
+        }
+        if kind == RaftKind::TimeoutNow {
+            self.members.predecessor = from;
         }
         if kind == RaftKind::HeartbeatResponse && !self.timing.is_asleep() {
             self.note_responder(from);

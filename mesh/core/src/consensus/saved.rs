@@ -33,7 +33,7 @@ pub struct Meta {
     pub commit: u64,
     /// The index up to which the data on disk has all effects. It may have later ones.
     pub applied: u64,
-    /// The index from which the data is whole again after a copy.
+    /// The index from which the data is whole again after a copy. For data that is not whole, it is beyond the log.
     pub whole_from: u64,
     /// The index of the last entry with an effect that has left the log.
     pub last_effect: u64,
@@ -53,7 +53,7 @@ pub enum Standing {
     Copying {
         /// The point from which the log continues the copy.
         base: Base,
-        /// The start of the next piece; `None` until the old data is deleted.
+        /// The start of the next piece; `None` until the old data has made way.
         cursor: Option<Vec<u8>>,
     },
     /// It has the data and the log.
@@ -62,19 +62,19 @@ pub enum Standing {
     Detached {
         /// Whether the data is complete and sound.
         has_data: bool,
-        /// Whether the data comes from a backup, so that the log may not fit it.
+        /// Whether the log may not fit the data, as after a restore.
         is_restored: bool,
     },
     /// It deletes its data.
     Leaving {
-        /// Whether the data is first copied to another store, because no other node may have it.
+        /// Whether the data is first set aside.
         sets_aside: bool,
     },
     /// It has deleted its data.
     Retired,
-    /// It is the last replica, and becomes an unreplicated store.
+    /// Wattle 0.3 was turning it into an unreplicated store. It is loaded as a member.
     Dissolving,
-    /// Its data is an unreplicated store.
+    /// Wattle 0.3 has turned it into an unreplicated store.
     Dissolved,
 }
 

@@ -44,11 +44,11 @@ enum Phase {
     Serving,
 }
 
-/// The end of a tenure that the leader has chosen. Without a successor, the store is dissolved.
+/// The end of a tenure that the leader has chosen.
 #[derive(Debug, Clone, Copy)]
 enum Handover {
-    Draining(Option<u64>),
-    Drained(Option<u64>),
+    Draining(u64),
+    Drained(u64),
     Transferring(Time),
 }
 
@@ -241,8 +241,8 @@ impl Replica {
         }
     }
 
-    /// Begins to pass the leadership to the member `to`, or to dissolve the store.
-    pub(super) fn hand_over(&mut self, now: Time, to: Option<u64>) {
+    /// Begins to pass the leadership to the member `to`.
+    pub(super) fn hand_over(&mut self, now: Time, to: u64) {
         if now < self.tenure.next_handover {
             return;
         }
@@ -257,16 +257,27 @@ impl Replica {
         self.advance_tenure(now);
     }
 
+    /// Passes the leadership to the member `to` without waiting for requests, which may never end.
+    pub(super) fn abdicate(&mut self, now: Time, to: u64) {
+        let is_under_way = matches!(self.tenure.handover, Some(Handover::Transferring(_)));
+        if !is_under_way && now >= self.tenure.next_handover {
+            self.transfer(now, to);
+        }
+    }
+
+    fn transfer(&mut self, now: Time, to: u64) {
+        self.depose();
+        self.tenure.handover = Some(Handover::Transferring(now.plus(HANDOVER_TIME)));
+        self.raft.transfer_leader(to);
+    }
+
     pub(super) fn advance_tenure(&mut self, now: Time) {
         let tenure = &self.tenure;
         match tenure.handover {
             Some(Handover::Drained(to))
                 if tenure.proposals.is_empty() && tenure.confirmations.is_empty() =>
             {
-                self.depose();
-                let Some(to) = to else { return self.dissolve() };
-                self.tenure.handover = Some(Handover::Transferring(now.plus(HANDOVER_TIME)));
-                self.raft.transfer_leader(to);
+                self.transfer(now, to);
             }
             Some(Handover::Transferring(until)) if until <= now => {
                 self.raft.raft.abort_leader_transfer();

@@ -188,7 +188,8 @@ impl Replica {
         self.timing.timeout = self.random.random_range(ELECTION_TICKS);
         // One that can't serve stands only to pass on the entries that the others lack.
         let is_needed = self.timing.is_needed || now.since(self.timing.last_led) > VACANCY;
-        if is_voter && self.is_log_synced() && (!self.shuns_lead() || is_needed || is_alone) {
+        let is_able = is_voter && self.is_log_synced() && !self.is_stalled();
+        if is_able && (!self.shuns_lead() || is_needed || is_alone) {
             _ = self.raft.campaign();
         } else {
             self.ping_members();

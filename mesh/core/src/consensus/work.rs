@@ -6,7 +6,7 @@ use bytes::Bytes;
 use wattle_contracts::consensus::{Body, EntryKind};
 
 use super::copy::PieceRequest;
-use super::{Meta, Output, Replica, Standing, convert};
+use super::{Aside, Meta, Output, Replica, Standing, convert};
 use crate::time::Time;
 
 /// The size of one batch of effects in bytes, unless it has only one, and its maximum number of entries.
@@ -44,8 +44,10 @@ pub enum Work {
     Read(Vec<u8>, usize),
     /// The same, with the result [`Worked::Checksum`].
     Checksum(Vec<u8>, usize),
-    /// Copy the data, if there is any, to an undeclared store.
-    SetAside,
+    /// Keep the data, if there is any, as an undeclared store, unless one [covers](Aside::covers) it. `Clear` follows.
+    SetAside(Box<Aside>),
+    /// Copy the data for which [`Replica::resume`] was called into place, durably.
+    Restore,
     /// Delete the data.
     Clear,
     /// Begin to serve, after the entry with this index. Requests count from now until [`Output::Deposed`].
@@ -67,6 +69,8 @@ pub enum Worked {
     Checksum(u64, Option<Vec<u8>>),
     /// The data is damaged.
     Damaged(String),
+    /// An effect was made for other data than this, which is sound. Nothing of that effect was written.
+    Mismatch(String),
     /// The data that the log counts on is not there: the files are gone, older, or another replica's. Nothing was opened.
     Missing(String),
     /// The work has failed, and may succeed later.
@@ -86,6 +90,7 @@ enum Job {
     Read(PieceRequest),
     Checksum(u64),
     SetAside,
+    Restore,
     Clear,
     Lead,
     Follow,
@@ -166,6 +171,10 @@ impl Data {
         (self.flush_at, self.retry_at) = (None, None);
     }
 
+    pub(super) fn flush_now(&mut self, now: Time) {
+        self.flush_at = Some(now);
+    }
+
     fn note_unflushed(&mut self, now: Time, bytes: usize) {
         self.unflushed_bytes += bytes;
         let due = if self.unflushed_bytes < FLUSH_BYTES { now.plus(FLUSH_DELAY) } else { now };
@@ -182,20 +191,43 @@ impl Replica {
     /// Reports the result of the last [`Output::Work`].
     pub fn handle_worked(&mut self, now: Time, result: Worked) {
         let Some(job) = self.data.job.take() else { return };
+        self.watchdog.note_worked();
         let is_leaving = matches!(self.meta.standing, Standing::Leaving { .. });
         if matches!(job, Job::Open) {
             self.data.is_missing = matches!(result, Worked::Missing(_));
         }
         match (job, result) {
             (Job::Obsolete, _) => {}
-            (job, Worked::Damaged(_)) if is_leaving && !matches!(job, Job::Clear) => {
-                (self.data.is_open, self.data.needs_follow) = (true, false);
-                self.enter(Standing::Leaving { sets_aside: false });
+            (Job::Restore, Worked::Damaged(why) | Worked::Mismatch(why) | Worked::Failed(why)) => {
+                self.resumption = None;
+                self.handle_failed(now, &Job::Restore, why);
+            }
+            (job, Worked::Damaged(_) | Worked::Mismatch(_))
+                if is_leaving && !matches!(job, Job::Clear) =>
+            {
+                self.data.is_open = true;
+                self.data.is_new = false;
+                self.data.needs_follow = false;
+                if matches!(job, Job::SetAside) && !self.aside().is_whole {
+                    // None of it can be read.
+                    self.discard();
+                } else {
+                    self.mark_unsound();
+                    self.save();
+                }
             }
             (Job::Read(_), Worked::Failed(_)) => {}
-            (job, Worked::Damaged(why)) => {
+            // A comparison must not cost a vote: the rest of this data may be the only sound copy of it.
+            (Job::Checksum(index), Worked::Damaged(_)) => self.data.applied = index,
+            (_, Worked::Mismatch(why))
+                if self.meta.standing == Standing::Member && !self.is_only_voter() =>
+            {
+                self.object(now);
+                self.data.problem = Some(why);
+            }
+            (job, Worked::Damaged(why) | Worked::Mismatch(why)) => {
                 self.detach();
-                // Only deleting it helps, which needs no preparation.
+                // Only replacing it helps, which needs no preparation.
                 self.data.is_open |= matches!(self.meta.standing, Standing::Detached { .. });
                 self.handle_failed(now, &job, why);
             }
@@ -260,14 +292,26 @@ impl Replica {
                 self.data.note_unflushed(now, 0);
                 self.report_checksum(index, sum, next);
             }
-            (Job::SetAside, _) => self.enter(Standing::Leaving { sets_aside: false }),
+            (Job::SetAside, _) if self.has_old_data() => {
+                self.forget_old_data();
+                self.data.flush_at = None;
+                self.save();
+            }
+            (Job::SetAside, _) => self.discard(),
+            (Job::Restore, _) => {
+                self.data.is_missing = false;
+                self.handle_restored(now);
+            }
+            (Job::Clear, _) if let Some(resumption) = &mut self.resumption => {
+                resumption.is_cleared = true;
+            }
             (Job::Clear, _) => match &mut self.meta.standing {
                 Standing::Copying { cursor, .. } => {
                     (*cursor, self.meta.whole_from) = (Some(Vec::new()), 0);
                     self.write(&[]);
                 }
                 _ => {
-                    self.retire(Standing::Retired);
+                    self.retire();
                     self.data.is_missing = false;
                     self.data.is_open = false;
                 }
@@ -281,10 +325,6 @@ impl Replica {
     fn handle_flushed(&mut self, now: Time, first_left: Option<u64>) {
         match self.meta.standing {
             Standing::Copying { .. } => self.save_copy(now),
-            Standing::Dissolving if first_left.is_none() => {
-                self.retire(Standing::Dissolved);
-                self.data.is_open = false;
-            }
             Standing::Member => {
                 let durable = first_left.map_or(self.data.applied, |index| index.saturating_sub(1));
                 let before = (self.meta.applied, self.log().base());
@@ -332,9 +372,12 @@ impl Replica {
             self.data.unflushed_bytes = 0;
             return Some((Job::Flush, Work::Flush));
         }
-        let last = self.log().last().index;
         match &self.meta.standing {
             Standing::Member => self.next_member_work(now),
+            _ if self.resumption.is_some_and(|it| it.is_cleared) => {
+                Some((Job::Restore, Work::Restore))
+            }
+            _ if self.has_old_data() => self.next_aside_work(now),
             Standing::Copying { cursor: None, .. } | Standing::Leaving { sets_aside: false } => {
                 Some((Job::Clear, Work::Clear))
             }
@@ -343,12 +386,15 @@ impl Replica {
                 let effects = (!effect.is_empty()).then(|| (0, effect.clone()));
                 Some((Job::WritePiece, Work::Apply(effects.into_iter().collect())))
             }
-            Standing::Leaving { sets_aside: true } => {
-                self.next_batch(now, last).or(Some((Job::SetAside, Work::SetAside)))
-            }
-            Standing::Dissolving => self.next_batch(now, last).or(Some((Job::Flush, Work::Flush))),
+            Standing::Leaving { sets_aside: true } => self.next_aside_work(now),
             _ => None,
         }
+    }
+
+    /// The whole log is applied first. An entry that this replica does not know to be committed may have been acknowledged.
+    fn next_aside_work(&mut self, now: Time) -> Option<(Job, Work)> {
+        let batch = self.next_batch(now, self.log().last().index);
+        batch.or_else(|| Some((Job::SetAside, Work::SetAside(Box::new(self.aside())))))
     }
 
     fn next_member_work(&mut self, now: Time) -> Option<(Job, Work)> {
@@ -391,7 +437,9 @@ impl Replica {
                     bytes += effect.len();
                     effects.push((entry.index, effect));
                 }
-                EntryKind::Verify if entry.index > exact_from && self.is_active() => {
+                EntryKind::Verify
+                    if entry.index > exact_from && self.meta.standing == Standing::Member =>
+                {
                     checksum = Some((entry.index, entry.data.to_vec()));
                     break;
                 }

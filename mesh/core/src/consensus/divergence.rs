@@ -1,0 +1,70 @@
+//! Notices replicas of one lineage that have different histories.
+//!
+//! Raft rules that out, as long as no disk goes back in time. A restored disk image does, without the node's knowledge. A
+//! replica that finds itself apart gives its data a lineage of its own, so that the data is kept as a fork.
+
+use std::time::Duration;
+
+use wattle_contracts::consensus::{Body, Lineage, Position, RaftKind, RaftMessage};
+
+use super::{Replica, Standing};
+use crate::time::Time;
+
+/// The time for which a replica whose data does not fit an effect objects, before it asks for a new copy. The others try
+/// the same effect meanwhile.
+const OBJECTION_TIME: Duration = Duration::from_secs(5);
+
+impl Replica {
+    /// Whether `message` comes from a leader that lacks what this replica has committed.
+    pub(super) fn is_contradicted_by(&self, message: &RaftMessage) -> bool {
+        let is_of_leader = matches!(message.kind, RaftKind::Append | RaftKind::Heartbeat);
+        if !is_of_leader || message.term < self.raft.raft.term {
+            return false;
+        }
+        // No other replica can have been elected without this one.
+        let is_alone = self.membership.voters().count() == 1 && self.is_only_voter();
+        let positions = message.entries.iter().map(|entry| entry.position);
+        is_alone || positions.chain([message.position]).any(|it| self.has_committed_other(it))
+    }
+
+    /// Whether this replica has committed an entry of another term at the index of `position`.
+    pub(super) fn has_committed_other(&self, position: Position) -> bool {
+        let log = &self.raft.raft.raft_log;
+        let base = self.log().base();
+        match position.index {
+            _ if self.meta.standing != Standing::Member || position.term == 0 => false,
+            index if index > log.committed => false,
+            index if index < base.index => position.term > base.term,
+            index => !log.match_term(index, position.term),
+        }
+    }
+
+    /// Leaves the lineage to the other replicas, and keeps the data as one that it outranks.
+    pub(super) fn diverge(&mut self) {
+        let theirs = self.meta.lineage;
+        let began = theirs.began.saturating_add(1);
+        self.meta.lineage = Lineage { id: self.new_id(), began, parent: None, ..theirs };
+        self.fence(theirs);
+    }
+
+    /// An effect does not fit this replica's sound data. Either that or the leader's is wrong, so the majority decides.
+    pub(super) fn object(&mut self, now: Time) {
+        let leader = self.leader().zip(Some(self.raft.raft.leader_id));
+        // As after a restore, the rest of the log must never be applied to this data.
+        self.meta.standing = Standing::Detached { has_data: self.has_data(), is_restored: true };
+        self.diverge();
+        self.objects_until = now.plus(OBJECTION_TIME);
+        leader.into_iter().for_each(|leader| self.send(leader, Body::Diverged));
+    }
+
+    /// Counts the objection of the member `id`. If most voters object, this leader's data is the wrong one.
+    pub(super) fn handle_objection(&mut self, id: u64) {
+        self.members.objectors.insert(id);
+        let objectors =
+            self.membership.voters().filter(|it| self.members.objectors.contains(&it.id));
+        if 2 * objectors.count() > self.membership.voters().count() {
+            self.diverge();
+            self.give_up(false);
+        }
+    }
+}

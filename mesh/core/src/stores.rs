@@ -1,0 +1,68 @@
+//! The rules that decide which copy of a store is the store. See `docs/decisions/0067`.
+//!
+//! Raft keeps one history consistent. These rules are about everything before and between histories: whether a group may be
+//! founded, whose messages it listens to, and which data is no longer needed. A driver collects the [`StoreFacts`] of its
+//! node, and does what they answer.
+
+mod admission;
+mod deletions;
+mod epochs;
+mod founding;
+#[cfg(test)]
+mod tests;
+
+use wattle_contracts::id::Labels;
+use wattle_contracts::record::{App, AppVersion, ProviderSpec, Record, RecordKey, StoreInstance};
+
+pub use self::admission::{Refusal, Sender};
+pub use self::deletions::Deletions;
+pub use self::epochs::{EpochDirectory, Histories, next_record};
+pub use self::founding::{FoundingWait, LISTEN_TIME, Surroundings};
+use crate::consensus::Standing;
+use crate::desired_state::DesiredState;
+
+/// What one node knows about one store.
+#[derive(Debug, Clone, Copy)]
+pub struct StoreFacts<'a> {
+    /// The store.
+    pub instance: &'a StoreInstance,
+    /// Its [`declaration`].
+    pub spec: Option<&'a ProviderSpec>,
+    /// What the records say about its histories.
+    pub histories: Histories<'a>,
+    /// The node's labels.
+    pub labels: &'a Labels,
+    /// Whether the records name the node as the store's home.
+    pub is_home: bool,
+    /// The standing of the node's replica.
+    pub standing: &'a Standing,
+}
+
+/// The declaration of `instance` for all sites: in the version that is in force on this node, or else in the newest.
+pub fn declaration<'d>(
+    desired: &'d DesiredState,
+    instance: &StoreInstance,
+) -> Option<&'d ProviderSpec> {
+    let app = &instance.store.app;
+    let newest = desired.update(app).map(|update| &update.declared);
+    desired.unlocalized(app).into_iter().chain(newest).find_map(|app| declaration_in(app, instance))
+}
+
+/// The declarations of `instance` in the earlier versions of its app that the records keep. `get` looks up a record.
+pub fn earlier_declarations<'a>(
+    instance: &StoreInstance,
+    get: impl Fn(&RecordKey) -> Option<&'a Record>,
+) -> Vec<ProviderSpec> {
+    let kept = (0..AppVersion::EARLIER).filter_map(|slot| {
+        let record = get(&AppVersion::key(&instance.store.app, slot))?;
+        let (_, version) = AppVersion::read(&record.key, &record.body)?;
+        declaration_in(version.record?.app()?, instance).cloned()
+    });
+    kept.collect()
+}
+
+fn declaration_in<'a>(app: &'a App, instance: &StoreInstance) -> Option<&'a ProviderSpec> {
+    let per = instance.site.as_ref().map(|site| &site.label);
+    let spec = app.providers.get(&instance.store.name)?;
+    (spec.kind.is_stateful() && spec.per.as_ref() == per).then_some(spec)
+}
