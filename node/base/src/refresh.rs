@@ -7,7 +7,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{AppName, ComponentId};
 use wattle_contracts::manifest::Process;
-use wattle_contracts::record::{App, ProviderKind, ProviderSpec, RecordKey, TimerRuns};
+use wattle_contracts::record::{
+    App, ProviderKind, ProviderSpec, RecordKey, StoreEpochs, TimerRuns,
+};
 use wattle_mesh_core::desired_state::{DesiredState, Target, app_of};
 use wattle_mesh_net::{Mesh, RecordSnapshot, View};
 use wattle_node_providers::backends::Backends;
@@ -39,7 +41,9 @@ impl Known {
 
 /// Whether the desired state may depend on the record of `key`. An office gets the others from its sites all the time.
 fn may_matter(key: &RecordKey) -> bool {
-    !matches!(key, RecordKey::Cell(_) | RecordKey::Renewed(_)) && !TimerRuns::is_key(key)
+    !matches!(key, RecordKey::Cell(_) | RecordKey::Renewed(_))
+        && !TimerRuns::is_key(key)
+        && !StoreEpochs::is_key(key)
 }
 
 /// Rebuilds the desired state from the records, and ends what it no longer allows.

@@ -6,6 +6,7 @@ mod copy;
 mod damage;
 mod database;
 mod gate;
+mod kept_copies;
 mod keyvalue;
 mod messages;
 mod provider_files;
@@ -21,6 +22,7 @@ pub use damage::{ARTIFACTS, DATABASE, IsCancelled, KnownDamage, damage_seen, not
 pub use database::Database;
 pub(crate) use database::{DamagedPage, catch_damage};
 pub use gate::{GatePass, GateSeal, StoreGate, StoreSealed};
+pub use kept_copies::KeptCopy;
 pub use keyvalue::{Access, Change, ReplicaRows, RowRange};
 pub use keyvalue::{
     Departure, Handoff, KeyOf, KeyValueTables, MergeRows, MergeSnapshot, MergeStep, MergeTables,
@@ -29,7 +31,7 @@ pub use keyvalue::{
 pub use messages::MessageTables;
 pub use provider_files::{CHECKSUM_ATTRIBUTE, FilePiece, FileProbe, PLAIN_FILES, ProviderFiles};
 pub use records::RecordTable;
-pub use replica_logs::{ReplicaLogs, ReplicaName};
+pub use replica_logs::{LogNotes, ReplicaLogs, ReplicaName};
 pub use reserve::Reserve;
 pub use snapshot::{BlobSnapshot, FileChanges, StoreWrite};
 pub use stamp::{Stamp, StampMismatch};

@@ -5,6 +5,7 @@
 //! recompile it.
 
 pub mod admin;
+pub mod asides;
 pub mod backup;
 pub mod data_access;
 pub mod each_side;

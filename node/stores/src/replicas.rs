@@ -1,7 +1,9 @@
 //! The replicas of `majority` stores on this node. Each is a task that drives a
 //! [`Replica`](wattle_mesh_core::consensus::Replica).
 
+mod choices;
 mod group;
+mod histories;
 mod inbound;
 mod locate;
 mod pieces;
@@ -12,16 +14,17 @@ mod transport;
 mod work;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use futures::future::join_all;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::StoreInstance;
+use wattle_contracts::record::{StoreEventKind, StoreInstance};
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::consensus::Standing;
 use wattle_mesh_core::drain::handover_timeout;
 use wattle_node_base::refresh::StateRefresher;
@@ -31,9 +34,12 @@ use wattle_node_providers::replication::Tenure;
 use wattle_node_storage::state::{KeyValueTables, ProviderFiles, ReplicaLogs, StampMismatch};
 
 use self::group::{Command, Group};
+use self::histories::KnownEpochs;
+use self::inbound::Refusals;
 use self::locate::Locators;
 pub use self::reconcile::run;
 use self::transport::Transport;
+use crate::asides::Asides;
 
 /// A replica on this node.
 #[derive(Debug, Clone)]
@@ -44,6 +50,8 @@ pub struct LocalReplica {
     pub storage: ComponentId,
     /// The status that the replica last reported.
     pub status: ReplicaStatus,
+    /// The time at which it last got a write.
+    pub last_write: Option<UnixMillis>,
 }
 
 /// Creates and runs this node's replicas, and finds the leaders of stores.
@@ -63,6 +71,13 @@ pub struct ReplicaHost {
     leads: watch::Sender<()>,
     /// Notified when the members or the standing of a replica have changed.
     changed: Notify,
+    asides: Asides,
+    epochs: Mutex<Option<KnownEpochs>>,
+    /// Notified when the records or the data that was set aside may need work.
+    histories_due: Notify,
+    /// Held while this node's records of histories change.
+    recording: tokio::sync::Mutex<()>,
+    refusals: Refusals,
 }
 
 #[derive(Default)]
@@ -93,6 +108,11 @@ impl ReplicaHost {
         }
         Ok(Self {
             transport: Transport::default(),
+            asides: Asides::new(Arc::clone(&state), logs.clone(), tables.clone(), files.clone()),
+            epochs: Mutex::default(),
+            histories_due: Notify::new(),
+            recording: tokio::sync::Mutex::default(),
+            refusals: Refusals::default(),
             state,
             refresher,
             backends,
@@ -113,9 +133,20 @@ impl ReplicaHost {
         group.unwrap_or(false)
     }
 
-    /// Whether this node has had a replica of `store`, and has left the data to other nodes.
+    /// Whether this node has had a replica of `store` or is its tiebreaker, so that other nodes serve the data.
     pub fn has_retired(&self, store: &ComponentId) -> bool {
-        self.groups().by_storage.get(store).is_some_and(|group| group.with(|it| it.is_retired))
+        let groups = self.groups();
+        if groups.by_instance.is_empty() {
+            return false;
+        }
+        let from = groups.by_instance.range(StoreInstance { store: store.clone(), site: None }..);
+        from.take_while(|(instance, _)| instance.store == *store).any(|(instance, group)| {
+            if group.name.storage == *store {
+                group.with(|shared| shared.standing == Standing::Retired)
+            } else {
+                instance.is_used_by(self.state.published().labels())
+            }
+        })
     }
 
     /// The service of `store`, if this node leads that store of its own site.
@@ -159,19 +190,40 @@ impl ReplicaHost {
         let local = |group: Arc<Group>| {
             let status = group.with(|shared| shared.status.clone())?;
             let (instance, storage) = (group.instance.clone(), group.name.storage.clone());
-            Some(LocalReplica { instance, storage, status })
+            let last_write = group.with(|shared| shared.last_write);
+            Some(LocalReplica { instance, storage, status, last_write })
         };
         self.all().into_iter().filter_map(local).collect()
     }
 
-    /// Makes this node's replica of `instance` the only voter of a new lineage.
-    pub(crate) async fn take_over(&self, instance: &StoreInstance) -> Result<()> {
-        let group = self
-            .group(instance)
-            .with_context(|| format!("this node has no replica of {instance}"))?;
-        let (done, outcome) = oneshot::channel();
-        group.send(Command::TakeOver(done)).await;
-        Ok(outcome.await.context("the replica is restarting: try again")??)
+    /// The data that this node has set aside.
+    pub fn asides(&self) -> &Asides {
+        &self.asides
+    }
+
+    /// Makes `node` the leader of `instance`, if this node leads it, in place of this replica unless it has one. `None`
+    /// cancels that.
+    pub async fn move_to(&self, instance: &StoreInstance, node: Option<NodeId>) {
+        if let Some((group, mesh)) = self.group(instance).zip(self.state.mesh()) {
+            group.send(Command::MoveTo(node.map(|node| mesh.first(node)))).await;
+        }
+    }
+
+    /// Ends this node's replica of the deleted store `instance`, and sets its data aside. Call it until it returns true.
+    pub async fn end_deleted(&self, instance: &StoreInstance) -> Result<bool> {
+        let Some(group) = self.group(instance) else { return Ok(true) };
+        if group.with(|shared| shared.owns_data) {
+            if group.with(|shared| shared.standing.owns_data()) {
+                group.offer(Command::Leave);
+            }
+            return Ok(false);
+        }
+        self.forget(&group).await.map(|()| true)
+    }
+
+    /// The stores of which this node has or had a replica, also as a tiebreaker.
+    pub fn instances(&self) -> Vec<StoreInstance> {
+        self.groups().by_instance.keys().cloned().collect()
     }
 
     /// Begins a comparison of the replicas' checksums, if this node leads `instance`.
@@ -199,22 +251,17 @@ impl ReplicaHost {
         Ok(Some(why))
     }
 
-    /// Lets a store's only replica continue with files that don't belong to its log. Returns its store, if it had such files.
-    pub(crate) async fn accept_files(
-        &self,
-        storage: &ComponentId,
-    ) -> Result<Option<StoreInstance>> {
-        let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(None) };
-        let Some(mismatch) = self.stamp_mismatch(&group).await? else { return Ok(None) };
-        let (done, outcome) = oneshot::channel();
-        group.send(Command::AcceptFiles(done)).await;
-        outcome.await.context("the replica is restarting: try again")?.context(mismatch)?;
-        Ok(Some(group.instance.clone()))
-    }
-
     /// Forgets the replica under the name `storage`, and deletes its data.
     pub async fn remove(&self, storage: &ComponentId) -> Result<()> {
         let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(()) };
+        // Otherwise its records would keep the next store of this name from being founded.
+        let desired = self.refresher.fresh_desired_state();
+        let recorded = self.epochs().of(&group.instance, desired.deletions()).current();
+        let own = group.with(|shared| shared.status.as_ref().map(|status| status.lineage));
+        if let Some(last) = recorded.into_iter().chain(own).max_by_key(|it| it.epoch()) {
+            self.record(&group.instance, StoreEventKind::Ended(last)).await?;
+        }
+
         group.end().await;
         if group.with(|shared| shared.owns_data) {
             let machine = self.machine(&group.name.contract, storage)?;
@@ -279,6 +326,12 @@ impl ReplicaHost {
         task::spawn(self, &group);
         self.changed.notify_one();
         Some(group)
+    }
+
+    /// Whether this node's data of `instance` is that of a deleted store.
+    fn is_deleted(&self, instance: &StoreInstance) -> bool {
+        self.state.data_incarnation(instance)
+            < self.state.published().deletions().incarnation(instance)
     }
 
     /// Whether `group` is the replica that this node's calls use.

@@ -108,6 +108,11 @@ impl StoreGate {
         timeout(patience, drained).await.ok().map(|()| seal)
     }
 
+    /// Whether any pass is held.
+    pub fn is_busy(&self) -> bool {
+        self.state.borrow().passes > 0
+    }
+
     fn pass_if(
         self: &Arc<Self>,
         admits: impl FnOnce(GatePhase) -> bool,

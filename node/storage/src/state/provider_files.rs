@@ -62,6 +62,14 @@ impl ProviderFiles {
         Ok(size)
     }
 
+    /// Gives the files of `from` to `to`, a provider of the same app that has none, durably.
+    pub fn rename(&self, from: &ComponentId, to: &ComponentId) -> io::Result<()> {
+        let write = StoreWrite::begin();
+        write.discard(&self.of(from));
+        fs::rename(self.of(from), self.of(to))?;
+        fs::File::open(self.root.join(to.app.as_str()))?.sync_all()
+    }
+
     /// Deletes all files of `provider`. Succeeds if it has none.
     pub fn delete(&self, provider: &ComponentId) -> io::Result<()> {
         self.delete_arriving(provider)?;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::Entry;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{StoreInstance, StoreSite};
+use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 use wattle_mesh_core::consensus::{DiskWrite, Meta, Saved, Standing};
 
@@ -59,10 +60,19 @@ impl Progress {
     }
 }
 
+/// What a driver saves together with a log.
+#[derive(Debug, Default)]
+pub struct LogNotes {
+    /// The stamp of the last flush.
+    pub stamp: Option<Arc<Stamp>>,
+    /// The time of the last write, if that has changed.
+    pub last_write: Option<UnixMillis>,
+}
+
 /// A handle on the logs; cheap to clone.
 #[derive(Clone)]
 pub struct ReplicaLogs {
-    database: Database,
+    pub(super) database: Database,
 }
 
 impl ReplicaLogs {
@@ -145,18 +155,26 @@ impl ReplicaLogs {
         })
     }
 
-    /// Makes `writes` in one transaction, with the `stamp` of the last flush. With `room`, it is refused unless the disk
+    /// The time at which the log last got a write, if that is known. Blocks.
+    pub fn last_write(&self, storage: &ComponentId) -> Option<UnixMillis> {
+        let read = Database::read_again(|| {
+            let table = self.database.read()?.open_table(REPLICAS)?;
+            let row = table.get(&*time_key(&storage.to_string()))?;
+            Ok(row.and_then(|row| wire::decode(row.value()).ok()))
+        });
+        read.ok()?
+    }
+
+    /// Makes `writes` in one transaction, with the `notes`. With `room`, it is refused unless the disk
     /// has that many bytes to spare.
     pub async fn write(
         &self,
         name: ReplicaName,
         writes: Vec<DiskWrite>,
-        stamp: Option<Arc<Stamp>>,
+        notes: LogNotes,
         room: Option<u64>,
     ) -> Result<()> {
-        let change = move |transaction: &WriteTransaction| {
-            write(transaction, name, writes, stamp.as_deref())
-        };
+        let change = move |transaction: &WriteTransaction| write(transaction, name, writes, &notes);
         match room {
             Some(bytes) => self.database.write_with_room(bytes, change).await,
             None => self.database.write(change).await,
@@ -201,7 +219,7 @@ fn write(
     transaction: &WriteTransaction,
     name: ReplicaName,
     writes: Vec<DiskWrite>,
-    stamp: Option<&Stamp>,
+    notes: &LogNotes,
 ) -> Result<()> {
     let (storage, mut table) = (name.storage.to_string(), transaction.open_table(REPLICAS)?);
     let head = head_key(&storage);
@@ -227,13 +245,19 @@ fn write(
             let key = entry_key(&storage, entry.position.index);
             table.insert(&*key, wire::encode(entry)?.as_slice())?;
         }
+        if meta.standing == Standing::Retired {
+            table.remove(&*time_key(&storage))?;
+        }
         (base, end, newest) = (next_base, last, Some(meta));
+    }
+    if let Some(time) = notes.last_write {
+        table.insert(&*time_key(&storage), wire::encode(&time)?.as_slice())?;
     }
     if let Some(meta) = newest {
         let progress = Progress::of(&meta);
         if before.as_ref() != Some(&progress) {
             let key = stamp_key(&storage);
-            match stamp {
+            match notes.stamp.as_deref() {
                 Some(stamp) => table.insert(&*key, wire::encode(&(progress, stamp))?.as_slice())?,
                 None => table.remove(&*key)?,
             };
@@ -249,6 +273,10 @@ fn entry_key(storage: &str, index: u64) -> String {
 
 fn head_key(storage: &str) -> String {
     format!("{storage}\0h")
+}
+
+fn time_key(storage: &str) -> String {
+    format!("{storage}\0t")
 }
 
 fn stamp_key(storage: &str) -> String {
@@ -290,7 +318,8 @@ mod tests {
             Stamp::write(&folder.path().join("providers/shop/a"), None, Vec::new()).unwrap();
         let write = change(1, 1, 2..=9);
         let mut meta = write.meta.clone();
-        logs.write(own.clone(), vec![write], Some(Arc::new(stamp.clone())), None).await.unwrap();
+        let notes = LogNotes { stamp: Some(Arc::new(stamp.clone())), last_write: None };
+        logs.write(own.clone(), vec![write], notes, None).await.unwrap();
         assert_eq!(logs.stamp(&own.storage, &meta).unwrap(), Some(stamp));
 
         let continued_by_0_3 = Meta { applied: 5, ..meta.clone() };
@@ -304,7 +333,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let logs = ReplicaLogs::new(Database::open(&folder.path().join("state.redb")).unwrap());
         let (own, other) = (name("shop/a"), name("shop/a-b"));
-        logs.write(other.clone(), vec![change(0, 1, 1..=3)], None, None).await.unwrap();
+        logs.write(other.clone(), vec![change(0, 1, 1..=3)], LogNotes::default(), None)
+            .await
+            .unwrap();
         let mut expected = Saved::default();
         // Append, replace the end with less, compact, and jump ahead as after a copy.
         for writes in [
@@ -312,7 +343,7 @@ mod tests {
             vec![change(1, 2, 5..=6), change(4, 2, 7..=7)],
             vec![change(20, 3, 21..=22)],
         ] {
-            logs.write(own.clone(), writes.clone(), None, None).await.unwrap();
+            logs.write(own.clone(), writes.clone(), LogNotes::default(), None).await.unwrap();
             writes.into_iter().for_each(|write| expected.apply(write));
             assert_eq!(logs.load(&own.storage).unwrap(), expected);
         }

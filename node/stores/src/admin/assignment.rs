@@ -6,9 +6,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{ComponentId, LocalName, NodeId};
-use wattle_contracts::record::{HomeClaims, HomeRole, ProviderSpec, RecordKey, StoreInstance};
+use wattle_contracts::record::{
+    HomeClaims, HomeRole, ProviderSpec, RecordKey, ReplicationMode, StoreInstance,
+};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::homes::{HomeState, HomeWait};
+use wattle_mesh_core::stores::declaration;
 use wattle_mesh_net::NodeView;
 use wattle_node_api::{AssignStore, DeclaredStore};
 use wattle_node_storage::state::Handoff;
@@ -118,6 +121,11 @@ impl StoreAdmin {
             _ => {}
         }
         self.wait_for_resignations(&instance).await?;
+        // The new group must outrank what is left of the old one, such as its tiebreaker.
+        let mode = declaration(&desired, &instance).and_then(ProviderSpec::replication_mode);
+        if mode == Some(ReplicationMode::Majority) {
+            self.providers.replicas().found_anew(&instance).await?;
+        }
         self.change_claims(|claims| {
             claims.roles.retain(|one, role| one.store != *store || *role != HomeRole::Home);
             claims.roles.insert(instance.clone(), HomeRole::Home);

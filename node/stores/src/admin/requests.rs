@@ -191,6 +191,7 @@ impl StoreAdmin {
         let size = tables.size(&name).await?;
         let files = &self.provider_files;
         let also = files.size(store)?;
+        self.providers.replicas().forget_copy(store).await?;
         if replica.is_some() {
             self.providers.replicas().remove(store).await?;
         }

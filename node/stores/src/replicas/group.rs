@@ -4,26 +4,34 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
-use wattle_contracts::consensus::{Message, ReplicaStatus};
+use wattle_contracts::consensus::{Lineage, Message, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::record::StoreInstance;
-use wattle_mesh_core::consensus::{Placement, Standing, TakeOverError};
+use wattle_contracts::store_identity::Epoch;
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::consensus::{Aside, Choice, Placement, Standing, TakeOverError};
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::replication::Tenure;
 use wattle_node_storage::state::{ReplicaName, Stamp, StampMismatch};
 
+use crate::asides::derived_name;
+
 /// The maximum number of commands that wait for a replica.
 const MAX_COMMANDS: usize = 1024;
-
-/// The number of characters of a store's name that a derived name keeps, so that it stays a valid name.
-const KEPT_CHARACTERS: usize = 40;
 
 /// An input of a replica. Nodes are named by their first keys.
 pub(super) enum Command {
     Message(NodeId, Message),
     Probe(NodeId),
-    Found,
+    Found(Epoch),
+    /// A record names this later lineage.
+    Succeeded(Lineage),
     Wake,
+    /// A caller waits for the store.
+    Doubt,
+    /// End, and set the data aside.
+    Leave,
+    MoveTo(Option<NodeId>),
     Verify,
     Detach,
     Stop,
@@ -31,8 +39,17 @@ pub(super) enum Command {
     Reload(StampMismatch),
     /// Pass the leadership to the member with this Raft id.
     HandOver(u64),
-    TakeOver(oneshot::Sender<Result<(), TakeOverError>>),
-    AcceptFiles(oneshot::Sender<Result<(), TakeOverError>>),
+    Begin(Source, Choice, oneshot::Sender<Result<Lineage, TakeOverError>>),
+}
+
+/// The data with which an operator begins a lineage.
+pub(super) enum Source {
+    Replica,
+    /// The replica's files, which don't belong to its log.
+    Files,
+    /// Whatever the node has under the store's name.
+    Unreplicated,
+    Kept(ComponentId, Box<Aside>),
 }
 
 pub(super) struct Group {
@@ -51,7 +68,13 @@ pub(super) struct Group {
 #[derive(Default)]
 pub(super) struct Shared {
     pub(super) owns_data: bool,
-    pub(super) is_retired: bool,
+    pub(super) standing: Standing,
+    /// The last lineage that it has led, and has on disk.
+    pub(super) led_lineage: Option<Lineage>,
+    /// The time at which its log last got a write, to the second.
+    pub(super) last_write: Option<UnixMillis>,
+    /// The name of the data that it is returning to.
+    pub(super) resumed: Option<ComponentId>,
     pub(super) status: Option<ReplicaStatus>,
     pub(super) serving: Option<(Service, Tenure)>,
     /// Whether it has served since its files were last checked. An idle store is not checked.
@@ -63,7 +86,7 @@ pub(super) struct Shared {
 impl Group {
     pub(super) fn new(name: ReplicaName, standing: Standing) -> Arc<Self> {
         let (commands, inbox) = mpsc::channel(MAX_COMMANDS);
-        let (owns_data, is_retired) = (standing.owns_data(), standing == Standing::Retired);
+        let owns_data = standing.owns_data();
         Arc::new(Self {
             instance: name.instance(),
             name,
@@ -71,7 +94,7 @@ impl Group {
             stop: CancellationToken::new(),
             commands,
             inbox: Mutex::new(Some(inbox)),
-            shared: Mutex::new(Shared { owns_data, is_retired, ..Shared::default() }),
+            shared: Mutex::new(Shared { owns_data, standing, ..Shared::default() }),
         })
     }
 
@@ -121,10 +144,4 @@ pub(super) fn name_of(
         store.clone()
     };
     Some(ReplicaName { storage, store, site, contract: contract.into() })
-}
-
-/// The name of a store in the app of `store`, with a suffix.
-pub(super) fn derived_name(store: &ComponentId, suffix: &str) -> Option<ComponentId> {
-    let name: String = store.name.as_str().chars().take(KEPT_CHARACTERS).collect();
-    format!("{}/{name}-{suffix}", store.app).parse().ok()
 }

@@ -1,8 +1,7 @@
 //! Passes the messages of other nodes to the replicas, and answers requests for their status.
-//!
-//! Only a member of a store, or a node with the labels for one, is listened to.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,15 +10,16 @@ use tokio::sync::Semaphore;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::consensus::{Body, Message, ReplicaStatus};
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
-use wattle_mesh_core::consensus::Placement;
+use wattle_mesh_core::stores::{Refusal, Sender, declaration, earlier_declarations};
 use wattle_mesh_net::{BodyStream, Mesh, Reply};
+use wattle_node_base::lock;
 
 use super::ReplicaHost;
 use super::group::{Command, Group, name_of};
-use super::reconcile::declaration;
 use super::transport::{self, Envelope, Request};
+use super::work::node_name;
 
 /// The maximum size of a request, in bytes: a batch with the largest value.
 const MAX_REQUEST: usize = 28 << 20;
@@ -29,6 +29,23 @@ static LARGE_REQUESTS: Semaphore = Semaphore::const_new(8);
 
 /// The timeout of a request for a status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The number of refusals that are remembered.
+const MAX_REFUSALS: usize = 4096;
+
+/// The last reason for which each node was ignored. A sender repeats its message many times a second.
+#[derive(Default)]
+pub(super) struct Refusals(Mutex<BTreeMap<(StoreInstance, NodeId), Refusal>>);
+
+impl Refusals {
+    fn is_new(&self, instance: &StoreInstance, node: NodeId, why: Refusal) -> bool {
+        let mut all = lock(&self.0);
+        if all.len() >= MAX_REFUSALS {
+            all.clear();
+        }
+        all.insert((instance.clone(), node), why) != Some(why)
+    }
+}
 
 impl ReplicaHost {
     /// Answers a call from the node `caller`.
@@ -97,7 +114,7 @@ impl ReplicaHost {
 
     fn local_status(&self, instance: &StoreInstance) -> Option<ReplicaStatus> {
         let group = self.group(instance)?;
-        group.offer(Command::Wake);
+        group.offer(Command::Doubt);
         let mut status = group.with(|shared| shared.status.clone())?;
         self.report_room(&mut status);
         Some(status)
@@ -110,14 +127,21 @@ impl ReplicaHost {
         instance: StoreInstance,
         message: Message,
     ) {
-        let (from, mut group) = (mesh.first(caller), self.group(&instance));
-        let is_member = group.as_ref().is_some_and(|group| group.has_member(from));
-        if !is_member && self.role_of(mesh, caller, &instance).is_none() {
+        let from = mesh.first(caller);
+        let mut group = self.group(&instance);
+        let is_routine = group.as_ref().is_some_and(|group| {
+            group.with(|it| it.status.iter().any(|own| Sender::is_routine(own, from, &message)))
+        });
+        if !is_routine && let Err(why) = self.admit(mesh, caller, &instance, &message) {
+            if self.refusals.is_new(&instance, from, why) {
+                tracing::info!("ignoring {} for {instance}: {why}", node_name(&self.state, from));
+            }
             // It may be a former member that has not heard of its removal.
             return group.iter().for_each(|group| group.offer(Command::Probe(from)));
         }
+
         if let Body::Invite { is_tiebreaker } = message.body {
-            group = self.invited_group(mesh, &instance, is_tiebreaker).await;
+            group = self.invited_group(&instance, is_tiebreaker).await;
         } else if group.is_none() && matches!(message.body, Body::Raft(_)) {
             let Message { lineage, from: to, to: lost, .. } = message;
             let reply = Message { lineage, from: lost, to, body: Body::Lost };
@@ -131,16 +155,29 @@ impl ReplicaHost {
         }
     }
 
-    /// Whether `node` is eligible as a tiebreaker of `instance`, or as a replica.
-    fn role_of(&self, mesh: &Mesh, node: NodeId, instance: &StoreInstance) -> Option<bool> {
-        let (desired, view) = (self.refresher.fresh_desired_state(), mesh.view());
-        Placement::role(instance, declaration(&desired, instance)?, &view.node(node)?.about.labels)
+    fn admit(
+        &self,
+        mesh: &Mesh,
+        caller: NodeId,
+        instance: &StoreInstance,
+        message: &Message,
+    ) -> Result<(), Refusal> {
+        let desired = self.refresher.fresh_desired_state();
+        if self.is_deleted(instance) {
+            return Err(Refusal::Behind);
+        }
+        let view = mesh.view();
+        let sender = self.sender(mesh, &view, instance, caller);
+        let earlier = || {
+            let records = mesh.records();
+            earlier_declarations(instance, |key| records.get(key))
+        };
+        self.with_facts(&desired, instance, |facts| facts.admit(sender, message, earlier))
     }
 
-    /// The replica that is to get an invitation. It is created if this node is eligible, and has room for it.
+    /// The replica that is to get an admitted invitation. It is created if its name is free.
     async fn invited_group(
         self: &Arc<Self>,
-        mesh: &Mesh,
         instance: &StoreInstance,
         is_tiebreaker: bool,
     ) -> Option<Arc<Group>> {
@@ -148,21 +185,19 @@ impl ReplicaHost {
         if let Some(group) = self.group(instance).filter(has_data) {
             return Some(group);
         }
-        let desired = self.refresher.fresh_desired_state();
-        let spec = declaration(&desired, instance)?;
-        let is_wanted = match spec.replication_mode() {
-            Some(ReplicationMode::Majority) => {
-                self.role_of(mesh, self.state.id(), instance) == Some(is_tiebreaker)
-            }
-            Some(ReplicationMode::EachSide) => false,
-            // A store that ceases to be replicated returns to its home, unless that serves it already.
-            None => self.is_home(&desired, instance) && self.has_retired(&instance.store),
-        };
-        let name = name_of(instance, spec.kind.contract(), is_tiebreaker)?;
-        if !is_wanted || self.state.stopping().is_cancelled() {
+        if self.state.stopping().is_cancelled() {
             return None;
         }
-        self.group_for(name).await
+
+        let desired = self.state.published();
+        let contract = declaration(&desired, instance)?.kind.contract();
+        let group = self.group_for(name_of(instance, contract, is_tiebreaker)?).await;
+        if group.is_none() && self.refusals.is_new(instance, self.state.id(), Refusal::NotWanted) {
+            tracing::warn!(
+                "refusing a replica of {instance}: this node has that of another site; see: wattle store ls"
+            );
+        }
+        group
     }
 
     /// The replica with this name. Earlier ones that have no data any more make way for it.

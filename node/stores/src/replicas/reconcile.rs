@@ -1,6 +1,5 @@
 //! Tells the replicas where their stores belong, and founds the stores whose home this node is.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,18 +9,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use wattle_contracts::consensus::ReplicaState;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
+use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::{KnownNode, Placement};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_net::{Mesh, NodeStatus, NodeView, View};
+use wattle_mesh_core::stores::{Sender, StoreFacts, Surroundings, declaration};
+use wattle_mesh_net::{Mesh, NodeStatus, NodeView, View, WallClock};
 use wattle_node_base::pace::Pace;
 use wattle_node_base::store_homes::home_in;
 
 use super::group::{Command, Group, name_of};
 use super::{ReplicaHost, task};
-
-/// The time after its start for which a node without a peer founds no store: others may have replicas already.
-const LISTEN_TIME: Duration = Duration::from_secs(3);
 
 /// The interval of steps while a store waits to be founded, or a node has a replica and is no member.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,6 +28,9 @@ pub async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
     host.all().iter().for_each(|group| task::spawn(&host, group));
     let watcher = Arc::clone(&host);
     let _room = AbortOnDropHandle::new(tokio::spawn(async move { watcher.watch_room().await }));
+    let keeper = Arc::clone(&host);
+    let _histories =
+        AbortOnDropHandle::new(tokio::spawn(async move { keeper.tend_histories().await }));
     let (mut records, mut views, mut pace) = (mesh.watch_records(), mesh.watch_view(), Pace::new());
     loop {
         records.mark_unchanged();
@@ -42,6 +42,7 @@ pub async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
             host.found(&desired, &view, instance).await;
         }
         host.forget_undeclared(&desired).await;
+        host.histories_due.notify_one();
         // An update comes into force without a new record.
         let is_updating = desired.updates().any(|update| update.outcome.is_mixed());
         let is_used = is_pending || !host.groups().by_storage.is_empty();
@@ -75,20 +76,6 @@ pub(super) fn is_alive(node: &NodeView) -> bool {
     node.status == NodeStatus::Alive
 }
 
-/// The declaration of `instance` for all sites: in the version that is in force here, or else in the newest.
-pub(super) fn declaration<'d>(
-    desired: &'d DesiredState,
-    instance: &StoreInstance,
-) -> Option<&'d ProviderSpec> {
-    let StoreInstance { store, site } = instance;
-    let newest = desired.update(&store.app).map(|update| &update.declared);
-    let versions = desired.unlocalized(&store.app).into_iter().chain(newest);
-    let mut specs = versions.filter_map(|app| app.providers.get(&store.name));
-    specs.find(|spec| {
-        spec.kind.is_stateful() && spec.per.as_ref() == site.as_ref().map(|it| &it.label)
-    })
-}
-
 /// The other nodes of its site that announce a replica of `instance`.
 pub(super) fn announcers<'v>(
     view: &'v View,
@@ -100,11 +87,46 @@ pub(super) fn announcers<'v>(
     })
 }
 
+/// The home of `instance`, if that is this node's.
+fn home_of(desired: &DesiredState, instance: &StoreInstance) -> Option<NodeId> {
+    home_in(desired, &instance.store).filter(|_| instance.is_used_by(desired.labels()))
+}
+
 impl ReplicaHost {
-    /// Whether this node is the home of `instance`.
-    pub(super) fn is_home(&self, desired: &DesiredState, instance: &StoreInstance) -> bool {
-        instance.is_used_by(desired.labels())
-            && home_in(desired, &instance.store) == Some(self.state.id())
+    /// Calls `decide` with what this node knows about `instance`.
+    pub(super) fn with_facts<T>(
+        &self,
+        desired: &DesiredState,
+        instance: &StoreInstance,
+        decide: impl FnOnce(StoreFacts<'_>) -> T,
+    ) -> T {
+        let standing = self.group(instance).map(|it| it.with(|shared| shared.standing.clone()));
+        let epochs = self.epochs();
+        decide(StoreFacts {
+            instance,
+            spec: declaration(desired, instance),
+            histories: epochs.of(instance, desired.deletions()),
+            labels: desired.labels(),
+            is_home: home_of(desired, instance) == Some(self.state.id()),
+            standing: &standing.unwrap_or_default(),
+        })
+    }
+
+    /// What this node knows about `node`, which says something about `instance`.
+    pub(super) fn sender<'v>(
+        &self,
+        mesh: &Mesh,
+        view: &'v View,
+        instance: &StoreInstance,
+        node: NodeId,
+    ) -> Sender<'v> {
+        let is_gone = self.state.is_gone(node);
+        Sender {
+            is_member: !is_gone
+                && self.group(instance).is_some_and(|it| it.has_member(mesh.first(node))),
+            labels: view.node(mesh.present(node)).filter(|_| !is_gone).map(|it| &it.about.labels),
+            knows_deletions: self.state.reads_0_4(node),
+        }
     }
 
     /// Updates the placements. Returns whether any node has a replica and is no member, and the stores to found.
@@ -123,13 +145,18 @@ impl ReplicaHost {
         for group in &groups {
             let status = group.with(|shared| shared.status.clone());
             let members = status.iter().flat_map(|status| &status.members);
-            let members: BTreeSet<NodeId> = members.map(|one| one.member.node).collect();
+            let members: Vec<NodeId> = members.map(|one| one.member.node).collect();
             let next = self.placement(mesh, desired, group, (&known, &members));
             group.placement.send_if_modified(|placement| {
                 let has_changed = *placement != next;
                 *placement = next;
                 has_changed
             });
+            let writer = |node| self.sender(mesh, view, &group.instance, node);
+            let successor = status.as_ref().and_then(|own| {
+                self.with_facts(desired, &group.instance, |it| it.successor(&own.lineage, writer))
+            });
+            successor.into_iter().for_each(|lineage| group.offer(Command::Succeeded(lineage)));
             if status.is_some_and(|status| status.state == ReplicaState::Leader) {
                 let nodes = announcers(view, &group.instance).filter(|node| is_alive(node));
                 for node in nodes.map(|node| mesh.first(node.id)).filter(|id| !members.contains(id))
@@ -148,8 +175,8 @@ impl ReplicaHost {
                 return None;
             }
             let store = ComponentId::new(app.name.clone(), name.clone());
-            let is_founded = self.has(&store) || self.has_retired(&store);
-            StoreInstance::of(store, spec.per.as_deref(), desired.labels()).filter(|_| !is_founded)
+            let instance = StoreInstance::of(store, spec.per.as_deref(), desired.labels())?;
+            self.with_facts(desired, &instance, |facts| facts.is_founder()).then_some(instance)
         });
         (has_strays, unfounded.collect())
     }
@@ -159,24 +186,16 @@ impl ReplicaHost {
         mesh: &Mesh,
         desired: &DesiredState,
         group: &Group,
-        (known, members): (&[KnownNode<'_>], &BTreeSet<NodeId>),
+        (known, members): (&[KnownNode<'_>], &[NodeId]),
     ) -> Option<Placement> {
         let instance = &group.instance;
         let spec = declaration(desired, instance).filter(|spec| {
             spec.kind.contract() == group.name.contract
                 && spec.replication_mode() != Some(ReplicationMode::EachSide)
         })?;
-        let home =
-            home_in(desired, &instance.store).filter(|_| instance.is_used_by(desired.labels()));
-        let revoked = members.iter().copied().filter(|node| self.state.is_gone(*node)).collect();
-        let is_relevant = |node: &KnownNode<'_>| {
-            members.contains(&node.id)
-                || (node.is_alive
-                    && (spec.replication.is_none()
-                        || Placement::role(instance, spec, node.labels).is_some()))
-        };
-        let known = known.iter().copied().filter(is_relevant);
-        Some(Placement::new(instance, (spec, home.map(|home| mesh.first(home))), known, revoked))
+        let home = home_of(desired, instance).map(|home| mesh.first(home));
+        let is_revoked = |node| self.state.is_gone(node);
+        Some(Placement::new(instance, (spec, home), known.iter().copied(), members, is_revoked))
     }
 
     /// Makes this node's data the first replica of `instance`, unless another node may have one.
@@ -186,27 +205,36 @@ impl ReplicaHost {
         view: &View,
         instance: StoreInstance,
     ) -> Option<()> {
-        let has_heard = view.others().any(|node| node.connected && !node.about.version.is_empty())
-            || self.state.uptime() >= LISTEN_TIME
-            || self.state.is_only_member();
-        let is_elsewhere = announcers(view, &instance).any(|node| !self.state.is_gone(node.id));
+        let around = Surroundings {
+            uptime: self.state.uptime(),
+            has_heard: view.others().any(|node| node.connected && !node.about.version.is_empty())
+                || self.state.is_only_member(),
+            is_announced: announcers(view, &instance).any(|node| !self.state.is_gone(node.id)),
+        };
+        let wall = WallClock::default().now();
+        let epoch =
+            self.with_facts(desired, &instance, |facts| facts.founding(around, wall)).ok()?;
         let store = instance.store.to_string();
-        if !has_heard || is_elsewhere || self.tables.is_leaving(&store) {
+        if self.state.hold(&instance).is_some() || self.tables.is_leaving(&store) {
             return None;
         }
         self.tables.admit(&store).await.ok()?;
         let Ok(Target::Provider(spec)) = desired.target(&instance.store) else { return None };
         let group = self.group_for(name_of(&instance, spec.kind.contract(), false)?).await?;
-        group.offer(Command::Found);
+        group.offer(Command::Found(epoch));
         Some(())
     }
 
-    /// Drops the notes of former replicas whose app is removed, so that they don't fence a new store of the same name.
+    /// Drops the notes of former replicas whose store is removed, or is an unreplicated one on another node. They would
+    /// keep this node from becoming its home.
     async fn forget_undeclared(&self, desired: &DesiredState) {
         for group in self.all() {
             let is_over = group.with(|shared| !shared.owns_data);
             if is_over
-                && declaration(desired, &group.instance).is_none()
+                && declaration(desired, &group.instance).is_none_or(|spec| {
+                    let home = home_of(desired, &group.instance);
+                    spec.replication.is_none() && home.is_some_and(|home| home != self.state.id())
+                })
                 && let Err(error) = self.forget(&group).await
             {
                 tracing::warn!(

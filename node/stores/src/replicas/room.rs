@@ -1,5 +1,4 @@
-//! Moves the leadership away from a node whose disk is nearly full, since a leader refuses writes then, or whose files
-//! have vanished.
+//! Watches the disk of the leaders: the leadership moves if it is nearly full, hangs, or has lost their files.
 //!
 //! If all replicas are short of room, the leader stays, and serves reads and deletions.
 
@@ -34,6 +33,7 @@ impl ReplicaHost {
                     self.seek_successor(&group).await;
                 }
             }
+            self.report_waiting_callers();
             self.check_files_of_leaders().await;
             sleep(INTERVAL.max(MIN_PAUSE_FACTOR * begun.elapsed())).await;
         }
@@ -48,6 +48,15 @@ impl ReplicaHost {
 
     fn is_short_of_room(&self) -> bool {
         self.logs.room().is_some_and(|room| room < MIN_ROOM)
+    }
+
+    /// Callers on other nodes ask for the status while they wait. Those on this node only hold their passes.
+    fn report_waiting_callers(&self) {
+        for group in self.all() {
+            if group.with(|it| it.serving.as_ref().is_some_and(|(_, it)| it.gate().is_busy())) {
+                group.offer(Command::Doubt);
+            }
+        }
     }
 
     /// A follower notices the loss of its files with the next change. A leader without them makes none.

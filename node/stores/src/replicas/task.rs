@@ -11,17 +11,18 @@ use futures::future::{BoxFuture, OptionFuture};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep, sleep_until};
-use wattle_contracts::consensus::ReplicaStatus;
+use wattle_contracts::consensus::{EntryKind, Lineage, ReplicaStatus};
+use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::consensus::{DiskWrite, Output, Replica, Standing, Work};
+use wattle_mesh_core::consensus::{Choice, DiskWrite, Output, Replica, TakeOverError, Work};
 use wattle_mesh_core::drain::handover_patience;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::WallClock;
 use wattle_node_providers::replication::{Machine, Request, Tenure};
-use wattle_node_storage::state::GateSeal;
+use wattle_node_storage::state::{GateSeal, LogNotes};
 
 use super::ReplicaHost;
-use super::group::{Command, Group};
+use super::group::{Command, Group, Source};
 use super::work::{self, Done};
 
 /// The pause before a replica is loaded again after a failure.
@@ -65,6 +66,8 @@ struct Task<'a> {
     unwritten: Vec<DiskWrite>,
     leading: Option<Leading>,
     next_ticket: u64,
+    /// The time of the last write that the log has.
+    noted_write: Option<UnixMillis>,
 }
 
 /// The state of a tenure. Dropping it fails its requests, and then lets waiting ones see that.
@@ -103,16 +106,16 @@ impl Leading {
 
 impl<'a> Task<'a> {
     fn new(host: &'a Arc<ReplicaHost>, group: &'a Arc<Group>) -> Self {
-        let (machine, working, writing, leading) = (None, None, None, None);
         Self {
             host,
             group,
-            machine,
-            working,
-            writing,
+            machine: None,
+            working: None,
+            writing: None,
             unwritten: Vec::new(),
-            leading,
+            leading: None,
             next_ticket: 0,
+            noted_write: None,
         }
     }
 
@@ -168,10 +171,14 @@ impl<'a> Task<'a> {
         let (logs, storage) = (self.host.logs.clone(), self.group.name.storage.clone());
         let load = move || {
             let saved = logs.load(&storage)?;
-            logs.stamp(&storage, &saved.meta).map(|stamp| (saved, stamp))
+            logs.stamp(&storage, &saved.meta).map(|stamp| (saved, stamp, logs.last_write(&storage)))
         };
-        let (saved, stamp) = spawn_blocking(load).await??;
-        self.group.with(|shared| shared.stamp = stamp.map(Arc::new));
+        let (saved, stamp, last_write) = spawn_blocking(load).await??;
+        self.noted_write = last_write;
+        self.group.with(|shared| {
+            shared.stamp = stamp.map(Arc::new);
+            shared.last_write = last_write;
+        });
         let state = &self.host.state;
         let (me, meta) = (state.mesh_started()?.first(state.id()), saved.meta.clone());
         let mut replica = match Replica::new(state.now(), me, saved, rand::random()) {
@@ -188,27 +195,48 @@ impl<'a> Task<'a> {
     }
 
     fn handle_command(&self, replica: &mut Replica, command: Command) -> Result<()> {
-        let (now, wall) = (self.host.state.now(), || WallClock::default().now());
+        let now = self.host.state.now();
         match command {
             Command::Message(from, message) => replica.handle_message(now, from, message),
             Command::Probe(node) => replica.probe(node),
-            Command::Found => replica.found(now, wall()),
+            Command::Found(epoch) => replica.found(now, WallClock::default().now(), epoch),
+            Command::Succeeded(lineage) => replica.handle_lineage(lineage),
+            Command::Doubt => replica.doubt(now),
+            Command::Leave => replica.leave(),
+            Command::MoveTo(node) => replica.move_to(now, node),
             Command::Wake => replica.wake(now),
             Command::Verify => replica.verify(now),
             Command::Detach => replica.detach(),
             Command::Stop => replica.stop(now),
             Command::HandOver(to) => replica.step_down_for(now, to),
-            Command::TakeOver(done) => _ = done.send(replica.take_over(now, wall())),
-            Command::AcceptFiles(done) => {
-                let accepted = replica.accept_files(now, wall());
-                if accepted.is_ok() {
-                    self.group.with(|shared| shared.stamp = None);
-                }
-                _ = done.send(accepted);
+            Command::Begin(source, choice, done) => {
+                _ = done.send(self.begin_lineage(replica, source, choice));
             }
             Command::Reload(why) => return Err(why.into()),
         }
         Ok(())
+    }
+
+    fn begin_lineage(
+        &self,
+        replica: &mut Replica,
+        source: Source,
+        choice: Choice,
+    ) -> Result<Lineage, TakeOverError> {
+        let now = self.host.state.now();
+        let group = self.group;
+        match source {
+            Source::Replica => replica.take_over(now, choice),
+            Source::Unreplicated => replica.found_anew(now, choice),
+            Source::Files => {
+                replica.accept_files(now, choice).inspect(|_| group.with(|it| it.stamp = None))
+            }
+            Source::Kept(name, aside) => {
+                let is_tiebreaker = group.name.storage != group.name.store;
+                let begun = replica.resume(choice, &aside, is_tiebreaker);
+                begun.inspect(|_| group.with(|shared| shared.resumed = Some(name)))
+            }
+        }
     }
 
     fn handle_request(&mut self, replica: &mut Replica, Request { effect, done }: Request) {
@@ -284,14 +312,22 @@ impl<'a> Task<'a> {
         }
         let (writes, name) = (std::mem::take(&mut self.unwritten), self.group.name.clone());
         let entries = writes.iter().flat_map(|write| &write.entries);
+        let has_write = entries.clone().any(|entry| entry.kind == EntryKind::Effect);
         let bytes: usize = entries.map(|entry| entry.data.len()).sum();
         // A leader's service has checked the room.
         let room = (bytes >= LARGE_WRITE && !is_leader).then_some(bytes as u64);
         let logs = &self.host.logs;
-        let stamp = self.group.with(|shared| shared.stamp.clone());
+        let notes = self.group.with(|shared| {
+            if has_write {
+                shared.last_write = Some(UnixMillis(WallClock::default().now().0 / 1000 * 1000));
+            }
+            let noted = std::mem::replace(&mut self.noted_write, shared.last_write);
+            let last_write = shared.last_write.filter(|time| Some(*time) != noted);
+            LogNotes { stamp: shared.stamp.clone(), last_write }
+        });
         self.writing =
             Some(Box::pin(
-                async move { logs.write(name, writes, stamp, room).await.map(|()| number) },
+                async move { logs.write(name, writes, notes, room).await.map(|()| number) },
             ));
     }
 
@@ -311,7 +347,13 @@ impl<'a> Task<'a> {
         };
         let has_changed = self.group.with(|shared| {
             let before = std::mem::replace(&mut shared.status, status);
-            (shared.owns_data, shared.is_retired) = (owns_data, *standing == Standing::Retired);
+            shared.owns_data = owns_data;
+            shared.standing.clone_from(standing);
+            shared.resumed.take_if(|_| !replica.is_resuming());
+            let still_led =
+                shared.led_lineage.filter(|it| owns_data && *it == replica.meta().lineage);
+            let led = replica.led_lineage().or(still_led);
+            let has_begun = std::mem::replace(&mut shared.led_lineage, led) != led;
             // The files are about to be set aside or deleted, whatever they are. The next copy gets its own stamp.
             if !standing.relies_on_data() {
                 shared.stamp = None;
@@ -320,6 +362,7 @@ impl<'a> Task<'a> {
                 work::log_change(&self.host.state, &self.group.instance, before.as_ref(), status);
             }
             had_data != owns_data
+                || has_begun
                 || before.is_some() != shared.status.is_some()
                 || !before.as_ref().zip(shared.status.as_ref()).is_none_or(is_same_member)
         });

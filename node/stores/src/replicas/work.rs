@@ -8,28 +8,23 @@ use tokio::task::spawn_blocking;
 use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::record::{ProviderKind, StoreInstance};
-use wattle_mesh_core::consensus::{Work, Worked};
+use wattle_mesh_core::consensus::{Aside, Work, Worked};
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::replication::{Machine, Piece, Tenure};
 use wattle_node_providers::{blobstore, keyvalue, sql};
-use wattle_node_storage::state::{Stamp, StampMismatch, StoreGate};
+use wattle_node_storage::state::{KeptCopy, Stamp, StampMismatch, StoreGate};
 
 use super::ReplicaHost;
-use super::group::{Group, derived_name};
+use super::group::Group;
+use crate::asides::Purpose;
 
 /// The time for requests that were admitted to the embedded backend to reach its files.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 
 /// The time for its open transactions and uploads to end.
 const DRAIN_TIME: Duration = Duration::from_secs(35);
-
-/// The size of the pieces in which data is set aside, in bytes.
-const PIECE_BYTES: usize = 4 << 20;
-
-/// The maximum number of times that the data of one store is set aside on a node.
-const MAX_SET_ASIDE: u32 = 100;
 
 /// The end of some work.
 pub(super) struct Done {
@@ -120,8 +115,12 @@ impl ReplicaHost {
                 let sum = Digest::of(&effect).as_bytes().first_chunk().copied().unwrap_or_default();
                 return Ok(Worked::Checksum(u64::from_be_bytes(sum), next));
             }
-            Work::SetAside => self.set_aside(group, &*machine).await?,
-            Work::Clear => machine.clear().await?,
+            Work::SetAside(aside) => self.set_aside(group, &*machine, *aside).await?,
+            Work::Restore => self.restore(group, &*machine).await?,
+            Work::Clear => {
+                machine.clear().await?;
+                group.with(|shared| shared.last_write = None);
+            }
             Work::Lead(_) => {
                 let tenure = tenure.ok_or_else(|| BackendError::other("the tenure has ended"))?;
                 done.service = Some(machine.lead(tenure).await?);
@@ -170,53 +169,58 @@ impl ReplicaHost {
         Ok(())
     }
 
-    /// Copies any data of a replica to a store that no app declares.
-    async fn set_aside(&self, group: &Group, machine: &dyn Machine) -> Result<(), BackendError> {
-        // The whole log is applied, so a page that still differs is damaged, and waiting would not help.
-        machine.caught_up().await?;
-        let mut piece = machine.read(Vec::new(), PIECE_BYTES).await?;
-        if piece == Piece::default() {
-            return Ok(());
+    /// Keeps any data of a replica as a store that no app declares.
+    async fn set_aside(
+        &self,
+        group: &Group,
+        machine: &dyn Machine,
+        aside: Aside,
+    ) -> Result<(), BackendError> {
+        if aside.is_whole {
+            // The whole log is applied, so a page that still differs is damaged, and waiting would not help.
+            machine.caught_up().await?;
+            machine.flush().await?;
         }
-        let name = self.unused_name(&group.name.store).await?;
-        let aside = self.machine(&group.name.contract, &name)?;
-        let copied = async {
-            aside.open(true).await?;
-            loop {
-                let effect = Some(piece.effect).filter(|effect| !effect.is_empty());
-                aside.apply(effect.map(|effect| (0, effect)).into_iter().collect()).await?;
-                let Some(cursor) = piece.next else { break };
-                piece = machine.read(cursor, PIECE_BYTES).await?;
-            }
-            aside.caught_up().await?;
-            aside.flush().await
+
+        let instance = &group.instance;
+        let is_replaced = aside.lineage.is_some()
+            && !aside.is_fork(&[])
+            && !self.is_deleted(instance)
+            && group.with(|shared| shared.resumed.is_none());
+        let purpose = if is_replaced { Purpose::Previous } else { Purpose::Fenced };
+        let copy = KeptCopy {
+            instance: instance.clone(),
+            incarnation: self.state.data_incarnation(instance),
+            contract: group.name.contract.clone(),
+            aside,
+            last_write: group.with(|shared| shared.last_write),
+            is_partial: false,
+            was_declared: false,
         };
-        let copied = copied.await;
-        if copied.is_err() {
-            _ = aside.clear().await;
+        let values = machine.lasting_files().is_none().then_some(machine);
+        match self.asides.keep(&group.name.storage, values, copy, purpose).await? {
+            Some(name) if is_replaced => {
+                tracing::info!(
+                    "this node keeps its data of {instance} as `{name}` until it is replaced"
+                );
+            }
+            Some(name) => tracing::warn!(
+                "this node had data of {instance} that its replicas may lack, and has kept it as `{name}`; see: wattle store ls"
+            ),
+            None => {}
         }
-        aside.release();
-        copied?;
-        tracing::warn!(
-            "this node had data of {} that its replicas may lack, and has kept it as `{name}`; see: wattle store ls",
-            group.instance
-        );
+        self.histories_due.notify_one();
         Ok(())
     }
 
-    async fn unused_name(&self, store: &ComponentId) -> Result<ComponentId, BackendError> {
-        for name in (1..=MAX_SET_ASIDE).filter_map(|n| derived_name(store, &format!("fenced-{n}")))
-        {
-            let has_values = self.tables.has_values(&name.to_string()).await.unwrap_or(true);
-            let is_declared = self.state.published().target(&name).is_ok();
-            if !has_values && !is_declared && !self.files.of(&name).exists() {
-                return Ok(name);
-            }
-        }
-        let why = format!(
-            "data of `{store}` was set aside {MAX_SET_ASIDE} times: delete some with wattle store rm"
-        );
-        Err(BackendError::Full(why.into()))
+    /// Copies the data that the replica returns to into place.
+    async fn restore(&self, group: &Group, machine: &dyn Machine) -> Result<(), BackendError> {
+        let name = group.with(|shared| shared.resumed.clone());
+        let name = name.ok_or_else(|| BackendError::other("no copy was chosen"))?;
+        let kept = self.machine(&group.name.contract, &name)?;
+        let copy = self.asides.restore(&name, &*kept, machine).await?;
+        group.with(|shared| shared.last_write = copy.last_write);
+        Ok(())
     }
 }
 
@@ -249,11 +253,15 @@ pub(super) fn log_change(
             ReplicaState::Detached => "is detached, and has no vote",
             ReplicaState::Fenced => "was fenced or removed",
         };
-        let generation = now.lineage.generation;
-        tracing::info!(generation, "this node's replica of {store} {role}");
+        let epoch = now.lineage.epoch().0;
+        tracing::info!(epoch, "this node's replica of {store} {role}");
     }
     if let Some(leader) = now.leader.filter(|_| before.leader != now.leader) {
-        tracing::info!("{} is now the leader of {store}", node_name(state, leader));
+        tracing::info!(
+            term = now.last.term,
+            "{} is now the leader of {store}",
+            node_name(state, leader)
+        );
     }
 
     let members = || now.members.iter().map(|one| one.member);
@@ -273,7 +281,7 @@ pub(super) fn log_change(
 }
 
 /// The name of the node whose first key was `node`, or else its short id.
-fn node_name(state: &NodeState, node: NodeId) -> String {
+pub(super) fn node_name(state: &NodeState, node: NodeId) -> String {
     let name = state.mesh().and_then(|mesh| mesh.view().node(mesh.present(node))?.name.clone());
     name.unwrap_or_else(|| node.short())
 }
