@@ -18,6 +18,7 @@ use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::{LocalNode, ProviderCall, RemoteNode, ServingNode, carries};
+use wattle_mesh_core::stores::LeaderCall;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_providers::backends::LocalProvider;
 use wattle_node_providers::keyvalue::{self, in_parts, whole};
@@ -30,7 +31,6 @@ use super::CallRouter;
 use super::grants::AuthorizedCall;
 use super::inbound_calls::context_of;
 use super::messaging::PRODUCER;
-use super::replica_calls::GRACE;
 use super::retry::RetryableCall;
 use crate::peers::not_running;
 use crate::providers::{StoreEntry, too_old};
@@ -200,7 +200,7 @@ impl CallRouter {
                     return self.send_to_replica(mode, &link.options, call).await;
                 };
                 let sent = self.peers.send_to(node, header, payload, body);
-                self.while_leading(&link.to, node, GRACE, sent).await
+                self.while_leading(&link.to, node, LeaderCall::GRACE, sent).await
             })
             .await;
         }

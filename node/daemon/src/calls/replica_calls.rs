@@ -13,9 +13,10 @@ use wattle_contracts::record::{LinkOptions, ReplicationMode, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::consensus::RequestTag;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::invoke::retry::{self, may_retry};
+use wattle_mesh_core::invoke::retry::may_retry;
 use wattle_mesh_core::links::ImportTarget;
 use wattle_mesh_core::routing::{KnownNode as _, carries};
+use wattle_mesh_core::stores::{AttemptFailure, LeaderCall, LeaderSearch};
 use wattle_mesh_net::{BodyStream, NodeView, Reply};
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::keyvalue::{Attempt, AttemptOutcome, CONTRACT, in_parts, whole};
@@ -30,15 +31,6 @@ use crate::peers::call_header;
 
 /// The function under which an [`Attempt`] at a key-value request travels.
 pub(super) const ATTEMPT: &str = "attempt";
-
-/// The time that the response of a former leader may still take.
-pub(super) const GRACE: Duration = Duration::from_millis(500);
-
-/// The pause between two attempts.
-const PAUSE: Duration = Duration::from_millis(5);
-
-/// The time for which a call waits for any replica of an each-side store.
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The replica that this node uses for each `each-side` store of which it has none, so that callers read their own writes.
 #[derive(Default)]
@@ -56,22 +48,21 @@ impl CallRouter {
         if mode == ReplicationMode::EachSide {
             return self.send_to_any_replica(options, &call).await;
         }
-        let is_repeatable = retry::is_repeatable(call.header.route.function.as_str());
+        let mut attempts = LeaderCall::of_function(call.header.route.function.as_str());
         loop {
             let leader = replicas.leader(store, call.deadline()).await?;
             self.check_replica(options, store, leader.node)?;
-            let grace = if is_repeatable { Duration::ZERO } else { GRACE };
             let sent = self.attempt(leader.node, &call);
-            let error = match self.while_leading(store, leader.node, grace, sent).await {
+            let error = match self.while_leading(store, leader.node, attempts.grace(), sent).await {
                 Ok(reply) => return Ok(reply),
-                Err(error) if error.kind == ErrorKind::Unreachable => error,
-                Err(error) => return Err(error),
+                Err(error) => error,
             };
-            replicas.doubt(store, leader);
-            if !(may_retry(&error) || is_repeatable) || !call.can_repeat() {
-                return Err(error);
-            }
-            sleep(PAUSE).await;
+
+            let Some(failure) = AttemptFailure::of(&error) else { return Err(error) };
+            replicas.note_failure(store, leader, failure);
+            let pause =
+                attempts.handle_failure(failure).filter(|_| call.can_repeat()).ok_or(error)?;
+            sleep(pause).await;
         }
     }
 
@@ -102,43 +93,38 @@ impl CallRouter {
         request: &KeyValueRequest,
     ) -> Result<KeyValueReply, CallError> {
         let (store, replicas) = (&link.to, self.providers.replicas());
-        let mut attempt =
-            Attempt { tag: RequestTag { id: rand::random(), after: 0 }, is_retry: false };
+        let id = rand::random();
+        let mut attempts = LeaderCall::of_keys(request.operation.is_write());
         loop {
             let leader = match replicas.leader(store, context.deadline).await {
-                Err(error) if attempt.is_retry => {
+                Err(error) if attempts.may_have_written() => {
                     let message = format!("{}; the write may have been executed", error.message);
                     return Err(CallError::new(error.kind, message));
                 }
                 leader => leader?,
             };
             self.check_replica(&link.options, store, leader.node)?;
-            // After a take-over, the leader's log may end before the index that the first attempt knew.
-            let committed = replicas.committed(store, 0);
-            let earlier = if attempt.is_retry { attempt.tag.after } else { u64::MAX };
-            attempt.tag.after = committed.min(earlier);
+
+            let tag = RequestTag { id, after: attempts.begin_attempt(leader.committed) };
+            let attempt = Attempt { tag, is_retry: attempts.may_have_written() };
             let sent = self.attempt_on(leader.node, store, context, (attempt, request));
-            let is_uncertain = match self
-                .while_leading(store, leader.node, Duration::ZERO, sent)
-                .await
+            let failure = match self.while_leading(store, leader.node, attempts.grace(), sent).await
             {
                 Ok(AttemptOutcome::Reply(reply, committed)) => {
-                    replicas.committed(store, committed);
+                    replicas.note_committed(store, leader, committed);
                     return Ok(reply);
                 }
-                Ok(AttemptOutcome::Forgotten(_)) if attempt.is_retry => return Err(deposed(store)),
-                Ok(AttemptOutcome::Forgotten(committed)) => {
-                    replicas.committed(store, committed);
-                    continue;
-                }
-                Ok(AttemptOutcome::NotServed(_)) => false,
-                Ok(AttemptOutcome::Deposed) => true,
-                Err(error) if error.kind == ErrorKind::Unreachable => !error.is_unprocessed(),
-                Err(error) => return Err(error),
+                Ok(AttemptOutcome::Forgotten(committed)) => AttemptFailure::Forgotten(committed),
+                Ok(AttemptOutcome::NotServed(_)) => AttemptFailure::Unprocessed,
+                Ok(AttemptOutcome::Deposed) => AttemptFailure::Uncertain,
+                Err(error) => AttemptFailure::of(&error).ok_or(error)?,
             };
-            attempt.is_retry |= is_uncertain && request.operation.is_write();
-            replicas.doubt(store, leader);
-            sleep(PAUSE).await;
+
+            replicas.note_failure(store, leader, failure);
+            let pause = attempts.handle_failure(failure).ok_or_else(|| deposed(store))?;
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
             if Instant::now() >= context.deadline {
                 return Err(deposed(store));
             }
@@ -189,7 +175,8 @@ impl CallRouter {
         call: &RetryableCall,
     ) -> Result<Reply, CallError> {
         let (store, mut changes) = (&call.header.route.target, ViewChanges::of(&self.state)?);
-        let (until, mut tried) = (call.deadline().min(Instant::now() + PATIENCE), Vec::new());
+        let (until, mut tried) =
+            (call.deadline().min(Instant::now() + LeaderSearch::PATIENCE), Vec::new());
         loop {
             let Some(node) = self.choose_replica(store, options, &tried)? else {
                 tried.clear();

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
@@ -12,7 +11,7 @@ use wattle_contracts::consensus::{Body, Message, ReplicaStatus};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
-use wattle_mesh_core::stores::{Refusal, Sender, declaration, earlier_declarations};
+use wattle_mesh_core::stores::{LeaderSearch, Refusal, Sender, declaration, earlier_declarations};
 use wattle_mesh_net::{BodyStream, Mesh, Reply};
 use wattle_node_base::lock;
 
@@ -26,9 +25,6 @@ const MAX_REQUEST: usize = 28 << 20;
 
 /// Limits the requests that are too long for one frame.
 static LARGE_REQUESTS: Semaphore = Semaphore::const_new(8);
-
-/// The timeout of a request for a status.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The number of refusals that are remembered.
 const MAX_REFUSALS: usize = 4096;
@@ -108,7 +104,8 @@ impl ReplicaHost {
             return Ok(self.local_status(instance));
         }
         let request = Request::Status(instance.store.clone(), instance.site.clone());
-        let reply = transport::call(&self.state, node, request, STATUS_TIMEOUT).await?;
+        let reply =
+            transport::call(&self.state, node, request, LeaderSearch::STATUS_TIMEOUT).await?;
         wire::decode(&reply).map_err(invalid)
     }
 

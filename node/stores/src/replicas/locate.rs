@@ -1,51 +1,23 @@
-//! Finds the leader of a store for this node's calls.
-//!
-//! The last leader is remembered. While a call waits, for a leader or for a response that is overdue, a search asks the replicas
-//! for their status, which also wakes them.
+//! Drives the [`LeaderSearch`] of each store that this node calls.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
-use tokio::time::{Instant, interval, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::consensus::{Lineage, ReplicaState, ReplicaStatus};
+use wattle_contracts::consensus::ReplicaStatus;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
-use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::stores::{AttemptFailure, Leader, LeaderCall, LeaderSearch};
+use wattle_node_base::lock;
 
 use super::ReplicaHost;
 use super::reconcile::announcers;
-
-/// The interval of a search's requests while there is no leader. With one, it is five times as long.
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
-
-/// The time after which a response is overdue.
-const OVERDUE: Duration = Duration::from_millis(150);
-
-/// The time for which calls wait for a leader, which is longer than an election or a restart. Later calls wait only briefly.
-const PATIENCE: Duration = Duration::from_secs(10);
-const BRIEFLY: Duration = Duration::from_millis(1500);
-
-/// The leader of a store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Leader {
-    /// The node that has the leading replica.
-    pub node: NodeId,
-    lineage: Lineage,
-    term: u64,
-}
-
-impl Leader {
-    fn succeeds(&self, other: &Self) -> bool {
-        self.lineage.fences(&other.lineage)
-            || (self.lineage == other.lineage && self.term > other.term)
-    }
-}
 
 #[derive(Default)]
 pub(super) struct Locators(Mutex<HashMap<ComponentId, Arc<Locator>>>);
@@ -54,19 +26,13 @@ pub(super) struct Locators(Mutex<HashMap<ComponentId, Arc<Locator>>>);
 #[derive(Default)]
 struct Locator {
     /// Each receiver is a call that needs the search.
-    leader: watch::Sender<Option<Leader>>,
+    search: watch::Sender<LeaderSearch>,
     is_searching: AtomicBool,
-    /// An index that is committed.
-    committed: AtomicU64,
-    /// The start of the time without a leader, and of the last call in it.
-    outage: Mutex<Option<(Instant, Instant)>>,
-    /// Whether any node has ever reported a replica.
-    exists: AtomicBool,
 }
 
 impl Locators {
     fn of(&self, store: &ComponentId) -> Arc<Locator> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         match all.get(store) {
             Some(locator) => Arc::clone(locator),
             None => Arc::clone(all.entry(store.clone()).or_default()),
@@ -75,36 +41,15 @@ impl Locators {
 }
 
 impl Locator {
-    fn note(&self, node: NodeId, status: Option<&ReplicaStatus>) {
-        self.exists.fetch_or(status.is_some(), Ordering::Relaxed);
-        let leading = status.filter(|status| status.state == ReplicaState::Leader);
-        let found = leading.map(|it| Leader { node, lineage: it.lineage, term: it.last.term });
-        self.leader.send_if_modified(|known| match (found, *known) {
-            (Some(found), before) if before.is_none_or(|before| found.succeeds(&before)) => {
-                self.committed.store(leading.map_or(0, |status| status.commit), Ordering::Relaxed);
-                *self.outage.lock().unwrap_or_else(PoisonError::into_inner) = None;
-                *known = Some(found);
-                true
-            }
-            (None, Some(before)) if before.node == node => known.take().is_some(),
-            _ => false,
+    /// Gives the search an input, and wakes the waiting calls if another node leads afterwards.
+    fn input<T: Default>(&self, input: impl FnOnce(&mut LeaderSearch) -> T) -> T {
+        let mut output = T::default();
+        self.search.send_if_modified(|search| {
+            let before = search.leader().map(|it| it.node);
+            output = input(search);
+            search.leader().map(|it| it.node) != before
         });
-    }
-
-    /// Lets the waiting calls go to the home of a store that is no longer replicated.
-    fn note_home(&self, home: Option<NodeId>) {
-        let home = home.map(|node| Leader { node, lineage: Lineage::default(), term: 0 });
-        self.leader.send_if_modified(|known| std::mem::replace(known, home) != home);
-    }
-
-    /// The time at which a call that begins to wait now gives up.
-    fn patience(&self) -> Instant {
-        let (now, mut outage) =
-            (Instant::now(), self.outage.lock().unwrap_or_else(PoisonError::into_inner));
-        let since =
-            outage.filter(|(_, last)| now - *last < 3 * PATIENCE).map_or(now, |(since, _)| since);
-        *outage = Some((since, now));
-        (since + PATIENCE).max(now + BRIEFLY)
+        output
     }
 }
 
@@ -116,16 +61,20 @@ impl ReplicaHost {
         until: Instant,
     ) -> Result<Leader, CallError> {
         let locator = self.locators.of(store);
-        if let Some(leader) = *locator.leader.borrow() {
+        if let Some(leader) = locator.search.borrow().leader() {
             return Ok(leader);
         }
-        let (mut leader, until) = (self.search(store, &locator), until.min(locator.patience()));
-        if let Ok(Ok(found)) = timeout_at(until, leader.wait_for(Option::is_some)).await
-            && let Some(found) = *found
+
+        let gives_up = locator.input(|search| search.handle_wait(self.state.now()));
+        let until = until.min(self.state.started() + gives_up.elapsed());
+        let mut search = self.search(store, &locator);
+        if let Ok(Ok(found)) = timeout_at(until, search.wait_for(|it| it.leader().is_some())).await
+            && let Some(leader) = found.leader()
         {
-            return Ok(found);
+            return Ok(leader);
         }
-        let message = if locator.exists.load(Ordering::Relaxed) {
+
+        let message = if locator.search.borrow().has_seen_replica() {
             format!(
                 "`{store}` has no leader, since no majority of its replicas is reachable; see `wattle store ls`, and if \
                  the others are lost for good: wattle store take-over {store}"
@@ -141,22 +90,40 @@ impl ReplicaHost {
 
     /// Completes once `store` is known to have another leader than `node`. For a call that waits for that one's response.
     pub async fn succeeded(self: &Arc<Self>, store: &ComponentId, node: NodeId) {
-        sleep(OVERDUE).await;
+        sleep(LeaderCall::OVERDUE).await;
         let mut known = self.search(store, &self.locators.of(store));
-        _ = known.wait_for(|known| known.is_some_and(|known| known.node != node)).await;
+        _ = known.wait_for(|known| known.leader().is_some_and(|it| it.node != node)).await;
     }
 
     /// Reports that `leader` has failed a call.
-    pub fn doubt(&self, store: &ComponentId, leader: Leader) {
-        self.locators
-            .of(store)
-            .leader
-            .send_if_modified(|known| known.take_if(|it| *it == leader).is_some());
+    pub fn note_failure(&self, store: &ComponentId, leader: Leader, failure: AttemptFailure) {
+        self.locators.of(store).input(|search| search.handle_failure(leader, failure));
     }
 
-    /// An index that `store` has committed, after noting that it has committed `index`.
-    pub fn committed(&self, store: &ComponentId, index: u64) -> u64 {
-        self.locators.of(store).committed.fetch_max(index, Ordering::Relaxed).max(index)
+    /// Reports that `leader` has committed `index`.
+    pub fn note_committed(&self, store: &ComponentId, leader: Leader, index: u64) {
+        if index > leader.committed {
+            self.locators.of(store).input(|search| search.handle_committed(leader, index));
+        }
+    }
+
+    /// Forgets the leaders of deleted stores, so that calls need not look at the records.
+    pub(super) fn forget_deleted_leaders(&self, desired: &DesiredState) {
+        for store in desired.deletions().stores() {
+            let Some(locator) = lock(&self.locators.0).get(store).cloned() else { continue };
+            let Ok(Target::Provider(spec)) = desired.target(store) else {
+                locator.input(|search| search.handle_unreplicated(None));
+                continue;
+            };
+            if let Some(instance) =
+                StoreInstance::of(store.clone(), spec.per.as_deref(), desired.labels())
+            {
+                let epochs = self.epochs();
+                locator.input(|search| {
+                    search.handle_records(epochs.of(&instance, desired.deletions()))
+                });
+            }
+        }
     }
 
     /// The leader of `store`, which a search keeps up to date while the receiver exists.
@@ -164,18 +131,18 @@ impl ReplicaHost {
         self: &Arc<Self>,
         store: &ComponentId,
         locator: &Arc<Locator>,
-    ) -> watch::Receiver<Option<Leader>> {
-        let receiver = locator.leader.subscribe();
+    ) -> watch::Receiver<LeaderSearch> {
+        let receiver = locator.search.subscribe();
         if !locator.is_searching.swap(true, Ordering::SeqCst) {
             let (host, store, locator) = (Arc::clone(self), store.clone(), Arc::clone(locator));
             tokio::spawn(async move {
                 loop {
                     tokio::select! {
-                        () = locator.leader.closed() => {}
+                        () = locator.search.closed() => {}
                         () = host.keep_asking(&store, &locator) => {}
                     }
                     locator.is_searching.store(false, Ordering::SeqCst);
-                    if locator.leader.is_closed()
+                    if locator.search.is_closed()
                         || locator.is_searching.swap(true, Ordering::SeqCst)
                     {
                         return;
@@ -187,39 +154,58 @@ impl ReplicaHost {
     }
 
     async fn keep_asking(&self, store: &ComponentId, locator: &Locator) {
-        let (mut asked, mut hints, mut requests) =
-            (BTreeSet::new(), BTreeSet::new(), FuturesUnordered::new());
-        let mut rounds = interval(POLL_INTERVAL);
-        rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut round = 0u32;
+        let mut requests = FuturesUnordered::new();
+        locator.input(|search| search.begin(self.state.now()));
         loop {
-            tokio::select! {
-                _ = rounds.tick() => {
-                    let is_slow = locator.leader.borrow().is_some() || round > 200;
-                    round = round.wrapping_add(1);
-                    if is_slow && round % 5 != 1 {
-                        continue;
+            let now = self.state.now();
+            let mut due = locator.search.borrow().next_deadline();
+            if due <= now {
+                due = now.plus(LeaderSearch::INTERVAL);
+                if let Some((instance, nodes)) = self.candidates(store, locator) {
+                    let nodes = locator.input(|search| search.round(now, nodes));
+                    for node in nodes {
+                        let instance = instance.clone();
+                        requests.push(async move {
+                            let status = self.status_of(node, &instance).await;
+                            (node, instance, status)
+                        });
                     }
-                    let Some((instance, nodes)) = self.candidates(store, locator) else { continue };
-                    for node in nodes.into_iter().chain(std::mem::take(&mut hints)) {
-                        if asked.insert(node) {
-                            let instance = instance.clone();
-                            requests.push(async move { (node, self.status_of(node, &instance).await) });
-                        }
-                    }
-                }
-                Some((node, status)) = requests.next() => {
-                    asked.remove(&node);
-                    let Ok(status) = status else { continue };
-                    locator.note(node, status.as_ref());
-                    if status.is_none() && self.is_unreplicated_at(store, node) {
-                        locator.note_home(Some(node));
-                    }
-                    let leader = status.and_then(|status| status.leader);
-                    hints.extend(leader.zip(self.state.mesh()).map(|(node, mesh)| mesh.present(node)));
                 }
             }
+
+            tokio::select! {
+                // A call that fails meanwhile brings the next round forward.
+                () = sleep(due.since(now).min(LeaderSearch::INTERVAL)) => {}
+                Some((node, instance, status)) = requests.next() => match status {
+                    Ok(status) => self.note_response(locator, &instance, node, status),
+                    Err(_) => locator.input(|search| search.handle_silence(node)),
+                },
+            }
         }
+    }
+
+    fn note_response(
+        &self,
+        locator: &Locator,
+        instance: &StoreInstance,
+        node: NodeId,
+        mut status: Option<ReplicaStatus>,
+    ) {
+        // Replicas know a node by its first key.
+        if let Some((status, mesh)) = status.as_mut().zip(self.state.mesh()) {
+            status.leader = status.leader.map(|leader| mesh.present(leader));
+        }
+
+        let epochs = self.epochs();
+        let histories = epochs.of(instance, self.state.published().deletions());
+        let knows_deletions = self.state.reads_0_4(node);
+        let is_home = status.is_none() && self.is_unreplicated_at(&instance.store, node);
+        locator.input(|search| {
+            search.handle_status(node, status.as_ref(), knows_deletions, histories);
+            if is_home {
+                search.handle_unreplicated(Some(node));
+            }
+        });
     }
 
     /// Whether `store` is declared without replicas, with the other node `node` as its home.
@@ -240,7 +226,7 @@ impl ReplicaHost {
         let instance = StoreInstance::of(store.clone(), spec.per.as_deref(), desired.labels())?;
         if spec.replication.is_none() && !self.has(store) && !self.has_retired(store) {
             // The store has ceased to be replicated while a call waited.
-            locator.note_home(spec.node);
+            locator.input(|search| search.handle_unreplicated(spec.node));
             return None;
         }
         let others = announcers(&view, &instance).map(|node| node.id);

@@ -35,6 +35,7 @@ pub async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
     loop {
         records.mark_unchanged();
         let (desired, view) = (host.refresher.fresh_desired_state(), mesh.view());
+        host.forget_deleted_leaders(&desired);
         let (has_strays, unfounded) =
             pace.run_throttled(|| host.step(&mesh, &desired, &view)).await;
         let is_pending = has_strays || !unfounded.is_empty();
