@@ -113,7 +113,8 @@ impl Machine {
         let (mut phase, mut options) = (CallPhase::First, options);
         let to = match self.serving_node(&route.target, &options) {
             _ if self.replication_of(&route.target).is_some() => {
-                phase = CallPhase::Replicated(Default::default());
+                let mode = self.replication_of(&route.target);
+                phase = CallPhase::Replicated(replicated::Following::new(&route, mode));
                 None
             }
             ServingNode::Local => Some(Ok(self.me)),
@@ -301,8 +302,8 @@ impl Machine {
                 }
             }
             (_, Ok(results), _) => return self.end_call(id, Ok(results), cx),
-            (CallPhase::Replicated(_), Err(error), Some(by)) => {
-                return self.replica_failed(id, by, &error, cx);
+            (CallPhase::Replicated(_), Err(error), Some(_)) => {
+                return self.replica_failed(id, &error, cx);
             }
             (CallPhase::Retrying(retry), Err(error), Some(by)) => retry.handle_failure(by, error),
             (_, Err(error), _) => return self.retry_call(id, error, by, cx),

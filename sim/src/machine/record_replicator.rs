@@ -3,7 +3,9 @@
 use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{Hlc, HomeClaims, OfflineSite, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{
+    Hlc, HomeClaims, OfflineSite, Record, RecordBody, RecordKey, StoreEpochs,
+};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::outbox::Subscriptions;
 use wattle_mesh_core::records::{Output as SetOutput, RecordScope, Records};
@@ -54,6 +56,7 @@ impl Machine {
         self.refresh_desired_state(cx.now);
         self.read_declarations();
         self.read_summaries();
+        self.read_histories();
         let reports = self.records().into_iter().flat_map(Records::iter).map(|record| &record.key);
         let reports = reports.filter(|key| matches!(key, RecordKey::Other(_))).cloned();
         let reports: Vec<RecordKey> = reports.collect();
@@ -253,6 +256,9 @@ impl Machine {
             self.read_declarations();
             self.refresh_desired_state(cx.now);
             self.changed = true;
+        }
+        if reports.iter().any(StoreEpochs::is_key) {
+            self.read_histories();
         }
         if !reports.is_empty() {
             self.refresh_subscriptions();

@@ -3,6 +3,7 @@
 mod carried;
 mod each_side;
 mod groups;
+mod histories;
 mod locate;
 mod requests;
 
@@ -14,6 +15,8 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::Standing;
 use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::stores::EpochDirectory;
+use wattle_mesh_core::time::Time;
 
 pub(crate) use self::carried::StoreChanges;
 pub(crate) use self::requests::Lineages;
@@ -29,6 +32,9 @@ pub(super) struct SimReplicas {
     merging: BTreeMap<ComponentId, each_side::Merging>,
     locators: BTreeMap<ComponentId, locate::Locator>,
     lineages: Lineages,
+    epochs: EpochDirectory,
+    /// The earliest time of the next record of histories.
+    records_again: Time,
 }
 
 /// A message about a store. Real nodes exchange it as a call, which takes the same route.
@@ -58,6 +64,7 @@ impl Machine {
     /// Reconciles the replicas with the declarations and the view.
     pub(super) fn step_replicas(&mut self, cx: &mut Cx<'_>) {
         self.reconcile_groups(cx);
+        self.record_histories(cx);
         self.reconcile_merging(cx);
     }
 
@@ -78,9 +85,6 @@ impl Machine {
         match (spec.replication_mode(), self.own_group(store)) {
             (Some(ReplicationMode::EachSide), _) => {
                 self.replicas.merging.get(store).is_some_and(|replica| replica.serves)
-            }
-            (None, Some(group)) if group.standing == Standing::Dissolved => {
-                spec.node == Some(self.me)
             }
             (_, Some(group)) => group.tenure.is_some(),
             (mode, None) => mode.is_none() && spec.node == Some(self.me),
@@ -147,19 +151,6 @@ impl Machine {
                 .collect::<Vec<_>>()
         });
         stores.filter_map(|store| self.own_instance(&store)).collect()
-    }
-
-    /// The declaration of `instance` for all sites: in the version that is in force here, or else in the newest.
-    fn declaration_of(
-        &self,
-        StoreInstance { store, site }: &StoreInstance,
-    ) -> Option<&ProviderSpec> {
-        let newest = self.desired.update(&store.app).map(|update| &update.declared);
-        let versions = self.desired.unlocalized(&store.app).into_iter().chain(newest);
-        let mut specs = versions.filter_map(|app| app.providers.get(&store.name));
-        specs.find(|it| {
-            it.kind.is_stateful() && it.per.as_ref() == site.as_ref().map(|it| &it.label)
-        })
     }
 
     /// The other nodes of its site that announce a replica of `instance`.

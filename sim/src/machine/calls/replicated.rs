@@ -1,92 +1,111 @@
-//! Calls of replicated stores, which follow the replica that serves them. Mirrors the daemon's `calls::replica_calls`.
+//! Calls of replicated stores, which follow the replica that serves them. Drives [`LeaderCall`].
 
-use std::time::Duration;
-
-use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::call::{CallError, CallRoute, ErrorKind};
+use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ReplicationMode;
-use wattle_mesh_core::invoke::retry;
+use wattle_mesh_core::stores::{AttemptFailure, Leader, LeaderCall, LeaderSearch};
 use wattle_mesh_core::time::Time;
 
-use super::{CallPhase, Outgoing};
+use super::CallPhase;
 use crate::machine::{Cx, Machine};
 
-/// The interval at which a call checks for a leader, and the time after which a response is overdue.
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
-const OVERDUE: Duration = Duration::from_millis(150);
-
-/// The time that the response of a former leader may still take.
-const GRACE: Duration = Duration::from_millis(500);
-
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Following {
-    /// The node whose response is awaited.
-    asked: Option<NodeId>,
-    /// The time at which the call fails: for want of a leader, or because `asked` has a successor.
+    attempts: LeaderCall,
+    /// The replica whose response is awaited.
+    asked: Option<Leader>,
+    /// The end of the wait for a leader, or for the response of one that has a successor.
     gives_up: Option<Time>,
+    is_searching: bool,
+}
+
+impl Following {
+    pub(super) fn new(route: &CallRoute, mode: Option<ReplicationMode>) -> Self {
+        Self::before_attempt(if mode != Some(ReplicationMode::Majority) {
+            LeaderCall::ONCE
+        } else if route.contract.package() == "keyvalue" {
+            // A simulated leader keeps receipts of reads too.
+            LeaderCall::of_keys(true)
+        } else {
+            LeaderCall::of_function(route.function.as_str())
+        })
+    }
+
+    fn before_attempt(attempts: LeaderCall) -> Self {
+        Self { attempts, asked: None, gives_up: None, is_searching: false }
+    }
 }
 
 impl Machine {
-    pub(super) fn advance_replicated(&mut self, id: u64, mut state: Following, cx: &mut Cx<'_>) {
-        let Some(outgoing) = self.calls.outgoing.get(&id) else { return };
-        let (store, deadline) = (outgoing.route.target.clone(), outgoing.deadline);
-        let may_repeat = self.may_repeat_at_replica(outgoing);
-        if state.asked.is_some() || self.replica_for(&store).is_none() {
-            self.search_leader(&store, cx);
-        }
-        let mut attempt = None;
+    pub(super) fn advance_replicated(&mut self, id: u64, before: Following, cx: &mut Cx<'_>) {
+        let Some((store, ..)) = self.following(id) else { return };
+        let needs_search = before.asked.is_some() || self.replica_for(&store).is_none();
+        let next_round = if needs_search { self.search_leader(&store, cx) } else { None };
+
+        // The search wakes the local replica, which may have answered the call.
+        let Some((_, deadline, mut state)) = self.following(id) else { return };
         match (state.asked, self.replica_for(&store)) {
-            (Some(asked), Some(replica)) if asked != replica && !may_repeat => {
-                state.gives_up.get_or_insert(cx.now.plus(GRACE));
+            (None, Some(replica)) if cx.now < deadline => {
+                let state =
+                    Following { asked: Some(replica), ..Following::before_attempt(state.attempts) };
+                self.follow(id, state, cx.now.plus(LeaderCall::OVERDUE), cx);
+                return self.attempt_call(id, Ok(replica.node), cx);
             }
-            (asked, Some(replica)) if asked != Some(replica) && cx.now < deadline => {
-                (attempt, state) =
-                    (Some(replica), Following { asked: Some(replica), gives_up: None });
+            (None, _) => {
+                state.gives_up.get_or_insert_with(|| self.patience(&store, cx.now).min(deadline));
+            }
+            (Some(asked), Some(replica)) if asked.node != replica.node => {
+                state.gives_up.get_or_insert(cx.now.plus(state.attempts.grace()));
             }
             (Some(_), _) => {}
-            (None, _) => {
-                let patience = self.patience(&store, cx.now).min(deadline);
-                state.gives_up.get_or_insert(patience);
-            }
         }
-        if state.gives_up.is_some_and(|at| at <= cx.now) {
-            return self.end_call(id, Err(ErrorKind::Unreachable), cx);
+
+        let gives_up = state.gives_up.unwrap_or(Time::NEVER);
+        if gives_up <= cx.now {
+            return self.replica_failed(id, &CallError::new(ErrorKind::Unreachable, ""), cx);
         }
-        let pause = if state.asked.is_some() { OVERDUE } else { POLL_INTERVAL };
-        let at = cx.now.plus(pause).min(state.gives_up.unwrap_or(Time::NEVER));
-        self.follow(id, state, at, cx);
-        if let Some(replica) = attempt {
-            self.cancel_attempts(id, cx);
-            self.attempt_call(id, Ok(replica), cx);
-        }
+        let pause =
+            if state.asked.is_some() { LeaderCall::OVERDUE } else { LeaderSearch::INTERVAL };
+        let at = next_round.unwrap_or(cx.now.plus(pause)).min(gives_up);
+        self.follow(id, Following { is_searching: true, ..state }, at, cx);
     }
 
-    /// Ends a call whose attempt has failed, or lets it try again.
-    pub(super) fn replica_failed(
-        &mut self,
-        id: u64,
-        by: NodeId,
-        error: &CallError,
-        cx: &mut Cx<'_>,
-    ) {
-        let Some(outgoing) = self.calls.outgoing.get(&id) else { return };
-        let (store, deadline) = (outgoing.route.target.clone(), outgoing.deadline);
-        let may_repeat = error.is_unprocessed() || self.may_repeat_at_replica(outgoing);
-        if error.kind == ErrorKind::Unreachable {
-            self.doubt_replica(&store, by);
-            if may_repeat {
-                let at = cx.now.plus(POLL_INTERVAL).min(deadline);
-                return self.follow(id, Following::default(), at, cx);
+    /// Ends a call whose attempt or wait has failed, or lets it try again.
+    pub(super) fn replica_failed(&mut self, id: u64, error: &CallError, cx: &mut Cx<'_>) {
+        let Some((store, deadline, mut state)) = self.following(id) else { return };
+        if let Some((asked, failure)) = state.asked.zip(AttemptFailure::of(error)) {
+            self.doubt_replica(&store, asked, failure);
+            if let Some(pause) =
+                state.attempts.handle_failure(failure).filter(|_| cx.now < deadline)
+            {
+                self.cancel_attempts(id, cx);
+                let at = cx.now.plus(pause).min(deadline);
+                return self.follow(id, Following::before_attempt(state.attempts), at, cx);
             }
         }
         self.end_call(id, Err(error.kind), cx);
     }
 
-    /// Whether a call that may have been executed can be sent again. A key-value write has a receipt.
-    fn may_repeat_at_replica(&self, Outgoing { route, .. }: &Outgoing) -> bool {
-        self.replication_of(&route.target) == Some(ReplicationMode::Majority)
-            && (route.contract.package() == "keyvalue"
-                || retry::is_repeatable(route.function.as_str()))
+    /// Wakes the calls that wait for another leader of `store`.
+    pub(in crate::machine) fn wake_searching_calls(
+        &mut self,
+        store: &ComponentId,
+        cx: &mut Cx<'_>,
+    ) {
+        for (id, outgoing) in &mut self.calls.outgoing {
+            let is_searching =
+                matches!(&outgoing.phase, CallPhase::Replicated(it) if it.is_searching);
+            if is_searching && outgoing.route.target == *store {
+                outgoing.wake_at(cx.now, *id, cx);
+            }
+        }
+    }
+
+    /// The store, the deadline and the state of a call.
+    fn following(&self, id: u64) -> Option<(ComponentId, Time, Following)> {
+        let outgoing = self.calls.outgoing.get(&id)?;
+        let CallPhase::Replicated(state) = &outgoing.phase else { return None };
+        Some((outgoing.route.target.clone(), outgoing.deadline, *state))
     }
 
     fn follow(&mut self, id: u64, state: Following, wakes: Time, cx: &mut Cx<'_>) {

@@ -5,7 +5,7 @@ use wattle_contracts::bundle::{CargoKind, Holding};
 use wattle_contracts::id::{CellName, ComponentId, Labels};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::bundles::Exchange;
-use wattle_mesh_core::consensus::Placement;
+use wattle_mesh_core::stores::{declaration, may_serve};
 
 use crate::bundles::{store_position, their_vector};
 use crate::machine::{Cx, Machine};
@@ -73,8 +73,8 @@ impl Machine {
         let mut labels: Vec<Labels> = known.cloned().collect();
         labels.extend(labels.is_empty().then_some(bare));
         let crosses = move |instance: &StoreInstance| {
-            let Some(spec) = self.declaration_of(instance) else { return false };
-            labels.iter().any(|labels| Placement::role(instance, spec, labels) == Some(false))
+            let Some(spec) = declaration(&self.desired, instance) else { return false };
+            labels.iter().any(|labels| may_serve(instance, spec, labels))
         };
         let instances = self.declared_instances(ReplicationMode::EachSide).into_iter();
         instances.filter(crosses).map(|instance| instance.store)

@@ -8,9 +8,9 @@ use serde::Serialize;
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::bundles::Route;
-use wattle_mesh_core::consensus::Placement;
 use wattle_mesh_core::membership::NodeStatus;
 use wattle_mesh_core::merge::{Eligible, Exchange, Layout, Peers, Summary, Vector};
+use wattle_mesh_core::stores::{declaration, may_serve};
 use wattle_mesh_core::time::Time;
 
 use super::FrameBody;
@@ -149,10 +149,9 @@ impl Machine {
 
     /// The place of this node among the replicas; `None` if it is not eligible.
     fn layout(&self, instance: &StoreInstance) -> Option<Layout> {
-        let (spec, announcers) = (self.declaration_of(instance)?, self.announcers(instance));
+        let (spec, announcers) = (declaration(&self.desired, instance)?, self.announcers(instance));
         let nodes = self.node.everybody().map(|node| (node, self.node.labels(node)));
-        let nodes =
-            nodes.filter(|(_, labels)| Placement::role(instance, spec, labels) == Some(false));
+        let nodes = nodes.filter(|(_, labels)| may_serve(instance, spec, labels));
         let nodes: Vec<(_, _, CellName)> = nodes
             .map(|(node, labels)| {
                 let cell = labels.get(CellName::LABEL).and_then(|name| name.parse().ok());

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use rand::Rng as _;
-use wattle_contracts::consensus::{Body, Message};
+use wattle_contracts::consensus::{Body, Lineage, Message, ReplicaStatus};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::{KnownNode, Output, Placement, Replica, Standing, Work, Worked};
 use wattle_mesh_core::membership::NodeStatus;
+use wattle_mesh_core::stores::{
+    FoundingWait, LISTEN_TIME, Sender, StoreFacts, Surroundings, declaration, earlier_declarations,
+};
 use wattle_mesh_core::time::Time;
 
 use super::FrameBody;
@@ -18,9 +21,6 @@ use crate::simulated_mesh::disk::Op;
 /// The pause before a replica is loaded again after a write has failed.
 const RELOAD_DELAY: Duration = Duration::from_secs(1);
 
-/// The uptime before which a node without a peer founds no store: others may have replicas already.
-const LISTEN_TIME: Duration = Duration::from_secs(3);
-
 #[derive(Default)]
 pub(super) struct Group {
     /// `None` until it is loaded, at `wakes`.
@@ -30,6 +30,8 @@ pub(super) struct Group {
     wakes: Time,
     pub(super) standing: Standing,
     pub(super) is_announced: bool,
+    /// Its lineage, if it has been the leader of that.
+    pub(super) led_lineage: Option<Lineage>,
     pub(super) tenure: Option<Tenure>,
 }
 
@@ -69,8 +71,15 @@ impl Machine {
             self.found_if_home(&instance, cx);
         }
         for instance in self.replicas.groups.keys().cloned().collect::<Vec<_>>() {
-            let (placement, announcers) = (self.placement(&instance), self.announcers(&instance));
+            let status = self.replica_status(&instance);
+            let placement = self.placement(&instance, status.as_ref());
+            let announcers = self.announcers(&instance);
+            let successor = status.as_ref().and_then(|own| {
+                self.store_facts(&instance)
+                    .successor(&own.lineage, |node| self.as_sender(node, Some(own)))
+            });
             self.with_replica(&instance, cx, |replica, now| {
+                successor.into_iter().for_each(|lineage| replica.handle_lineage(lineage));
                 replica.set_placement(now, placement);
                 announcers.into_iter().for_each(|node| replica.probe(node));
             });
@@ -84,16 +93,26 @@ impl Machine {
         message: Message,
         cx: &mut Cx<'_>,
     ) {
-        if let Body::Invite { is_tiebreaker } = message.body {
-            let role = |spec| Placement::role(instance, spec, &self.labels);
-            if self.is_stopping()
-                || self.declaration_of(instance).and_then(role) != Some(is_tiebreaker)
-            {
+        let status = self.replica_status(instance);
+        if !status.as_ref().is_some_and(|own| Sender::is_routine(own, from, &message)) {
+            let facts = self.store_facts(instance);
+            let earlier = || earlier_declarations(instance, |key| self.record_of(key));
+            if facts.admit(self.as_sender(from, status.as_ref()), &message, earlier).is_err() {
+                // It may be a former member that has not heard of its removal.
+                return self.with_replica(instance, cx, |replica, _| replica.probe(from));
+            }
+            let is_invited = matches!(message.body, Body::Invite { .. });
+            if is_invited && self.is_stopping() && !facts.standing.owns_data() {
                 return;
             }
         }
+
         self.add_group(instance, cx);
         self.with_replica(instance, cx, |replica, now| replica.handle_message(now, from, message));
+    }
+
+    pub(super) fn replica_status(&self, instance: &StoreInstance) -> Option<ReplicaStatus> {
+        self.replicas.groups.get(instance)?.replica.as_ref()?.status()
     }
 
     pub(in crate::machine) fn log_written(
@@ -154,9 +173,10 @@ impl Machine {
             let is_announced = meta.standing.owns_data() && !meta.is_tiebreaker;
             self.changed |=
                 std::mem::replace(&mut group.is_announced, is_announced) != is_announced;
-            if meta.standing == Standing::Dissolved && group.standing != meta.standing {
-                self.replicas.lineages.dissolve(meta.lineage, &instance.store, cx.disk.stores());
-            }
+            let still_led =
+                group.led_lineage.filter(|it| meta.standing.owns_data() && *it == meta.lineage);
+            let led = replica.led_lineage().or(still_led);
+            self.changed |= std::mem::replace(&mut group.led_lineage, led) != led;
             if meta.standing == Standing::Member {
                 self.replicas.lineages.note(meta.lineage);
             }
@@ -223,41 +243,77 @@ impl Machine {
 
     /// Makes the data of the store's home the first replica, unless another node may have one.
     fn found_if_home(&mut self, instance: &StoreInstance, cx: &mut Cx<'_>) {
-        let is_home = self.store_spec(&instance.store).is_some_and(|it| it.node == Some(self.me));
-        let has_replica = |group: &Group| group.standing != Standing::Dissolved;
-        if !is_home
-            || self.own_group(&instance.store).is_some_and(has_replica)
-            || !self.announcers(instance).is_empty()
-        {
+        let facts = self.store_facts(instance);
+        if !facts.is_founder() {
             return;
         }
-        if cx.now.elapsed() < LISTEN_TIME
-            && !self.is_only_member(cx.now)
-            && self.node.peers().next().is_none()
-        {
-            return cx.wake(Time::since_start(LISTEN_TIME), Wake::Reconcile);
-        }
+        let around = Surroundings {
+            uptime: cx.now.elapsed(),
+            has_heard: self.is_only_member(cx.now) || self.node.peers().next().is_some(),
+            is_announced: !self.announcers(instance).is_empty(),
+        };
+        let epoch = match facts.founding(around, cx.wall) {
+            Ok(epoch) => epoch,
+            Err(FoundingWait::Listening) => {
+                return cx.wake(Time::since_start(LISTEN_TIME), Wake::Reconcile);
+            }
+            Err(FoundingWait::Exists) => return,
+        };
+
         self.add_group(instance, cx);
         let (wall, lineages, disk) = (cx.wall, self.replicas.lineages.clone(), cx.disk);
         self.with_replica(instance, cx, |replica, now| {
-            replica.found(now, wall);
+            replica.found(now, wall, epoch);
             lineages.found(replica.meta().lineage, &instance.store, disk.stores());
         });
     }
 
-    fn placement(&self, instance: &StoreInstance) -> Option<Placement> {
-        let spec = self.declaration_of(instance)?;
-        let own = self.store_spec(&instance.store).filter(|_| instance.is_used_by(&self.labels));
+    fn placement(
+        &self,
+        instance: &StoreInstance,
+        own: Option<&ReplicaStatus>,
+    ) -> Option<Placement> {
+        let spec = declaration(&self.desired, instance)
+            .filter(|spec| spec.replication_mode() != Some(ReplicationMode::EachSide))?;
         let known = self.node.everybody().map(|id| KnownNode {
             id,
             labels: self.node.labels(id),
             is_alive: self.node.status(id) == Some(NodeStatus::Alive),
         });
-        let known = known.filter(|node| {
-            spec.replication.is_none() || Placement::role(instance, spec, node.labels).is_some()
-        });
-        (spec.replication_mode() != Some(ReplicationMode::EachSide)).then(|| {
-            Placement::new(instance, (spec, own.and_then(|it| it.node)), known, Vec::new())
-        })
+        let members = own.into_iter().flat_map(|own| &own.members);
+        let members: Vec<NodeId> = members.map(|one| one.member.node).collect();
+        Some(Placement::new(
+            instance,
+            (spec, self.instance_home(instance)),
+            known,
+            &members,
+            |_| false,
+        ))
+    }
+
+    fn store_facts<'a>(&'a self, instance: &'a StoreInstance) -> StoreFacts<'a> {
+        static ABSENT: Standing = Standing::Absent;
+        StoreFacts {
+            instance,
+            spec: declaration(&self.desired, instance),
+            histories: self.replicas.epochs.of(instance, self.desired.deletions()),
+            labels: &self.labels,
+            is_home: self.instance_home(instance) == Some(self.me),
+            standing: self.replicas.groups.get(instance).map_or(&ABSENT, |it| &it.standing),
+        }
+    }
+
+    /// What this node, whose replica has the status `own`, knows about `node`.
+    fn as_sender(&self, node: NodeId, own: Option<&ReplicaStatus>) -> Sender<'_> {
+        Sender {
+            is_member: own.is_some_and(|own| own.members.iter().any(|one| one.member.node == node)),
+            labels: self.node.status(node).map(|_| self.node.labels(node)),
+            knows_deletions: true,
+        }
+    }
+
+    /// The home of `instance`, if this node's site uses that.
+    fn instance_home(&self, instance: &StoreInstance) -> Option<NodeId> {
+        self.store_spec(&instance.store)?.node.filter(|_| instance.is_used_by(&self.labels))
     }
 }

@@ -62,11 +62,6 @@ impl Lineages {
         disk.move_to(store, &self.of(lineage).data);
     }
 
-    /// Gives the data back to the `disk` of the store's home.
-    pub(super) fn dissolve(&self, lineage: Lineage, store: &ComponentId, disk: &DiskStores) {
-        self.of(lineage).data.move_to(store, disk);
-    }
-
     /// Lets a new lineage inherit the data of its parent.
     pub(super) fn note(&self, lineage: Lineage) {
         self.of(lineage);
