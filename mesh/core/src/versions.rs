@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{Labels, NodeId};
-use wattle_contracts::wire::{NEWEST, VERSION};
+use wattle_contracts::wire::VERSION;
 
 /// The label in which a node announces the version that it reads.
 pub const LABEL: &str = "wattle.reads";
@@ -40,8 +40,8 @@ impl Versions {
     }
 
     /// Adds the version that this node reads to its labels.
-    pub fn announce(labels: &mut Labels) {
-        labels.insert(LABEL.into(), NEWEST.to_string());
+    pub fn announce(labels: &mut Labels, reads: u16) {
+        labels.insert(LABEL.into(), reads.to_string());
     }
 
     /// Removes the announced version from a node's labels, and returns it.
@@ -82,6 +82,8 @@ impl Versions {
 
 #[cfg(test)]
 mod tests {
+    use wattle_contracts::wire::NEWEST;
+
     use super::*;
 
     fn node(byte: u8) -> NodeId {
@@ -122,7 +124,7 @@ mod tests {
         let mut labels: Labels = [("role".to_string(), "store".to_string())].into();
         let shown = labels.clone();
         assert_eq!(Versions::take(&mut labels), None);
-        Versions::announce(&mut labels);
+        Versions::announce(&mut labels, NEWEST);
         assert_eq!(Versions::take(&mut labels), Some(NEWEST));
         assert_eq!(labels, shown);
     }

@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
+use wattle_contracts::wire;
 use wattle_mesh_core::keepalive;
 
 use super::audit::{AuditSink, NoAudit};
@@ -48,6 +49,8 @@ pub struct MeshConfig {
     pub data: Option<PathBuf>,
     /// The node's initial description of itself.
     pub about: About,
+    /// The protocol version that the node announces, until [`Mesh::say_reads`](super::Mesh::say_reads).
+    pub reads: u16,
     /// Intervals and timeouts.
     pub timing: Timing,
     /// Resource limits.
@@ -78,6 +81,7 @@ impl MeshConfig {
             host_directory: HostDirectory::Default,
             data: None,
             about: About::default(),
+            reads: wire::NEWEST,
             timing: Timing::default(),
             limits: Limits::default(),
             clock: WallClock::default(),

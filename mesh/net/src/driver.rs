@@ -76,6 +76,8 @@ pub(super) enum Command {
     Publish(Box<PublishedStatement>),
     /// Publish the backlog of this node's outbox.
     Backlog(Backlogs),
+    /// Announce this protocol version.
+    Reads(u16),
     /// Accept and make no more connections, and return the links of all open ones.
     Drain(oneshot::Sender<BTreeMap<ConnectionId, Arc<PeerLink>>>),
     /// Report when the view reflects the current records.
@@ -184,6 +186,11 @@ impl Driver {
                     Some(Command::Publish(said)) => self.publish(*said),
                     Some(Command::Backlog(backlogs)) => {
                         self.backlogs = backlogs;
+                        self.publish_about();
+                    }
+                    Some(Command::Reads(version)) => {
+                        self.config.reads = version;
+                        self.is_view_stale = true;
                         self.publish_about();
                     }
                     Some(Command::Drain(answer)) => {
@@ -305,7 +312,7 @@ impl Driver {
 
     fn publish_about(&mut self) {
         let mut statement = self.about.borrow().clone();
-        Versions::announce(&mut statement.about.labels);
+        Versions::announce(&mut statement.about.labels, self.config.reads);
         if self.config.metered {
             metered::announce(&mut statement.about.labels);
         }

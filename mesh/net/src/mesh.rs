@@ -279,6 +279,12 @@ impl Mesh {
         let _ = self.inner.commands.send(Command::Backlog(backlogs)).await;
     }
 
+    /// Announces that this node reads the protocol `version`.
+    pub async fn say_reads(&self, version: u16) {
+        // This only fails if the node has stopped.
+        let _ = self.inner.commands.send(Command::Reads(version)).await;
+    }
+
     /// Publishes this node's description.
     pub fn say_about(&self, about: About) -> Result<(), SayError> {
         let statement =

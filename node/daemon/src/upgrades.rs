@@ -118,6 +118,7 @@ impl Upgrader {
         if let Err(error) = self.lock.end_trial() {
             tracing::warn!("can't record the formats of the data folder: {error:#}");
         }
+        self.mesh.say_reads(self.own.reads()).await;
     }
 
     /// Does this node's part in `upgrade`. Returns the trial once it is the node's turn.

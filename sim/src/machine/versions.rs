@@ -41,7 +41,7 @@ impl Machine {
     pub(super) fn labels_to_say(&self, own: &Labels) -> Labels {
         let mut labels = own.clone();
         if self.mixed.as_ref().is_some_and(|mixed| mixed.reads > wire::VERSION) {
-            Versions::announce(&mut labels);
+            Versions::announce(&mut labels, self.reads());
         }
         labels
     }

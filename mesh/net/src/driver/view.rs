@@ -230,7 +230,8 @@ impl Driver {
         self.registry.hear_versions(said, wall);
         // For a node that has not reported since this node started, use its last saved version.
         for node in nodes {
-            node.reads = self.registry.reads(node.id);
+            node.reads =
+                if node.is_self { self.config.reads } else { self.registry.reads(node.id) };
         }
     }
 

@@ -13,8 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::{Labels, NodeId, PublisherKey};
-use wattle_contracts::key::SigningKey;
-use wattle_contracts::trust::{NodeCertificate, Token};
+use wattle_contracts::trust::Token;
 use wattle_contracts::wire;
 use wattle_mesh_core::drain::local_work_timeout;
 use wattle_mesh_core::names;
@@ -213,9 +212,9 @@ async fn serve(
             .or(https.map(|address| format!("https://{address}"))),
     };
     let records = Arc::new(DiskRecords { desired: records, lock: Arc::clone(&lock) });
-    let mesh =
-        start_mesh(&data_dir, &options, Arc::clone(&key), certificate, about, records, &node)
-            .await?;
+    let config =
+        MeshConfig { about, reads: own.reads(), ..MeshConfig::new(Arc::clone(&key), certificate) };
+    let mesh = start_mesh(&data_dir, &options, config, records, &node).await?;
     node.state.attach(mesh.clone());
     node.refresher.refresh_desired_state(&mesh);
     if let Some(authority) = throw_away {
@@ -325,13 +324,10 @@ async fn serve(
 async fn start_mesh(
     data_dir: &DataDir,
     options: &UpOptions,
-    key: Arc<SigningKey>,
-    certificate: NodeCertificate,
-    about: About,
+    mut config: MeshConfig,
     store: Arc<DiskRecords>,
     node: &Node,
 ) -> Result<Mesh> {
-    let mut config = MeshConfig::new(key, certificate);
     let fixed_port = options.dev || !options.listen.is_empty();
     if options.dev {
         config.listen = vec!["/ip4/127.0.0.1/udp/0/quic-v1".parse()?];
@@ -351,7 +347,6 @@ async fn start_mesh(
     config.host_directory =
         if options.dev { HostDirectory::Off } else { options.host_directory.clone() };
     config.data = Some(data_dir.root().to_path_buf());
-    config.about = about;
     config.work = Some(node.executor.work());
     config.audit = node.audit.clone();
     let service = Arc::new(NodeService { dispatcher: Arc::downgrade(&node.dispatcher) });

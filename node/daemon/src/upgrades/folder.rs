@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use wattle_contracts::id::Digest;
+use wattle_contracts::wire;
 use wattle_mesh_core::upgrade::{Programs, Release, UpgradingNode};
 use wattle_node_local::data_dir::{PROGRAM, make_private_folder, replace_file};
 use wattle_node_local::input::variable;
@@ -117,6 +118,11 @@ impl OwnProgram {
     /// The version that a rollback returns to, if this program is on trial.
     pub(crate) fn fallback(&self) -> Option<String> {
         self.programs.trial().map(|trial| trial.fallback.to_string())
+    }
+
+    /// The protocol version to announce. During a trial, no node may rely on what a rollback would take away.
+    pub(crate) fn reads(&self) -> u16 {
+        if self.programs.trial().is_some() { wire::RELEASE_0_3 } else { wire::NEWEST }
     }
 
     /// Changes the state. Nothing changes unless it can be saved.

@@ -1,5 +1,6 @@
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::signed_statement::SignedStatement;
+use wattle_contracts::wire::RELEASE_0_3;
 
 use super::*;
 use crate::statement::{About, AboutStatement};
@@ -10,7 +11,7 @@ const ROUND: Duration = Duration::from_millis(500);
 fn about(key: &SigningKey, sequence: u64, version: &str) -> SignedStatement {
     let mut about = About { version: version.into(), ..About::default() };
     if version == "0.3.0" {
-        Versions::announce(&mut about.labels);
+        Versions::announce(&mut about.labels, RELEASE_0_3);
     }
     let statement = AboutStatement { about, addresses: Vec::new() };
     SignedStatement::sign(key, "about", sequence, &statement).unwrap()
