@@ -67,7 +67,7 @@ pub(super) fn parse(
         }
     };
     let spread = raw.spread.as_ref().map(|key| label(at, key)).transpose()?;
-    Ok(Some(Box::new(Replication { replicas, mode, spread, tiebreaker })))
+    Ok(Some(Box::new(Replication { replicas, mode, spread, tiebreaker, is_implied: false })))
 }
 
 fn replicas(at: Text<'_>, value: &Spanned<Value>) -> Result<u32, ManifestError> {

@@ -20,6 +20,9 @@ pub struct Replication {
     /// The labels of a node with an additional voter that never serves the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tiebreaker: Option<LabelSelector>,
+    /// Whether the manifest has no `replicas`, and the store remains a group of one. Wattle 0.3 reads `replicas = 1`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_implied: bool,
 }
 
 /// The replicas that serve a store during a network partition.
@@ -37,6 +40,14 @@ impl Replication {
     pub const ALL: u32 = ComponentSpec::ALL_REPLICAS;
     /// The maximum number of replicas, other than [`Self::ALL`].
     pub const MAX_REPLICAS: u32 = 7;
+    /// The replication of a group whose manifest has no `replicas`.
+    pub const IMPLIED: Self = Self {
+        replicas: 1,
+        mode: ReplicationMode::Majority,
+        spread: None,
+        tiebreaker: None,
+        is_implied: true,
+    };
 }
 
 impl fmt::Display for ReplicationMode {
@@ -60,6 +71,13 @@ impl StoreInstance {
 }
 
 impl ProviderSpec {
+    /// The replication that its manifest states.
+    pub fn stated_replication(&self) -> Option<Box<Replication>> {
+        self.replication
+            .clone()
+            .filter(|it| **it != Replication::IMPLIED || !self.kind.is_stateful())
+    }
+
     /// The mode of replication, if this declares a replicated store.
     pub fn replication_mode(&self) -> Option<ReplicationMode> {
         self.replication.as_ref().map(|replication| replication.mode)

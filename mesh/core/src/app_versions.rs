@@ -126,12 +126,15 @@ fn earlier(version: &AppVersion) -> Earlier<'_> {
     Earlier { number: version.number, app: app_of(version), health: version.health }
 }
 
-/// Whether two declarations are the same version of an app. Moved stores and update settings are
-/// ignored.
+/// Whether two declarations are the same version of an app. Moved stores, implied replication and
+/// update settings are ignored.
 pub fn is_same_version(one: &App, other: &App) -> bool {
     let without_homes = |app: &App| {
         let mut app = app.alone();
-        app.providers.values_mut().for_each(|provider| provider.node = None);
+        for provider in app.providers.values_mut() {
+            provider.node = None;
+            provider.replication = provider.stated_replication();
+        }
         app
     };
     without_homes(one) == without_homes(other)

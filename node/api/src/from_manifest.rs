@@ -82,7 +82,8 @@ pub fn app(
 }
 
 /// Whether the node's draft `said` matches `manifest` and these files. The node is trusted for the contents of the
-/// components and the homes of new stores. Any other adapters must be built into this version of Wattle.
+/// components, the homes of new stores, and which stores remain groups.
+/// Any other adapters must be built into this version of Wattle.
 pub(crate) fn is_declared(
     said: &App,
     manifest: &Manifest,
@@ -113,11 +114,18 @@ pub fn is_of_manifest(said: &App, manifest: &Manifest, files: &AppFiles) -> bool
     });
     let homes = said.providers.iter().filter_map(|(name, spec)| Some((name.clone(), spec.node?)));
     let components: Option<BTreeMap<LocalName, ArtifactProperties>> = components.collect();
-    components.is_some_and(|components| app(manifest, components, &homes.collect()) == *said)
+
+    let mut stated = said.clone();
+    for spec in stated.providers.values_mut() {
+        spec.replication = spec.stated_replication();
+    }
+    components.is_some_and(|components| app(manifest, components, &homes.collect()) == stated)
 }
 
 #[cfg(test)]
 mod tests {
+    use wattle_contracts::record::Replication;
+
     use super::*;
 
     const MANIFEST: &str = "app = \"shop\"\n[component.till]\nwasm = \"till.wasm\"\n\
@@ -147,6 +155,13 @@ mod tests {
         let homes = BTreeMap::from([("carts".parse().unwrap(), NodeId::from_bytes([2; 32]))]);
         let honest = app(&manifest, BTreeMap::from([(till.clone(), found)]), &homes);
         assert!(is_declared(&honest, &manifest, &files, |_| false));
+        for replicas in [1, 3] {
+            let mut group = honest.clone();
+            for spec in group.providers.values_mut() {
+                spec.replication = Some(Box::new(Replication { replicas, ..Replication::IMPLIED }));
+            }
+            assert_eq!(is_declared(&group, &manifest, &files, |_| false), replicas == 1);
+        }
         let changes: [fn(&mut App); 9] = [
             |app| app.name = "bank".parse().unwrap(),
             |app| app.components.values_mut().for_each(|one| one.digest = Digest::of(b"other")),

@@ -6,7 +6,9 @@ use anyhow::{Result, bail};
 use wattle_contracts::id::{AppName, Digest};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::record::{AppVersion, CausalContext, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{
+    AppVersion, CausalContext, Record, RecordBody, RecordKey, StoreDeletion,
+};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_mesh_core::clock::is_within_a_step;
 use wattle_node_local::timestamp::{self, rfc3339};
@@ -32,6 +34,8 @@ pub enum Asked {
         former: RollbackTargets,
         /// Whether a digest is that of an adapter that is built into this version of Wattle.
         is_built_in: fn(&Digest) -> bool,
+        /// Whether its stores may start anew, which deletes the former ones.
+        new_stores: bool,
     },
 }
 
@@ -59,11 +63,18 @@ impl Asked {
             (Self::Records(all), key, body) => {
                 all.get(key).is_some_and(|asked| asked.contains(body))
             }
-            (Self::App { manifest, files, former, is_built_in }, RecordKey::App(_), body) => {
+            (Self::App { manifest, files, former, is_built_in, .. }, RecordKey::App(_), body) => {
                 body.app().is_some_and(|app| {
                     is_declared(&app.alone(), manifest, files, *is_built_in) && former.cover(&app)
                 })
             }
+            (Self::App { manifest, new_stores: true, .. }, key, body) => StoreDeletion::of(key)
+                .is_some_and(|deletion| {
+                    let store = manifest.providers.get(&deletion.store.name);
+                    deletion.store.app == manifest.app
+                        && store.is_some_and(|store| store.kind.is_stateful())
+                        && deletion.to_record().1 == *body
+                }),
             _ => false,
         }
     }
@@ -151,6 +162,7 @@ mod tests {
     use wattle_contracts::record::{
         App, ConfigRecord, Hlc, HttpRoute, ProviderKind, ProviderSpec, Update, UpdatePolicy,
     };
+    use wattle_contracts::store_identity::Incarnation;
 
     use super::*;
     use crate::{AppRecordReply, Base64Wire};
@@ -158,6 +170,27 @@ mod tests {
     fn draft(key: RecordKey, body: RecordBody) -> Draft {
         let at = Hlc { millis: timestamp::now().0, counter: 0 };
         Draft { key, causal_context: CausalContext { at, previous: None }, body }
+    }
+
+    #[test]
+    fn a_deletion_is_signed_only_for_new_stores_of_the_manifest() {
+        let text = "app = \"shop\"\n[provider.carts]\ncontract = \"wasi:keyvalue\"\n";
+        let covers = |store: &str, new_stores| {
+            let asked = Asked::App {
+                manifest: Box::new(Manifest::parse("app.toml", text).unwrap()),
+                files: AppFiles::default(),
+                former: RollbackTargets::default(),
+                is_built_in: |_| false,
+                new_stores,
+            };
+            let store = store.parse().unwrap();
+            let (key, body) = StoreDeletion { store, site: None, next: Incarnation(1) }.to_record();
+            asked.covers(&draft(key, body))
+        };
+        assert!(covers("shop/carts", true));
+        assert!(!covers("shop/carts", false));
+        assert!(!covers("shop/orders", true));
+        assert!(!covers("bank/carts", true));
     }
 
     #[test]
@@ -202,7 +235,8 @@ mod tests {
         assert!(RollbackTargets::of(&before.name, &reply, &other).is_none());
         let former = RollbackTargets::of(&before.name, &reply, &key).unwrap();
         let (manifest, files) = (Box::new(manifest), AppFiles::default());
-        let asked = Asked::App { manifest, files, former, is_built_in: |_| false };
+        let asked =
+            Asked::App { manifest, files, former, is_built_in: |_| false, new_stores: false };
         let app = |name: &str, previous: Option<&App>| {
             let mut app = App::new(name.parse().unwrap());
             let carts = ProviderSpec::new(ProviderKind::KeyValue);

@@ -4,6 +4,7 @@ mod apply;
 mod downgrade;
 mod drafts;
 mod elected_stores;
+mod groups;
 mod hubs;
 mod migrations;
 mod offline_sites;

@@ -5,6 +5,7 @@ use wattle_contracts::record::{App, RecordBody, RecordKey, UpdatePolicy};
 use wattle_mesh_core::reconciler::RolloutInputs;
 use wattle_mesh_core::rollout::{InForce, Output, Rollouts, UpdateRequest, on_trial};
 use wattle_mesh_core::routing::{KnownNode as _, MeshView as _};
+use wattle_mesh_core::stores::keep_groups;
 use wattle_mesh_core::time::Time;
 
 use super::{Cx, Effect, Machine, Then, Wake};
@@ -32,6 +33,9 @@ impl Machine {
     pub(crate) fn declare(&mut self, app: &App, policy: &UpdatePolicy, cx: &mut Cx<'_>) {
         let key = RecordKey::App(app.name.clone());
         let record = self.records().and_then(|set| set.get(&key)).map(|record| &**record);
+        let mut app = app.clone();
+        keep_groups(&mut app, record.and_then(|record| record.app()), |_| false);
+
         let known: Vec<_> = self.node.known_nodes().collect();
         let nodes = known.iter().map(|node| (node.labels(), node.is_alive()));
         let nodes: Vec<_> = nodes.chain([(&*self.labels, true)]).collect();
@@ -39,9 +43,9 @@ impl Machine {
         let offline = self.desired.offline_sites();
         let request = UpdateRequest { policy, is_paused: false, only, nodes: &nodes, offline, now };
         let update =
-            self.updates.rollouts.plan(record, app, &request).filter(|_| self.mixed.is_none());
+            self.updates.rollouts.plan(record, &app, &request).filter(|_| self.mixed.is_none());
         drop(known);
-        let app = App { update: update.map(Box::new), ..app.clone() };
+        let app = App { update: update.map(Box::new), ..app };
         self.edit(key, RecordBody::of_app(app), cx);
     }
 

@@ -285,8 +285,13 @@ mod tests {
     fn replicas_and_tiebreakers_make_hubs_unless_every_node_has_a_replica() {
         let work = |(replicas, per, on): (u32, Option<&str>, &str), labels: &str| {
             let tiebreaker = per.map(|_| pairs("cell=hq"));
-            let replication =
-                Replication { replicas, mode: ReplicationMode::Majority, spread: None, tiebreaker };
+            let replication = Replication {
+                replicas,
+                mode: ReplicationMode::Majority,
+                spread: None,
+                tiebreaker,
+                is_implied: false,
+            };
             let spec = ProviderSpec {
                 per: per.map(Into::into),
                 on: pairs(on),

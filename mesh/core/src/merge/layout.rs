@@ -167,7 +167,8 @@ mod tests {
 
     fn layout(replicas: u32, me: NodeId, nodes: &[Eligible<'_>]) -> Layout {
         let mode = ReplicationMode::EachSide;
-        let replication = Replication { replicas, mode, spread: None, tiebreaker: None };
+        let replication =
+            Replication { replicas, mode, spread: None, tiebreaker: None, is_implied: false };
         Layout::new(&"shop/prices".parse().unwrap(), &replication, me, nodes)
     }
 

@@ -296,7 +296,7 @@ async fn declare(
     let at_once = at_once || is_unproven;
     let (manifest, former) = (Box::new(manifest), former.unwrap_or_default());
     let is_built_in = |digest: &_| wattle_runtime::Adapter::built_in(digest).is_some();
-    let asked = Asked::App { manifest, files: files.clone(), former, is_built_in };
+    let asked = Asked::App { manifest, files: files.clone(), former, is_built_in, new_stores };
     let request = ApplyRequest {
         file,
         manifest: text,

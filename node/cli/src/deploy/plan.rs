@@ -148,7 +148,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
                 migrations,
                 queue: spec.queue,
                 outbox: spec.outbox.clone(),
-                replication: spec.replication.clone(),
+                replication: spec.stated_replication(),
                 office_copy: spec.office_copy,
             },
         )

@@ -117,7 +117,7 @@ fn staying(declared: &App, manifest: &Manifest, nodes: &[Candidate<'_>]) -> Vec<
         let home = nodes.iter().find(|candidate| candidate.node == node);
         let why = match manifest.providers.get(name).filter(|next| next.kind == spec.kind) {
             None => "its data is no longer used, and is not deleted".into(),
-            Some(next) if next.replication.is_some() => return None,
+            Some(next) if next.replication.is_some() || spec.replication.is_some() => return None,
             Some(next) if next.on != spec.on && !carries(home?.labels, &next.on) => {
                 format!("a store does not follow `on` to {}", selector(&next.on))
             }

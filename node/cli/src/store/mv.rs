@@ -24,7 +24,7 @@ pub(crate) struct Mv {
     /// The store.
     #[arg(value_name = "APP/STORE")]
     store: ComponentId,
-    /// Its new home: a node's name or id, or the first or last characters of the id.
+    /// Its new home or leader: a node's name or id, or the first or last characters of the id.
     #[arg(long, value_name = "NODE")]
     to: String,
     #[command(flatten)]
@@ -75,7 +75,7 @@ impl Mv {
         }
         progress.end();
         bail!(
-            "the home of `{}`, node {}, stopped responding; to check the result of the move: \
+            "the node that serves `{}`, {}, stopped responding; to check the result of the move: \
              wattle store ls {}",
             self.store,
             names.short(plan.home),

@@ -15,6 +15,7 @@ use wattle_mesh_core::authorization::sockets::SOCKETS;
 use wattle_mesh_core::cells::hub_limit::TooManyHubs;
 use wattle_mesh_core::declare::Preconditions;
 use wattle_mesh_core::links::Links;
+use wattle_mesh_core::stores::keep_groups;
 use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
 use wattle_node_backends::shared_data_warnings;
@@ -185,8 +186,11 @@ impl Deployer {
         }
         let providers = manifest.providers.iter().map(|(name, declared)| (name, &declared.kind));
         notes.extend(shared_data_warnings(&manifest.app, providers, desired.apps()));
-        let homes = self.choose_homes(&manifest, request, &mut notes).await?;
-        let app = from_manifest::app(&manifest, found.collect(), &homes);
+        let stores = self.plan_stores(&manifest, request, &mut notes).await?;
+        let mut app = from_manifest::app(&manifest, found.collect(), &stores.homes);
+        keep_groups(&mut app, self.state.desired().app(&manifest.app), |name| {
+            stores.groups.contains(name)
+        });
         self.check_releases(&app, request).await?;
         let links = self.links_with(&app);
         for (name, declared) in &manifest.components {
@@ -223,6 +227,11 @@ impl Deployer {
         } else if self.state.desired().app(&app.name).is_some_and(|old| !is_same_version(old, &app))
         {
             notes.push(VERSION_NOT_KEPT.into());
+        }
+        // After the app's record, a deletion would also hit what the new store has accepted by then.
+        for deletion in &stores.deletions {
+            let (key, body) = deletion.to_record();
+            self.put(key, body).await?;
         }
         self.put(RecordKey::App(app.name.clone()), body).await?;
         Ok((app, notes))

@@ -6,7 +6,6 @@ use futures::future::join_all;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::ManifestProvider;
 use wattle_contracts::record::{ProviderSpec, ReplicationMode};
-use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::{Candidate, replica_shortfalls};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::View;
@@ -24,7 +23,7 @@ impl Deployer {
     /// that it lacks.
     pub(super) async fn check_replication(
         &self,
-        (desired, store): (&DesiredState, &ComponentId),
+        store: &ComponentId,
         (declared, wanted): (Option<&ProviderSpec>, &ManifestProvider),
     ) -> Result<Notes, StoreChangeError> {
         let next = wanted.replication.as_ref().map(|replication| replication.mode);
@@ -39,7 +38,6 @@ impl Deployer {
                 let why = "an each-side store stays one".into();
                 return Err(StoreChangeError::KeepsReplicas { store: store.clone(), why });
             }
-            Some((spec, Some(_), None)) => self.check_homes_can_serve(desired, store, spec)?,
             Some((ProviderSpec { node: Some(home), .. }, None, Some(_))) => {
                 if let Some(to) = find_switched(&self.state, &*self.providers, *home, store).await {
                     return Err(StoreChangeError::ReplicatesSwitched { store: store.clone(), to });
@@ -58,44 +56,6 @@ impl Deployer {
         let lacks =
             wanted.replication.iter().flat_map(|one| replica_shortfalls(one, place, &nodes));
         Ok(lacks.map(|why| format!("store `{store}` {why}")).collect())
-    }
-
-    /// Without `replicas`, a store returns to its home at each site.
-    fn check_homes_can_serve(
-        &self,
-        desired: &DesiredState,
-        store: &ComponentId,
-        spec: &ProviderSpec,
-    ) -> Result<(), StoreChangeError> {
-        let refuse = |why| Err(StoreChangeError::KeepsReplicas { store: store.clone(), why });
-        let mut homes = Vec::from_iter(spec.node);
-        if spec.per.is_some() || desired.elected_store(store).is_some() {
-            if spec.per.is_some() && self.state.view().is_ok_and(|view| view.is_partial) {
-                return refuse(
-                    "this node does not see the other sites; ask a node of a hub".into(),
-                );
-            }
-            let declared = desired.unlocalized(&store.app).map(|app| &app.providers);
-            let spec = declared.and_then(|all| all.get(&store.name)).unwrap_or(spec);
-            for (instance, state) in desired.homes().states(store, spec) {
-                let Some(home) = state.home() else {
-                    return refuse(format!("{instance} has no single home to return to"));
-                };
-                homes.push(home);
-            }
-        }
-        for home in homes.into_iter().map(|home| desired.homes().present(home)) {
-            let state = match self.home_status(home) {
-                HomeStatus::Alive => continue,
-                HomeStatus::Unreachable => "unreachable",
-                HomeStatus::Revoked => "revoked",
-            };
-            return refuse(format!(
-                "it would return to node {}, which is {state}",
-                self.name_of(home)
-            ));
-        }
-        Ok(())
     }
 
     /// Whether a known node announces a replica of `store`.

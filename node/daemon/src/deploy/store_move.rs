@@ -8,13 +8,13 @@ use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::NodeView;
 use wattle_node_api::{Base64Wire, HOME_IS_GONE, MovePlan, with_home};
 use wattle_node_base::change_error::ChangeError;
-use wattle_node_stores::admin::{check_moves, has_no_home, keeps_date};
+use wattle_node_stores::admin::{check_moves, keeps_date};
 
 use super::Deployer;
 use super::drafts::is_drafting;
 
 impl Deployer {
-    /// Checks that a store can move, and drafts the record that makes `to` its home.
+    /// Checks that a store can move, and drafts the record that makes `to` its home. A replicated store needs none.
     pub(crate) async fn plan_move(
         &self,
         store: &ComponentId,
@@ -23,9 +23,6 @@ impl Deployer {
         let unknown = |why: String| ChangeError::Unknown(why);
         let desired = self.refresher.fresh_desired_state();
         let spec = match desired.target(store) {
-            Ok(Target::Provider(spec)) if spec.replication.is_some() => {
-                return Err(ChangeError::Invalid(has_no_home(store)));
-            }
             Ok(Target::Provider(spec)) if spec.kind.is_stateful() => spec,
             Ok(_) => return Err(unknown(format!("`{store}` is not a store"))),
             Err(error) => return Err(unknown(error.message)),
@@ -35,6 +32,14 @@ impl Deployer {
         let record = self.state.mesh().and_then(|mesh| mesh.records().get(&key).cloned());
         let denial = || unknown(format!("no store `{store}` is declared"));
         let record = record.ok_or_else(denial)?;
+        let app = Base64Wire::of(&record).map_err(|error| ChangeError::Node(error.to_string()))?;
+        if spec.replication.is_some() {
+            let planned = self.stores.plan_group_move(store, to).await;
+            let (StoreInstance { site, .. }, home) =
+                planned.map_err(|error| unknown(format!("{error:#}")))?;
+            return Ok(MovePlan { home, notes: Vec::new(), app, site, keeps_date: false });
+        }
+
         // The desired state has only the labels of this node's site.
         let declared = record.app().and_then(|app| app.providers.get(&store.name));
         let elected = declared.filter(|declared| declared.is_elected());
@@ -73,7 +78,6 @@ impl Deployer {
             self.change(key, with_home(&record, store, to, false).ok_or_else(denial)?).await?;
         }
         let keeps_date = keeps_date(mesh);
-        let app = Base64Wire::of(&record).map_err(|error| ChangeError::Node(error.to_string()))?;
         Ok(MovePlan { home, notes, app, site, keeps_date })
     }
 }

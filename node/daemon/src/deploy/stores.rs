@@ -1,12 +1,12 @@
 //! The effect of a declaration on stores: choosing their homes, refusing to strand their data, and reporting the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use wattle_contracts::id::{AppName, ComponentId, LocalName, NodeId};
 use wattle_contracts::manifest::{Manifest, ManifestProvider};
 use wattle_contracts::record::ReplicationMode::EachSide;
-use wattle_contracts::record::{App, ProviderKind, ProviderSpec};
+use wattle_contracts::record::{App, ProviderKind, ProviderSpec, StoreDeletion};
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::{Links, Origin};
@@ -16,6 +16,7 @@ use wattle_node_base::change_error::Notes;
 use wattle_node_stores::admin::find_switched;
 
 use super::elected_stores::HomeSource;
+use super::groups::GroupPlan;
 use super::{ApplyError, Deployer};
 
 /// The reason why a declaration or removal would cut an app off from its data.
@@ -49,10 +50,20 @@ pub(crate) enum StoreChangeError {
     /// The replicas of a store can't be converted.
     #[error(
         "{setting} of the replicated store `{store}` can't change, so nothing was changed: declare a store with another \
-         name, and move the data with `wattle store backup` and `wattle store restore`"
+         name, and move the data with `wattle store backup` and `wattle store restore`. To reuse the name, remove the \
+         store from the app, and delete its data: wattle store rm {store}"
     )]
     Replicated { store: ComponentId, setting: &'static str },
-    /// A replicated store can't return to a single home.
+    /// No node has a replica of a removed store any more.
+    #[error(
+        "all replicas of store `{store}` are lost, so nothing was changed: restore a node that had one, or continue with an \
+         empty store: {command} --new-stores"
+    )]
+    ReplicasLost { store: ComponentId, command: String },
+    /// The store has no incarnation left.
+    #[error("store `{store}` was deleted too often to start anew: give it another name")]
+    NameUsedUp { store: ComponentId },
+    /// The manifest of a replicated store must keep `replicas`.
     #[error(
         "store `{store}` can't do without `replicas`, so nothing was changed: {why}; for a single copy, declare \
          replicas = 1"
@@ -97,30 +108,59 @@ pub(super) enum HomeStatus {
     Revoked,
 }
 
+/// The facts about an app's stores that its manifest does not state.
+#[derive(Default)]
+pub(super) struct StorePlan {
+    pub(super) homes: BTreeMap<LocalName, NodeId>,
+    /// The stores that continue with their replicas.
+    pub(super) groups: BTreeSet<LocalName>,
+    /// The lost groups that make way for empty stores.
+    pub(super) deletions: Vec<StoreDeletion>,
+}
+
 impl Deployer {
     /// Chooses the home of each embedded store of a manifest that is not elected. A store keeps the home that it has, or had last.
-    pub(super) async fn choose_homes(
+    pub(super) async fn plan_stores(
         &self,
         manifest: &Manifest,
         request: &ApplyRequest,
         notes: &mut Notes,
-    ) -> Result<BTreeMap<LocalName, NodeId>, ApplyError> {
-        let (desired, mut homes) = (self.state.desired(), BTreeMap::new());
+    ) -> Result<StorePlan, ApplyError> {
+        let desired = self.state.desired();
+        let mut plan = StorePlan::default();
         let before = desired.app(&manifest.app);
         for (name, wanted) in manifest.providers.iter().filter(|(_, one)| one.kind.is_stateful()) {
             let store = ComponentId::new(manifest.app.clone(), name.clone());
             let declared = before.and_then(|app| app.providers.get(name));
             let declared = declared.filter(|spec| spec.node.is_some() || spec.kind.is_stateful());
-            notes.extend(self.check_replication((&desired, &store), (declared, wanted)).await?);
+            notes.extend(self.check_replication(&store, (declared, wanted)).await?);
+
+            let group = self.plan_group(&store, (declared, wanted), request, notes).await?;
+            let has_replicas = match &group {
+                GroupPlan::Continue(_) => {
+                    plan.groups.insert(name.clone());
+                    true
+                }
+                GroupPlan::StartAnew(deletions) => {
+                    if !deletions.is_empty() {
+                        notes.push(format!("store `{store}` has lost all replicas, and is empty"));
+                    }
+                    plan.deletions.extend_from_slice(deletions);
+                    false
+                }
+                GroupPlan::Absent => {
+                    declared.is_some_and(|spec| spec.replication.is_some())
+                        && (!request.new_stores || self.is_announced(&store))
+                }
+            };
+
             let merges = wanted.replication.as_ref().is_some_and(|one| one.mode == EachSide);
             // The home of a replicated store has only founded it. Another one would found a second, empty store.
             let keep = |home: &NodeId| !merges || !self.state.is_gone(*home);
-            if let Some(spec) = declared.filter(|spec| spec.replication.is_some())
-                && (!request.new_stores || self.is_announced(&store))
-            {
+            if let Some(spec) = declared.filter(|spec| has_replicas && spec.per == wanted.per) {
                 let is_recorded = spec.per.is_none() && desired.elected_store(&store).is_none();
                 let founder = spec.node.filter(|_| is_recorded).filter(keep);
-                homes.extend(founder.map(|founder| (name.clone(), founder)));
+                plan.homes.extend(founder.map(|founder| (name.clone(), founder)));
                 continue;
             }
             if merges && declared.is_none() && wanted.per.is_some() {
@@ -134,16 +174,31 @@ impl Deployer {
             };
             let last = last.or(elected);
             let last = last.map(|home| self.state.mesh().map_or(home, |mesh| mesh.present(home)));
+            if let GroupPlan::Continue(holder) = group {
+                // The first home may have forgotten the group. A node with a replica founds no other.
+                plan.homes.extend(holder.or(last).map(|home| (name.clone(), home)));
+                continue;
+            }
             if let Some(home) = last.filter(|_| declared.is_none())
+                && matches!(group, GroupPlan::Absent)
                 && self.has_left_replicas(&store, wanted, home).await
             {
                 notes.push(format!("store `{store}` continues with the data of its replicas"));
-                homes.extend(Some(home).filter(keep).map(|home| (name.clone(), home)));
+                plan.homes.extend(Some(home).filter(keep).map(|home| (name.clone(), home)));
                 continue;
             }
             let home = match last {
                 Some(home) if self.keeps_home(&store, home, declared.is_some(), request)? => {
-                    notes.extend(self.check_kept_home(&store, home, declared, wanted));
+                    if declared.is_none()
+                        && matches!(group, GroupPlan::Absent)
+                        && self.stores.may_have_data(home, &store).await
+                    {
+                        let node = self.name_of(home);
+                        notes.push(format!(
+                            "store `{store}` continues with the data that it has on node {node}"
+                        ));
+                    }
+                    notes.extend(self.check_kept_home(&store, home, wanted));
                     home
                 }
                 _ if merges => continue,
@@ -165,9 +220,9 @@ impl Deployer {
                     home
                 }
             };
-            homes.insert(name.clone(), home);
+            plan.homes.insert(name.clone(), home);
         }
-        Ok(homes)
+        Ok(plan)
     }
 
     /// Whether `store` stays on its last home, instead of starting empty elsewhere.
@@ -200,15 +255,9 @@ impl Deployer {
         &self,
         store: &ComponentId,
         home: NodeId,
-        declared: Option<&ProviderSpec>,
         wanted: &ManifestProvider,
     ) -> Notes {
         let (name, mut notes) = (self.name_of(home), Notes::new());
-        if declared.is_none() {
-            notes.push(format!(
-                "store `{store}` continues with the data that it has on node {name}"
-            ));
-        }
         if self.home_status(home) == HomeStatus::Unreachable {
             notes.push(format!(
                 "store `{store}` is on node {name}, which is unreachable: calls to it fail until that node is back"

@@ -34,7 +34,17 @@ impl StoreAdmin {
     ) -> Result<mpsc::Receiver<MoveStatus>> {
         let (to, name) = (request.to, store.to_string());
         let desired = self.refresher.fresh_desired_state();
-        ensure!(!is_replicated(&desired, store), has_no_home(store));
+        if is_replicated(&desired, store) {
+            return self.move_group(store, to).await;
+        }
+
+        // Its files would arrive without their log, and the group would stay here.
+        let replicas = self.providers.replicas();
+        ensure!(
+            !replicas.has(store) && !replicas.has_retired(store),
+            "`{store}` has had replicas, which Wattle 0.3 has removed from its app: apply the app again with Wattle 0.4, \
+             and repeat the move"
+        );
         ensure!(
             self.home_of(&desired, store) == Some(self.state.id()),
             "`{store}` is not on this node"
@@ -217,8 +227,8 @@ pub(super) fn is_replicated(desired: &DesiredState, store: &ComponentId) -> bool
     matches!(desired.target(store), Ok(Target::Provider(spec)) if spec.replication.is_some())
 }
 
-/// The refusal to move or assign the home of a replicated store.
-pub fn has_no_home(store: &ComponentId) -> String {
+/// The refusal to assign the home of a replicated store.
+pub(super) fn has_no_home(store: &ComponentId) -> String {
     format!(
         "`{store}` has replicas instead of a home: to move them, change its `on` or the labels of a node; to continue \
          without a quorum: wattle store take-over {store}"

@@ -57,7 +57,7 @@ pub(super) async fn until_serving(
     let mut all = declared_stores(client, &[("app", app.name.as_str())]).await?;
     all.retain(has_contact);
     'stores: for mut store in all {
-        while !serves(&store) {
+        while !serves(&store) || is_outside_on(&store, app, nodes) {
             let mut members = store.replication.iter().flat_map(|set| &set.members);
             let is_copying = members.any(|one| one.reachable && one.role == ReplicaRole::Learner);
             let timeout = if is_copying { MAX_START_TIMEOUT } else { START_TIMEOUT };
@@ -65,7 +65,7 @@ pub(super) async fn until_serving(
             if Instant::now() >= until.unwrap_or(since + timeout) {
                 let late = || {
                     format!(
-                        "{} still lacks replicas (they move only while `on` selects a present one)",
+                        "the replicas of {} have not moved to nodes that its `on` selects",
                         store.instance
                     )
                 };
@@ -77,7 +77,7 @@ pub(super) async fn until_serving(
                 |one: &ProviderInfo| one.id == store.instance.store && one.replication.is_some();
             store = match find_store(client, &store.instance).await? {
                 Some(found) => found,
-                // It has returned to its home.
+                // Wattle 0.3 has declared it without replicas, and it has returned to its home.
                 None if store.replication.is_some() && !app.providers.iter().any(is_replicated) => {
                     continue 'stores;
                 }
@@ -95,6 +95,18 @@ pub(super) async fn until_serving(
         notes.push(format!("{more} more stores need attention; see: wattle store ls {}", app.name));
     }
     Ok(notes)
+}
+
+/// Whether all replicas of a store with a leader are on nodes that lack its labels.
+fn is_outside_on(store: &DeclaredStore, app: &AppInfo, nodes: &[NodeInfo]) -> bool {
+    let spec = app.providers.iter().find(|one| one.id == store.instance.store);
+    let Some((spec, set)) = spec.zip(store.replication.as_ref()) else { return false };
+
+    let mut replicas = set.members.iter().filter(|one| one.role != ReplicaRole::Tiebreaker);
+    set.leader.is_some()
+        && replicas.all(|one| {
+            nodes.iter().any(|node| node.id == one.node && !carries(&node.labels, &spec.on))
+        })
 }
 
 fn serves(store: &DeclaredStore) -> bool {

@@ -50,7 +50,7 @@ pub(super) async fn plan_copy(
         Ok(asked) => asked,
         Err(refused) => return *refused,
     };
-    answer(stores.plan_copy(&store, &request))
+    answer(stores.plan_copy(&store, &request).await)
 }
 
 /// Extracts the store from the path, and the request from the body.

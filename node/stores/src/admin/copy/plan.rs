@@ -1,7 +1,7 @@
 //! Chooses the nodes that copy a store.
 
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::StoreSite;
+use wattle_contracts::record::{ReplicationMode, StoreInstance, StoreSite};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_mesh_core::routing::provides;
 use wattle_mesh_net::{NodeStatus, NodeView, View};
@@ -11,6 +11,10 @@ use wattle_node_base::store_homes::home_in;
 
 use crate::admin::StoreAdmin;
 use crate::admin::requests::check_takes_part;
+
+/// A switch is noted on one node's disk, where a later leader would not find it.
+const GROUP_CANNOT_PAUSE: &str = "a store that has or had `replicas` can't do that: stop its writers, copy it without \
+     --switch, and change the links";
 
 /// A store and the nodes that serve it.
 struct Store<'a> {
@@ -25,7 +29,7 @@ struct Store<'a> {
 
 impl StoreAdmin {
     /// Chooses the nodes that copy `from`, or explains why it can't be copied.
-    pub fn plan_copy(
+    pub async fn plan_copy(
         &self,
         from: &ComponentId,
         request: &PlanCopy,
@@ -53,14 +57,47 @@ impl StoreAdmin {
             )
         });
         let desired = at_site.as_ref().unwrap_or(&*desired);
-        let [from, to] = [from, to].map(|id| Store::find(desired, &view, id));
-        plan(self.state.id(), &from?, &to?, *switch)
+        let from = self.store_to_copy(desired, &view, from).await?;
+        let to = self.store_to_copy(desired, &view, to).await?;
+        plan(self.state.id(), &from, &to, *switch)
+    }
+
+    /// A `majority` store is copied through its leader.
+    async fn store_to_copy<'a>(
+        &self,
+        desired: &DesiredState,
+        view: &View,
+        id: &'a ComponentId,
+    ) -> Result<Store<'a>, ChangeError> {
+        let spec = match desired.target(id) {
+            Ok(Target::Provider(spec))
+                if spec.kind.is_key_value()
+                    && spec.replication_mode() == Some(ReplicationMode::Majority) =>
+            {
+                spec
+            }
+            _ => return Store::find(desired, view, id),
+        };
+
+        let instance = StoreInstance::of(id.clone(), spec.per.as_deref(), desired.labels());
+        let instance = instance.ok_or_else(|| {
+            ChangeError::Invalid(format!("`{id}` exists once per site: name one with --site"))
+        })?;
+        let leader = self.leader_of(&instance).await;
+        let leader = leader.map_err(|error| ChangeError::Unknown(error.to_string()))?;
+        Ok(Store {
+            id,
+            home: Some(leader),
+            only: Err(GROUP_CANNOT_PAUSE.into()),
+            nodes: vec![leader],
+        })
     }
 
     /// Whether all writes to `store` go through this node.
     pub(super) fn alone_serves(&self, desired: &DesiredState, store: &ComponentId) -> bool {
         let found = self.state.view().ok().and_then(|view| Store::find(desired, &view, store).ok());
         found.is_some_and(|found| found.only == Ok(self.state.id()))
+            && !self.providers.replicas().has(store)
     }
 }
 
@@ -68,9 +105,11 @@ impl<'a> Store<'a> {
     fn find(desired: &DesiredState, view: &View, id: &'a ComponentId) -> Result<Self, ChangeError> {
         let unknown = |why: String| Err(ChangeError::Unknown(why));
         let spec = match desired.target(id) {
-            Ok(Target::Provider(spec)) if spec.replication.is_some() => {
+            Ok(Target::Provider(spec))
+                if spec.replication.is_some() && spec.kind.is_key_value() =>
+            {
                 return Err(ChangeError::Invalid(format!(
-                    "`{id}` is replicated, which this command does not support: use `wattle store backup` and `wattle \
+                    "`{id}` is an each-side store, which this command does not support: use `wattle store backup` and `wattle \
                      store restore`, or copy the data before you declare `replicas`"
                 )));
             }

@@ -1,0 +1,127 @@
+//! Finds the replicas of a `majority` store, whether or not its app declares them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt as _, stream};
+use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
+use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
+use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::routing::carries;
+
+use super::StoreAdmin;
+
+/// Maximum number of sites that are asked at once, and of nodes at each.
+const ASKED_AT_ONCE: usize = 32;
+
+/// The nodes with replicas of a store, at all sites. None of them is revoked.
+#[derive(Debug, Default)]
+pub struct FoundReplicas {
+    /// Those that have reported a complete replica, other than tiebreakers.
+    pub holders: BTreeSet<NodeId>,
+    /// The members of its groups. At a site without a report, the nodes that may be members and have not answered.
+    pub members: BTreeSet<NodeId>,
+}
+
+impl StoreAdmin {
+    /// The instances of `store` with this `per` for which the records name a lineage.
+    pub fn recorded_groups(&self, store: &ComponentId, per: Option<&str>) -> Vec<StoreInstance> {
+        let desired = self.state.desired();
+        let epochs = self.providers.replicas().epochs();
+        let groups = epochs.instances().filter(|one| {
+            one.store == *store
+                && one.site.as_ref().map(|site| site.label.as_str()) == per
+                && epochs.of(one, desired.deletions()).current().is_some()
+        });
+        groups.cloned().collect()
+    }
+
+    /// Asks the nodes that announce `store`, have recorded a lineage of it, or match one of `selectors`.
+    pub async fn find_replicas(
+        &self,
+        store: &ComponentId,
+        per: Option<&str>,
+        selectors: &[LabelSelector],
+    ) -> FoundReplicas {
+        let sites = self.possible_members(store, per, selectors);
+        let asked: Vec<_> = sites
+            .into_iter()
+            .map(|(instance, nodes)| self.replicas_among(instance, nodes))
+            .collect();
+        let sites: Vec<_> = stream::iter(asked).buffer_unordered(ASKED_AT_ONCE).collect().await;
+
+        let mut found = FoundReplicas::default();
+        for site in sites {
+            found.holders.extend(site.holders);
+            found.members.extend(site.members);
+        }
+        found.holders.retain(|node| !self.state.is_gone(*node));
+        found.members.retain(|node| !self.state.is_gone(*node));
+        found
+    }
+
+    fn possible_members(
+        &self,
+        store: &ComponentId,
+        per: Option<&str>,
+        selectors: &[LabelSelector],
+    ) -> BTreeMap<StoreInstance, BTreeSet<NodeId>> {
+        let view = self.state.view().unwrap_or_default();
+        let mut sites = BTreeMap::<_, BTreeSet<_>>::new();
+        for node in view.nodes.values() {
+            let labels = &node.about.labels;
+            let is_possible = node.runs.components.contains_key(store)
+                || selectors.iter().any(|on| carries(labels, on));
+            if is_possible && let Some(instance) = StoreInstance::of(store.clone(), per, labels) {
+                sites.entry(instance).or_default().insert(node.id);
+            }
+        }
+
+        let desired = self.state.desired();
+        let epochs = self.providers.replicas().epochs();
+        for instance in self.recorded_groups(store, per) {
+            let lineages = epochs.of(&instance, desired.deletions()).lineages();
+            let writers =
+                lineages.map(|(node, _)| self.state.mesh().map_or(node, |mesh| mesh.present(node)));
+            sites.entry(instance).or_default().extend(writers);
+        }
+        sites
+    }
+
+    async fn replicas_among(
+        &self,
+        instance: StoreInstance,
+        nodes: BTreeSet<NodeId>,
+    ) -> FoundReplicas {
+        let nodes = Vec::from_iter(nodes);
+        let mut reports: BTreeMap<NodeId, Option<ReplicaStatus>> = BTreeMap::new();
+        for some in nodes.chunks(ASKED_AT_ONCE) {
+            reports.extend(self.ask_replicas(&instance, some).await);
+        }
+
+        let desired = self.state.desired();
+        let epochs = self.providers.replicas().epochs();
+        let histories = epochs.of(&instance, desired.deletions());
+        let mut found = FoundReplicas::default();
+        for (node, status) in &reports {
+            let Some(status) = status else { continue };
+            // A node of Wattle 0.3 founds a store without regard to deletions, so its lineage proves nothing.
+            let is_deleted = status.lineage.epoch().incarnation() < histories.incarnation()
+                && !histories.names(&status.lineage)
+                && self.state.reads_0_4(*node);
+            if is_deleted || status.state == ReplicaState::Copying {
+                continue;
+            }
+
+            found.members.insert(*node);
+            found.members.extend(status.members.iter().map(|one| one.member.node));
+            if !status.is_tiebreaker {
+                found.holders.insert(*node);
+            }
+        }
+
+        if found.members.is_empty() {
+            found.members.extend(nodes.iter().filter(|node| !reports.contains_key(*node)));
+        }
+        found
+    }
+}
