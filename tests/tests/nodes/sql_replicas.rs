@@ -128,8 +128,8 @@ async fn a_database_keeps_its_rows_from_one_replica_to_three_through_a_crash_and
     declare(&mesh, &nodes[1], "").await;
     let stores = nodes[1].api("/v1/stores").await;
     assert!(
-        stores[0]["replication"].is_null(),
-        "`apply` waits for the return to the home: {stores}"
+        stores[0]["replication"]["members"].as_array().is_some_and(|all| all.len() == 1),
+        "`apply` waits for the group of one: {stores}"
     );
     eventually("one node has the data", PATIENCE, async || {
         let count = nodes.iter().filter_map(file).count();
@@ -277,6 +277,75 @@ async fn a_former_home_keeps_its_replica_through_a_restart() {
     tokio::time::sleep(std::time::Duration::from_secs(4)).await;
     assert!(file(&nodes[0]).is_some());
     assert_eq!(replicas(&nodes[1]).await["generation"], 0, "no replica was lost");
+}
+
+#[tokio::test]
+async fn a_store_without_replicas_keeps_its_rows_after_its_first_home_was_the_tiebreaker() {
+    let mesh = TestMesh::new().await;
+    let nodes = start(&mesh, ["a", "b", "c"]).await;
+    let office = &nodes[0];
+    declare(&mesh, office, "on = { n = \"a\" }").await;
+    first_order(office).await;
+    declare(&mesh, office, "replicas = 3").await;
+    let tills = "replicas = 2\non = { n = [\"b\", \"c\"] }\ntiebreaker = { n = \"a\" }";
+    declare(&mesh, office, tills).await;
+
+    declare(&mesh, office, "").await;
+    assert_eq!(orders(office).await, 1);
+
+    office.verb(["rm", "shop"]).await.ok();
+    declare(&mesh, office, "").await;
+    assert_eq!(orders(office).await, 1);
+    assert_eq!(replicas(office).await["declared"], 1);
+}
+
+#[tokio::test]
+async fn a_group_of_one_moves_and_gets_replicas_again() {
+    let mesh = TestMesh::new().await;
+    let nodes = start(&mesh, ["a", "b", "c", "d"]).await;
+    let [a, b, _, d] = &nodes;
+    let move_to = async |node: &TestNode, count: usize| {
+        a.verb(["store", "mv", STORE, "--to", node.name()]).await.ok();
+        let set = replicas(node).await;
+        assert_eq!(set["leader"], node.id());
+        assert_eq!(set["members"].as_array().unwrap().len(), count, "{set}");
+        assert_eq!(orders(a).await, 1);
+    };
+    declare(&mesh, a, "replicas = 3\non = { n = [\"a\", \"b\", \"c\"] }").await;
+    first_order(a).await;
+    let refused = a.verb(["store", "mv", STORE, "--to", "d"]).await.refused();
+    assert!(refused.contains("does not carry the labels"), "{refused}");
+
+    declare(&mesh, a, "").await;
+    move_to(d, 1).await;
+    let listed = a.verb(["store", "ls", "--json"]).await.ok();
+    assert!(listed.contains("\"home\"") && !listed.contains("\"replica\""), "{listed}");
+
+    declare(&mesh, a, "replicas = 3").await;
+    move_to(b, 3).await;
+}
+
+#[tokio::test]
+async fn new_stores_replaces_a_moved_group_only_after_its_node_is_revoked() {
+    let mesh = TestMesh::new().await;
+    let [a, mut b] = start(&mesh, ["a", "b"]).await;
+    declare(&mesh, &a, "replicas = 1\non = { n = \"a\" }").await;
+    first_order(&a).await;
+    declare(&mesh, &a, "replicas = 1\non = { n = \"b\" }").await;
+    assert_eq!(replicas(&a).await["leader"], b.id());
+
+    declare(&mesh, &a, "replicas = 1").await;
+    let manifest = mesh.folder().join("app.toml");
+    let key = mesh.key().to_str().unwrap();
+    let anew = ["apply", "--new-stores", manifest.to_str().unwrap()];
+    a.verb(anew).await.ok();
+    assert_eq!(orders(&a).await, 1);
+
+    b.kill();
+    a.verb(["revoke", b.id(), "--abandon-stores", "--key", key]).await.ok();
+    a.verb(anew).await.ok();
+    sql(&a, "CREATE TABLE IF NOT EXISTS orders (id INTEGER PRIMARY KEY, receipt)").await;
+    assert_eq!(orders(&a).await, 0);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use wattle_tests::node::meet;
 use wattle_tests::wait::{eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
-use super::cluster::{STORES, has_voters, leaders, manifest, replica_sets};
+use super::cluster::{STORES, has_voters, leaders, manifest};
 use super::gateway::Gateway;
 use super::load::{Load, RECOVERY, insist};
 
@@ -107,16 +107,10 @@ async fn a_store_goes_from_one_replica_to_three_and_back_while_it_serves() {
     let apply = async |settings| nodes[0].apply(&manifest(&mesh, settings, "30s").await).await.ok();
     apply("").await;
     let load = load(nodes.iter()).await;
-    for (settings, voters) in [("replicas = 3", 3), ("replicas = 1", 1)] {
+    for (settings, voters) in [("replicas = 3", 3), ("replicas = 1", 1), ("", 1)] {
         apply(settings).await;
         gets_voters(&nodes[0], voters).await;
         load.is_served_by_all().await;
     }
-    apply("").await;
-    eventually("the stores are not replicated", RECOVERY, async || {
-        let sets = replica_sets(&nodes[0]).await;
-        holds(sets.iter().all(|set| set.is_null()), sets)
-    })
-    .await;
     fails_no_request(load).await;
 }
