@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::{Kept, Open, OtherKey, RecordBody, RecordKey, Right, StoreSite};
 use crate::id::{ComponentId, LocalName};
 use crate::store_identity::Incarnation;
@@ -10,7 +12,7 @@ use crate::store_identity::Incarnation;
 const KIND: &str = "store-deletion";
 
 /// One deletion. All of it is in its record's key, so no later or concurrent record can replace it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreDeletion {
     /// The store.
     pub store: ComponentId,

@@ -45,6 +45,7 @@
 
 mod accept;
 mod batch;
+mod catch_up;
 mod disseminate;
 mod future;
 mod import;
@@ -85,6 +86,7 @@ use wattle_contracts::trust::UnixMillis;
 use super::clock::Clock;
 use super::rights::{Rights, certificate_hlc};
 use super::time::Time;
+use catch_up::{CatchUp, NO_ROOT};
 use future::Corrections;
 use leaves::LeafState;
 use metered_peers::MeteredPeers;
@@ -185,6 +187,7 @@ pub struct Records {
     next_round: Time,
     unproductive_rounds: u8,
     rumours: Rumours,
+    catch_up: Option<CatchUp>,
     /// The number of invalid records from each peer, and the time since which they are counted.
     faults: BTreeMap<NodeId, (usize, Time)>,
 }
@@ -242,6 +245,7 @@ impl Records {
             next_round: Time::ZERO,
             unproductive_rounds: 0,
             rumours: Rumours::default(),
+            catch_up: None,
             faults: BTreeMap::new(),
         }
     }
@@ -428,7 +432,8 @@ impl Records {
         if self.rumours.has_active() && !is_late && self.is_settled() {
             return;
         }
-        if let Some(to) = self.next_to_compare(now, rng) {
+        if let Some(to) = self.next_to_catch_up_with(rng).or_else(|| self.next_to_compare(now, rng))
+        {
             self.fresh.remove(&to);
             if self.round_trips.begin_comparison(now, to) {
                 self.ask(now, to, out);
@@ -447,7 +452,9 @@ impl Records {
         if !self.is_leaf_peer(to) {
             self.asked = Some((to, now));
         }
-        let message = RecordMessage::Root(self.root_within(&self.scope_with(to)));
+        let root =
+            if self.is_catching_up() { NO_ROOT } else { self.root_within(&self.scope_with(to)) };
+        let message = RecordMessage::Root(root);
         out.push(Output::Send { to, message });
     }
 

@@ -8,6 +8,7 @@ mod admission;
 mod deletions;
 mod epochs;
 mod founding;
+mod holds;
 mod implied;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ pub use self::admission::{Refusal, Sender};
 pub use self::deletions::Deletions;
 pub use self::epochs::{EpochDirectory, Histories, next_record};
 pub use self::founding::{FoundingWait, LISTEN_TIME, Surroundings};
+pub use self::holds::{DataLedger, StoreHold};
 pub use self::implied::keep_groups;
 use crate::consensus::Standing;
 use crate::desired_state::DesiredState;

@@ -43,6 +43,8 @@ pub struct MeshConfig {
     pub metered: bool,
     /// Whether its invitation is to an offline site. The records say so only after its first bundle.
     pub has_joined_offline: bool,
+    /// Whether the records come from a backup, so that the node must find out when it has caught up.
+    pub is_restored: bool,
     /// The directory through which nodes on one machine discover each other.
     pub host_directory: HostDirectory,
     /// The folder in which known peers are saved. Without one, a restarted node must be given them again.
@@ -78,6 +80,7 @@ impl MeshConfig {
             mdns: true,
             metered: false,
             has_joined_offline: false,
+            is_restored: false,
             host_directory: HostDirectory::Default,
             data: None,
             about: About::default(),

@@ -43,7 +43,7 @@ pub use error::GossipError;
 pub use filter::GossipFilter;
 pub use reader::{GossipChanges, GossipReader};
 use sequence_file::SequenceFile;
-pub use sequence_file::skip_statement_numbers;
+pub use sequence_file::{skip_statement_numbers, was_run_before_0_4};
 use transport::Carrier;
 
 /// Minimum lifetime of a generation, in rounds. A member that lies constantly then can't cause more

@@ -72,6 +72,7 @@ pub(super) async fn start(
         replicator: Replicator::new(config.key.clone()),
         shown,
         peer_changes: None,
+        is_restored: config.is_restored,
         warned: (Time::ZERO, 0),
     };
     driver.load().await?;
@@ -95,6 +96,7 @@ struct Driver {
     shown: watch::Sender<Arc<RecordSnapshot>>,
     /// The change count of the peer table when the replicator last got it.
     peer_changes: Option<u64>,
+    is_restored: bool,
     /// The start of the current warning period, and the number of refusals in it.
     warned: (Time, usize),
 }
@@ -231,12 +233,17 @@ impl Driver {
     fn show(&self, changed: Vec<RecordKey>) {
         let Some(set) = self.replicator.records() else { return };
         let held_back: Vec<Arc<Record>> = set.held_back().cloned().map(Arc::new).collect();
-        if changed.is_empty() && self.shown.borrow().held_back == held_back {
+        let has_caught_up = set.has_caught_up();
+        let is_shown = |shown: &RecordSnapshot| {
+            shown.held_back == held_back && shown.has_caught_up == has_caught_up
+        };
+        if changed.is_empty() && is_shown(&self.shown.borrow()) {
             return;
         }
         self.shown.send_modify(|shown| {
             let shown = Arc::make_mut(shown);
             shown.held_back = held_back;
+            shown.has_caught_up = has_caught_up;
             for key in changed {
                 shown.note_change(key.clone());
                 let lost: Vec<_> = set.lost_of(&key).cloned().collect();
@@ -266,7 +273,10 @@ impl Driver {
             Ok((set, loaded.damaged, out))
         });
         let loaded = loading.await.unwrap_or_else(|error| Err(StoreError(error.to_string())));
-        let (set, mut damaged, out) = loaded?;
+        let (mut set, mut damaged, out) = loaded?;
+        if self.is_restored {
+            set.begin_catch_up();
+        }
         let mut writes = Vec::new();
         for output in out {
             match output {

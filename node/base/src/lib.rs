@@ -5,6 +5,7 @@
 
 pub mod bulk;
 pub mod change_error;
+pub mod holds;
 pub mod pace;
 pub mod publishers;
 pub mod question;

@@ -19,6 +19,7 @@ use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, Messenger, View, WallClock};
 
 use crate::bulk::Parcels;
+use crate::holds::Holds;
 use crate::rpc::NodeClient;
 
 tokio::task_local! {
@@ -44,11 +45,12 @@ pub struct NodeState {
     /// Counts the work that an upgrade must not interrupt.
     restart_holds: TaskTracker,
     parcels: Parcels,
+    holds: Holds,
 }
 
 impl NodeState {
     /// The state of a node that is starting.
-    pub fn new(id: NodeId, labels: Labels) -> Self {
+    pub fn new(id: NodeId, labels: Labels, holds: Holds) -> Self {
         Self {
             id,
             labels,
@@ -61,6 +63,7 @@ impl NodeState {
             stopping: CancellationToken::new(),
             restart_holds: TaskTracker::new(),
             parcels: Parcels::default(),
+            holds,
         }
     }
 
@@ -81,6 +84,11 @@ impl NodeState {
     /// The data of stores that is on its way from or to other nodes.
     pub fn parcels(&self) -> &Parcels {
         &self.parcels
+    }
+
+    /// The ledger that tells which stores this node must not serve.
+    pub fn holds(&self) -> &Holds {
+        &self.holds
     }
 
     /// This node's id.

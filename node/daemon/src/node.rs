@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use wattle_contracts::id::{Digest, Labels, PublisherKey};
 use wattle_contracts::key::SigningKey;
+use wattle_node_base::holds::Holds;
 use wattle_node_base::publishers::PublisherPolicy;
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::running::Running;
@@ -163,7 +164,7 @@ impl Node {
         .context("can't start the WebAssembly engine")?;
 
         let id = data_dir::node_id(key);
-        let state = Arc::new(NodeState::new(id, labels));
+        let state = Arc::new(NodeState::new(id, labels, Holds::open(data_dir)?));
         let artifacts = ArtifactStore::open(data_dir.artifacts())?;
         let keyvalue = KeyValueTables::new(database.clone())
             .with_files(ProviderFiles::new(data_dir.providers()));
@@ -260,6 +261,7 @@ impl Node {
         ));
         let outbox = OutboxAdmin { state: state.clone(), audit: audit.clone() };
         let data = DataAccess {
+            state: state.clone(),
             refresher: refresher.clone(),
             providers: providers.clone(),
             audit: audit.clone(),

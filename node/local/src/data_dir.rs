@@ -231,6 +231,11 @@ impl DataDir {
         self.root.join("code")
     }
 
+    /// The path of the ledger of deleted and restored stores.
+    pub fn store_ledger(&self) -> PathBuf {
+        self.root.join(STORE_LEDGER)
+    }
+
     /// The path of the list of each store's home.
     pub fn homes(&self) -> PathBuf {
         self.root.join("homes")
@@ -285,6 +290,8 @@ const INVITATION_KEY: &str = "invitation.key";
 
 /// The folder in a data folder for the files of backends.
 pub const PROVIDERS: &str = "providers";
+/// The ledger of deleted and restored stores.
+pub const STORE_LEDGER: &str = "store-ledger";
 
 /// The folder in a data folder for process providers. They write there at any time, so it can't be copied
 /// consistently.

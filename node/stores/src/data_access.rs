@@ -16,6 +16,7 @@ use wattle_mesh_net::BodyStream;
 use wattle_node_api::DataLine;
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::refresh::StateRefresher;
+use wattle_node_base::state::NodeState;
 use wattle_node_storage::audit::Audit;
 
 pub use self::store_backup::Uploads;
@@ -28,6 +29,8 @@ use crate::office_copies::OfficeCopies;
 /// Reads and changes the data of this node's stores for operators, whose rights the caller has checked.
 #[derive(Clone)]
 pub struct DataAccess {
+    /// The node's view of itself.
+    pub state: Arc<NodeState>,
     /// The source of the desired state.
     pub refresher: Arc<StateRefresher>,
     /// The providers that this node serves.

@@ -62,6 +62,10 @@ impl MeteredPeers {
         self.schedules.contains_key(&peer)
     }
 
+    pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.schedules.keys().copied()
+    }
+
     pub(super) fn peer_down(&mut self, peer: NodeId) {
         self.schedules.remove(&peer);
     }

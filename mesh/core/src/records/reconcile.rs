@@ -77,6 +77,7 @@ impl Records {
     ) {
         if root == self.set.compared_mut().root() {
             self.metered.agrees(now, from);
+            self.note_complete();
             // The partition has healed, so the peers on its other side no longer need priority.
             if self.fresh.contains(&from) {
                 self.fresh.clear();
@@ -151,6 +152,7 @@ impl Records {
         let (mut differ, mut lines) = (Vec::new(), Vec::new());
         for theirs in theirs {
             let ours = self.set.compared_mut().hashes(theirs.range);
+            self.note_equal_parts(&ours, theirs);
             let parts = ranges::parts(theirs.range).zip(ours.parts.iter().zip(&theirs.parts));
             for (part, (ours, theirs)) in parts.filter(|(_, (ours, theirs))| ours != theirs) {
                 match *theirs {
@@ -239,6 +241,8 @@ impl Records {
             }
             if !tags.is_empty() {
                 unknown.push(RangeTags { range: theirs.range, tags: tags.into_iter().collect() });
+            } else if theirs.range == ranges::ALL {
+                self.note_complete();
             }
         }
         let is_equal = too_long.is_empty() && missing_there.is_empty() && unknown.is_empty();

@@ -15,6 +15,12 @@ pub fn skip_statement_numbers(data: &Path, wall: UnixMillis) -> io::Result<()> {
     file.write(Sequence::reserved_after_restore(file.read(), wall))
 }
 
+/// Whether a release before 0.4 was the last to run on the folder `data`. Every release replaces the file when it starts,
+/// and only later ones end it with a line break.
+pub fn was_run_before_0_4(data: &Path) -> bool {
+    fs::read(SequenceFile::new(data).path).is_ok_and(|text| !text.ends_with(b"\n"))
+}
+
 /// `said` in the node's data folder: one number, as text.
 #[derive(Debug)]
 pub(super) struct SequenceFile {
@@ -45,13 +51,23 @@ impl SequenceFile {
     }
 
     pub(super) fn write(&self, number: u64) -> io::Result<()> {
-        replace_file(&self.path, number.to_string().as_bytes())
+        replace_file(&self.path, format!("{number}\n").as_bytes())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_file_tells_whether_an_earlier_release_has_run_last() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = SequenceFile::new(folder.path());
+        file.write(7).unwrap();
+        assert!(!was_run_before_0_4(folder.path()));
+        fs::write(&file.path, "8").unwrap();
+        assert!(was_run_before_0_4(folder.path()));
+    }
 
     #[test]
     fn the_file_round_trips_and_a_damaged_one_is_ignored() {

@@ -16,6 +16,7 @@ pub struct RecordSnapshot {
     pub(super) by_key: BTreeMap<RecordKey, Arc<Record>>,
     pub(super) lost: BTreeMap<RecordKey, Vec<Arc<Record>>>,
     pub(super) held_back: Vec<Arc<Record>>,
+    pub(super) has_caught_up: bool,
     changes: u64,
     /// The keys of the most recent changes, oldest first.
     changed: VecDeque<RecordKey>,
@@ -38,6 +39,11 @@ impl RecordSnapshot {
         }
         self.changed.push_back(key);
         self.changes += 1;
+    }
+
+    /// Whether this node was restored, and has had all records of a peer since it started.
+    pub fn has_caught_up(&self) -> bool {
+        self.has_caught_up
     }
 
     /// The number of changes so far.

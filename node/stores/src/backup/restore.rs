@@ -10,7 +10,8 @@ use wattle_contracts::wire::RELEASE_0_3;
 use wattle_mesh_net::gossip::skip_statement_numbers;
 use wattle_mesh_net::{WallClock, oldest_known_version};
 use wattle_node_api::Progress;
-use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY};
+use wattle_node_base::holds::Holds;
+use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY, STORE_LEDGER};
 use wattle_node_providers::backends::StoreFile;
 use wattle_node_storage::state::{Database, MessageTables, ReplicaLogs};
 
@@ -22,7 +23,7 @@ use super::marker::Marker;
 use super::owner::Owner;
 
 /// Files that a restore writes even if the backup lacks them.
-const ALWAYS_WRITTEN: [&str; 3] = [NODE_KEY, DATABASE, "said"];
+const ALWAYS_WRITTEN: [&str; 4] = [NODE_KEY, DATABASE, STORE_LEDGER, "said"];
 
 /// The reaction to a file of the backup that is missing or damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,7 +173,12 @@ fn fill(
     let has_older_peers = oldest_known_version(root).is_some_and(|oldest| oldest < RELEASE_0_3);
     let database = Database::open(&data_dir.database())?;
     // A replica may have voted, and acknowledged writes, since the backup.
-    ReplicaLogs::new(database.clone()).detach_all()?;
+    let logs = ReplicaLogs::new(database.clone());
+    logs.detach_all()?;
+    // Any other store may have moved, or been deleted. This precedes the statement numbers, whose file tells the release.
+    let replicas = logs.list()?.into_iter().filter(|(_, meta)| meta.standing.owns_data());
+    let replicas = replicas.map(|(name, _)| name.storage).collect();
+    Holds::open(data_dir)?.change(|ledger| ledger.restore(replicas))?;
     MessageTables::new(database).begin_epoch(wall, has_older_peers)?;
     skip_statement_numbers(root, wall)
         .with_context(|| format!("can't write {}", root.display()))?;

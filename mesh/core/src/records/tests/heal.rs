@@ -94,3 +94,21 @@ fn small_differences_are_sent_with_the_response_to_tags() {
     here.handle(at(4), WALL, node(2), theirs, &mut rng(), &mut Vec::new());
     assert_eq!(here.root(), there.root());
 }
+
+#[test]
+fn a_restored_node_has_caught_up_only_once_it_has_the_records_of_a_peer() {
+    // Few records are described by tags, and many by hashes.
+    for count in [3, 300] {
+        let mut restored = holding(1, (1..count).map(|app| record(1, app, 0)));
+        restored.begin_catch_up();
+        for is_complete in [false, true] {
+            let mut peer = holding(2, (0..count).map(|app| record(1, app, 0)));
+            let answer = hear(&mut peer, RecordMessage::Root(NO_ROOT));
+            for (_, message) in sent(&answer) {
+                hear(&mut restored, message.clone());
+            }
+            assert_eq!(restored.has_caught_up(), is_complete);
+            hear(&mut restored, push(vec![record(1, 0, 0)]));
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Keeps the node's [`DataLedger`] on disk, and tells which stores it must not serve.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::StoreInstance;
+use wattle_contracts::store_identity::Incarnation;
+use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::stores::{DataLedger, StoreHold};
+use wattle_mesh_net::gossip::was_run_before_0_4;
+use wattle_node_local::data_dir::{DataDir, replace_file};
+
+use crate::lock;
+use crate::state::NodeState;
+
+/// The time after its start in which a restored node usually catches up. Calls wait for that.
+const START_PATIENCE: Duration = Duration::from_secs(10);
+
+/// The time for which a call waits for a hold that the node is about to lift by itself.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// The ledger of one data folder.
+pub struct Holds {
+    /// Locked during a change.
+    path: Mutex<PathBuf>,
+    ledger: watch::Sender<DataLedger>,
+    /// [`DataLedger::may_hold`], which is all that a call usually reads.
+    may_hold: AtomicBool,
+    has_taken_bundle: AtomicBool,
+}
+
+impl Holds {
+    /// Reads the ledger. Call it before the mesh starts, which removes the sign of an earlier release.
+    pub fn open(data_dir: &DataDir) -> Result<Self> {
+        let path = data_dir.store_ledger();
+        let ledger = match std::fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+                tracing::warn!(%error, "{} is damaged, so the data of all stores counts as current", path.display());
+                DataLedger::default()
+            }),
+            Err(error) if error.kind() == ErrorKind::NotFound => DataLedger::default(),
+            Err(error) => return Err(error).context(format!("can't read {}", path.display())),
+        };
+
+        let holds = Self {
+            path: Mutex::new(path),
+            may_hold: AtomicBool::new(ledger.may_hold()),
+            ledger: watch::Sender::new(ledger),
+            has_taken_bundle: AtomicBool::new(false),
+        };
+        if was_run_before_0_4(data_dir.root()) {
+            holds.note(DataLedger::follow_earlier_release);
+        }
+        Ok(holds)
+    }
+
+    /// Whether any store can have a hold.
+    pub fn may_hold(&self) -> bool {
+        self.may_hold.load(Ordering::Acquire)
+    }
+
+    /// Calls `read` with the ledger.
+    pub fn read<T>(&self, read: impl FnOnce(&DataLedger) -> T) -> T {
+        read(&self.ledger.borrow())
+    }
+
+    /// Makes a change that takes effect only once it is on disk. Blocks.
+    pub fn change(&self, change: impl FnOnce(&mut DataLedger)) -> Result<()> {
+        self.write(change, |error| Err(error.context("can't save the ledger of stores")))
+    }
+
+    /// Makes a change that takes effect even on a full disk, which must not keep records from a node. Blocks.
+    pub fn note(&self, change: impl FnOnce(&mut DataLedger)) {
+        _ = self.write(change, |error| {
+            tracing::warn!(error = format!("{error:#}"), "can't save the ledger of stores");
+            Ok(())
+        });
+    }
+
+    /// Notes that a bundle has brought the other side's records.
+    pub fn note_bundle(&self) {
+        self.has_taken_bundle.store(true, Ordering::Release);
+    }
+
+    fn write(
+        &self,
+        change: impl FnOnce(&mut DataLedger),
+        on_error: fn(anyhow::Error) -> Result<()>,
+    ) -> Result<()> {
+        let path = lock(&self.path);
+        let mut next = self.read(DataLedger::clone);
+        change(&mut next);
+        if self.read(|ledger| *ledger == next) {
+            return Ok(());
+        }
+
+        replace_file(&path, &serde_json::to_vec(&next)?).or_else(on_error)?;
+        let may_hold = next.may_hold();
+        self.ledger.send_replace(next);
+        self.may_hold.store(may_hold, Ordering::Release);
+        Ok(())
+    }
+}
+
+impl NodeState {
+    /// The incarnation of the data that this node has or creates for `instance`.
+    pub fn data_incarnation(&self, instance: &StoreInstance) -> Incarnation {
+        self.holds().read(|ledger| ledger.incarnation(instance))
+    }
+
+    /// The reason not to serve this node's data of `instance`, if there is one.
+    pub fn hold(&self, instance: &StoreInstance) -> Option<StoreHold> {
+        let desired = self.holds().may_hold().then(|| self.published())?;
+        self.holds().read(|ledger| ledger.hold(&desired, instance))
+    }
+
+    /// The same for this node's [instance](Self::own_instance) of `store`.
+    pub fn hold_of(&self, store: &ComponentId) -> Option<StoreHold> {
+        if !self.holds().may_hold() {
+            return None;
+        }
+        self.hold(&self.own_instance(store)?)
+    }
+
+    /// Waits for the end of any hold of `store`, as long as that is likely to come soon.
+    pub async fn released(&self, store: &ComponentId) -> Result<(), StoreHold> {
+        let mut changes = self.holds().ledger.subscribe();
+        let begun = Instant::now();
+        while let Some(hold) = self.hold_of(store) {
+            let is_ending = hold == StoreHold::Deleted || self.has_current_records();
+            let until = if is_ending { begun + PATIENCE } else { begun };
+            let until = until.max(self.started() + START_PATIENCE);
+            if !matches!(timeout_at(until, changes.changed()).await, Ok(Ok(()))) {
+                return Err(hold);
+            }
+        }
+        Ok(())
+    }
+
+    /// Serves the restored data of `store` on an operator's word. Returns whether this node has held it as its home.
+    pub fn confirm_restored(&self, store: &ComponentId) -> Result<bool> {
+        let is_held = self.hold_of(store) == Some(StoreHold::Restored)
+            && self.own_homes().iter().any(|own| own.store == *store);
+        if is_held {
+            self.holds().change(|ledger| ledger.confirm(store))?;
+            self.wake_scheduler();
+        }
+        Ok(is_held)
+    }
+
+    /// Whether this node has learnt what has happened since the backup from which it was restored.
+    pub fn has_current_records(&self) -> bool {
+        !self.holds().read(DataLedger::awaits_records)
+            || self.holds().has_taken_bundle.load(Ordering::Acquire)
+            || self.mesh().is_some_and(|mesh| mesh.records().has_caught_up())
+            || self.is_only_member()
+    }
+
+    /// The instance that this node's data of the declared embedded store `store` belongs to.
+    pub fn own_instance(&self, store: &ComponentId) -> Option<StoreInstance> {
+        let desired = self.published();
+        let Ok(Target::Provider(spec)) = desired.target(store) else { return None };
+        // A relabelled home still has the data of its former site.
+        let claimed = desired
+            .homes()
+            .held_by(self.id(), store)
+            .filter(|_| spec.per.is_some() && spec.replication.is_none());
+        let own = claimed
+            .cloned()
+            .or_else(|| StoreInstance::of(store.clone(), spec.per.as_deref(), desired.labels()));
+        own.filter(|_| spec.kind.is_stateful())
+    }
+
+    /// The declared stores whose home this node is.
+    pub fn own_homes(&self) -> Vec<StoreInstance> {
+        let desired = self.published();
+        let mut homes = Vec::new();
+        for app in desired.apps() {
+            for (name, spec) in &app.providers {
+                let store = ComponentId::new(app.name.clone(), name.clone());
+                if spec.node == Some(self.id())
+                    || desired.homes().held_by(self.id(), &store).is_some()
+                {
+                    homes.extend(self.own_instance(&store));
+                }
+            }
+        }
+        homes
+    }
+}
