@@ -2,15 +2,21 @@
 
 #[path = "../../../node/providers/src/sql/sqlite/replica/effect.rs"]
 mod effect;
+#[path = "../../../node/providers/src/sql/sqlite/replica/step.rs"]
+mod step;
 
 use bytes::Bytes;
 use effect::{Effect, Encoder, Page};
+use step::{Action, Step};
 
 const OLD: Page = [7; 4096];
 
 /// The input is an effect. Its pages are in order and within its size, applying it twice changes nothing more, and the
-/// encoded difference gives the same pages.
+/// encoded difference gives the same pages. A step of a large transaction has only one encoding.
 pub fn holds(data: &[u8]) {
+    if let Some(step) = Step::decode(&Bytes::copy_from_slice(data)) {
+        assert_eq!(Step::encode(&step.database, step.transaction, &step.action), data);
+    }
     let Some(effect) = Effect::decode(Bytes::copy_from_slice(data)) else { return };
     assert!(effect.changes.is_sorted_by(|one, next| one.number < next.number));
     let (mut encoder, mut pages) = (Encoder::new(&effect.database, effect.size), Vec::new());
@@ -27,9 +33,8 @@ pub fn holds(data: &[u8]) {
         encoder.add(change.number, Some(&OLD), &page, change.checksum);
         pages.push((change.number, page));
     }
-    let bytes = encoder.finish();
-    assert!(bytes.len() <= (pages.len() + 1) * Encoder::MAX_CHANGE_BYTES);
-    let again = Effect::decode(bytes).unwrap();
+    assert!(encoder.bytes() <= (pages.len() + 1) * Encoder::MAX_CHANGE_BYTES);
+    let again = Effect::decode(encoder.finish()).unwrap();
     assert_eq!((&again.database, again.size), (&effect.database, effect.size));
     for (number, expected) in pages {
         let mut page = OLD;
@@ -43,5 +48,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
     (page[200], page[4095]) = (1, 2);
     encoder.add(0, Some(&OLD), &page, 1);
     encoder.add(8, Some(&OLD), &page, 2);
-    vec![encoder.finish().into(), Encoder::new("a", 0).finish().into()]
+    let mut seeds: Vec<Vec<u8>> =
+        vec![encoder.finish().into(), Encoder::new("a", 0).finish().into()];
+    let write = Action::Write { offset: 5, bytes: Bytes::from_static(b"part") };
+    for action in [write, Action::Commit { length: 9 }, Action::Discard] {
+        seeds.push(Step::encode("a", 7, &action).into());
+    }
+    seeds
 }

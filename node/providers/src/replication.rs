@@ -28,6 +28,12 @@ pub trait Machine: Send + Sync {
     /// another node, and are validated. During a tenure, they are exactly the proposed ones, in their order.
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>>;
 
+    /// A number that grows while `apply` advances through an effect that needs more work than its size suggests. It
+    /// may be read during that call, to tell long work from a disk that hangs.
+    fn progress(&self) -> u64 {
+        0
+    }
+
     /// Reports that the replay after `open` or after a copy is complete: the data is exactly that of the last applied
     /// index. Until then it may mix several states, and a check can't tell that from damage. `lead` implies it.
     fn caught_up(&self) -> BoxFuture<'_, Result<(), BackendError>> {

@@ -15,6 +15,7 @@ pub struct Tenure {
     requests: mpsc::UnboundedSender<Request>,
     gate: Arc<StoreGate>,
     start: u64,
+    all_read_0_4: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// A request of the service to the log.
@@ -42,7 +43,18 @@ impl Tenure {
     /// A tenure that begins after the entry `start`, and its requests. It ends when the receiver is dropped.
     pub fn new(start: u64) -> (Self, mpsc::UnboundedReceiver<Request>) {
         let (requests, receiver) = mpsc::unbounded_channel();
-        (Self { requests, gate: StoreGate::unlisted(), start }, receiver)
+        let gate = StoreGate::unlisted();
+        (Self { requests, gate, start, all_read_0_4: Arc::new(|| false) }, receiver)
+    }
+
+    /// Sets the source of [`Self::all_read_0_4`], which is false without one.
+    pub fn with_version_check(self, check: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
+        Self { all_read_0_4: check, ..self }
+    }
+
+    /// Whether all present members, this one included, are known to read the effects that version 0.4 has added.
+    pub fn all_read_0_4(&self) -> bool {
+        (self.all_read_0_4)()
     }
 
     /// The index of the last entry before the tenure.

@@ -16,7 +16,7 @@ use rusqlite::{Connection, InterruptHandle, OpenFlags};
 use tokio::sync::OwnedSemaphorePermit;
 use wattle_contracts::provider::{SqlRows, SqlStatement};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
-use wattle_node_storage::state::Reserve;
+use wattle_node_storage::state::{Reserve, StoreWrite};
 
 use super::counters::Counters;
 use super::foreign_keys::ForeignKeys;
@@ -221,6 +221,19 @@ impl Guarded {
     /// The free space of the database's disk.
     pub(super) fn reserve(&self) -> &Reserve {
         &self.reserve
+    }
+
+    /// Keeps a backup from taking its snapshots during a commit.
+    ///
+    /// A backup does not see a view. A commit there may wait for its replica, which waits for the backup, so holding the
+    /// backup up would be a deadlock.
+    pub(super) fn hold_backups(&self) -> Option<StoreWrite> {
+        (!self.is_view()).then(StoreWrite::begin)
+    }
+
+    /// Whether the database is the view of a replica.
+    pub(super) fn is_view(&self) -> bool {
+        self.connection.path().is_some_and(|path| View::of(Path::new(path)).is_some())
     }
 
     /// Whether a write has begun since the last call.

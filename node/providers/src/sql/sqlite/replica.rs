@@ -1,8 +1,9 @@
 //! The databases of a replicated store. See `docs/decisions/0049`.
 //!
 //! On every replica, a [database's file](file) has the applied effects and nothing else. On the leader, the embedded
-//! backend works on [views](view) of the files, and a [recorder] proposes its commits.
+//! backend works on [views](view) of the files, and a [recorder] proposes its commits. Large ones [stream].
 
+mod cursor;
 mod effect;
 mod file;
 mod lead;
@@ -10,6 +11,9 @@ mod overlay;
 mod recorder;
 mod service;
 mod source;
+mod staged;
+mod step;
+mod stream;
 mod view;
 
 use std::collections::BTreeMap;
@@ -17,6 +21,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
@@ -26,12 +31,14 @@ use wattle_contracts::provider::SqlRequest;
 use wattle_node_local::data_dir::make_private_folder;
 use wattle_node_storage::state::StoreWrite;
 
+use self::cursor::Cursor;
 use self::effect::{Effect, Encoder};
 use self::file::{DatabaseFile, UNFLUSHED};
 pub(super) use self::lead::Lead;
 use self::service::LeaderDatabases;
 use self::source::Claim;
 pub(super) use self::source::Source;
+use self::step::{Action, Step};
 pub(super) use self::view::View;
 use super::checksums::PAGE_BYTES;
 use super::{MAX_DATABASES, check, copy};
@@ -40,7 +47,7 @@ use crate::error::BackendError;
 use crate::replication::{Machine, Piece, Tenure};
 use crate::sql::files::FILE;
 
-/// Maximum size of the pages that one transaction writes, in bytes.
+/// Maximum size of the pages that one transaction writes if it can't stream, in bytes.
 pub(super) const MAX_TRANSACTION_BYTES: usize = 250 << 20;
 
 const MAX_TRANSACTION_PAGES: usize = MAX_TRANSACTION_BYTES / PAGE_BYTES;
@@ -52,16 +59,37 @@ const _: () =
 /// Maximum number of databases that effects may create. The embedded backend's own limit is not exact.
 const MAX_REPLICATED_DATABASES: usize = 10 * MAX_DATABASES;
 
+const LIMITS: Limits = Limits {
+    max_pages: MAX_TRANSACTION_PAGES as u32,
+    first_part_bytes: 16 << 20,
+    part_bytes: 1 << 20,
+    window: 16,
+};
+
 /// One replica of the databases in a provider's folder.
 pub(in crate::sql) struct SqliteReplica {
     store: Arc<Store>,
-    /// Maximum number of pages that one transaction writes.
+    limits: Limits,
+}
+
+/// The bounds on a leader's proposals. Tests lower them.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// Maximum number of pages that one transaction writes if it can't stream.
     max_pages: u32,
+    /// The size of the changes from which a transaction streams.
+    first_part_bytes: usize,
+    /// The size of each further part.
+    part_bytes: usize,
+    /// The number of parts that may be proposed and not applied.
+    window: usize,
 }
 
 struct Store {
     folder: PathBuf,
     state: Mutex<StoreState>,
+    /// See [`Machine::progress`].
+    progress: AtomicU64,
 }
 
 #[derive(Default)]
@@ -79,8 +107,12 @@ struct StoreState {
 
 impl SqliteReplica {
     pub(in crate::sql) fn new(folder: &Path) -> Self {
-        let store = Arc::new(Store { folder: folder.to_owned(), state: Mutex::default() });
-        Self { store, max_pages: MAX_TRANSACTION_PAGES as u32 }
+        let store = Arc::new(Store {
+            folder: folder.to_owned(),
+            state: Mutex::default(),
+            progress: AtomicU64::new(0),
+        });
+        Self { store, limits: LIMITS }
     }
 
     /// Runs `work` on a blocking thread.
@@ -120,6 +152,10 @@ impl Machine for SqliteReplica {
         self.work(move |store| store.apply(effects))
     }
 
+    fn progress(&self) -> u64 {
+        self.store.progress.load(Ordering::Relaxed)
+    }
+
     fn caught_up(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         self.work(|store| store.caught_up())
     }
@@ -146,11 +182,18 @@ impl Machine for SqliteReplica {
     }
 
     fn lead(&self, tenure: Tenure) -> BoxFuture<'_, Result<Service, BackendError>> {
-        let lead = Lead::new(&self.store, tenure, self.max_pages);
+        let lead = Lead::new(&self.store, tenure, self.limits);
         self.work(move |store| {
             store.follow();
             store.caught_up()?;
             store.state.lock().lead = Some(Arc::clone(&lead));
+
+            // An earlier leader was deposed in the middle of these.
+            for database in store.databases() {
+                if let Some(transaction) = database.staged.lock().transaction() {
+                    lead.propose(Step::encode(&database.name, transaction, &Action::Discard));
+                }
+            }
             Ok(Service::Sql(Arc::new(LeaderDatabases::new(&store.folder, lead))))
         })
     }
@@ -189,7 +232,12 @@ impl Store {
             if is_new {
                 _ = fs::remove_file(folder.join(UNFLUSHED));
             }
-            state.database(&self.folder, &name)?;
+            let database = state.database(&self.folder, &name)?;
+            if is_new {
+                // Its commit would be in another log.
+                let write = StoreWrite::begin();
+                database.staged.lock().discard(&write)?;
+            }
         }
         *self.state.lock() = state;
         Ok(())
@@ -197,26 +245,52 @@ impl Store {
 
     fn apply(&self, effects: Vec<(u64, Bytes)>) -> io::Result<()> {
         // A backup takes its snapshots of the databases and of the log at one moment.
-        let _write = StoreWrite::begin();
+        let write = StoreWrite::begin();
         for (index, bytes) in effects {
             // After a failure or a take-over, the log repeats effects that the data has already.
             if (1..=self.state.lock().applied).contains(&index) {
                 continue;
             }
-            let effect = Effect::decode(bytes)
-                .filter(|effect| SqlRequest::check_name(&effect.database).is_ok())
-                .ok_or_else(|| {
-                    io::Error::new(ErrorKind::InvalidInput, "an SQL effect is malformed")
-                })?;
-            let mut state = self.state.lock();
-            state.is_replaying |= index == 0;
-            let (database, is_replay) =
-                (state.database(&self.folder, &effect.database)?, state.is_replaying);
-            drop(state);
-            database.apply(&effect, is_replay)?;
+
+            match Step::decode(&bytes) {
+                Some(step) => self.apply_step(&write, index, &step)?,
+                None => {
+                    self.apply_effect(&write, index, &Effect::decode(bytes).ok_or_else(malformed)?)?
+                }
+            }
             self.state.lock().applied = index;
         }
         Ok(())
+    }
+
+    fn apply_effect(&self, write: &StoreWrite, index: u64, effect: &Effect) -> io::Result<()> {
+        let (database, is_replay) = self.target(index, &effect.database)?;
+        if index > 0 {
+            // A staged transaction was abandoned, or it is a later one, which the replay stages again.
+            database.staged.lock().discard(write)?;
+        }
+        database.apply(effect, is_replay)
+    }
+
+    fn apply_step(&self, write: &StoreWrite, index: u64, step: &Step) -> io::Result<()> {
+        let (database, is_replay) = self.target(index, &step.database)?;
+        let on_progress = || _ = self.progress.fetch_add(1, Ordering::Relaxed);
+        database.apply_step(write, step, is_replay, &on_progress)?;
+
+        if matches!(step.action, Action::Write { .. })
+            && let Some(lead) = &self.state.lock().lead
+        {
+            lead.note_part_applied();
+        }
+        Ok(())
+    }
+
+    /// The database `name` for the effect at `index`, and whether its data may be newer than that.
+    fn target(&self, index: u64, name: &str) -> io::Result<(Arc<DatabaseFile>, bool)> {
+        SqlRequest::check_name(name).map_err(|_| malformed())?;
+        let mut state = self.state.lock();
+        state.is_replaying |= index == 0;
+        Ok((state.database(&self.folder, name)?, state.is_replaying))
     }
 
     fn caught_up(&self) -> io::Result<()> {
@@ -230,9 +304,8 @@ impl Store {
         Ok(())
     }
 
-    /// A cursor is the number of a page, and the name of its database.
     fn read(&self, cursor: &[u8], size: usize) -> io::Result<Piece> {
-        let (first, name) = cursor.split_first_chunk().unwrap_or((&[0; 4], &[]));
+        let (first, name) = Cursor::decode(cursor).unwrap_or((Cursor::Start, &[]));
         let name = String::from_utf8_lossy(name);
         let from = (Bound::Included(&*name), Bound::Unbounded);
         let all: Vec<_> = self
@@ -245,12 +318,12 @@ impl Store {
         // A deposed leader may have an empty database that no other replica has.
         let mut databases = all.iter().filter(|database| database.state.read().size > 0);
         let Some(database) = databases.next() else { return Ok(Piece::default()) };
-        let first = if database.name == name { u32::from_be_bytes(*first) } else { 0 };
+        let first = if database.name == name { first } else { Cursor::Start };
         let count = (size / PAGE_BYTES).clamp(1, MAX_TRANSACTION_PAGES);
-        let (effect, next) = database.piece(first, count as u32)?;
-        let next = next.map(|page| (page, database)).or_else(|| Some((0, databases.next()?)));
+        let (effect, next) = database.copy(first, count as u32)?;
         let next =
-            next.map(|(page, database)| [&page.to_be_bytes(), database.name.as_bytes()].concat());
+            next.map(|at| (at, database)).or_else(|| Some((Cursor::Start, databases.next()?)));
+        let next = next.map(|(at, database)| at.encode(&database.name));
         Ok(Piece { effect, next })
     }
 
@@ -268,7 +341,11 @@ impl Store {
         for view in std::mem::take(&mut state.views).values().filter_map(Weak::upgrade) {
             view.close();
         }
-        state.databases.values().for_each(|database| database.state.write().proposed.clear());
+        for database in state.databases.values() {
+            let mut file = database.state.write();
+            file.proposed.clear();
+            file.streamed = 0;
+        }
     }
 
     /// Closes the databases, and takes the folder from its direct readers.
@@ -313,6 +390,10 @@ impl Drop for StoreState {
     fn drop(&mut self) {
         self.databases.values().for_each(|database| database.state.write().overlays.clear());
     }
+}
+
+fn malformed() -> io::Error {
+    io::Error::new(ErrorKind::InvalidInput, "an SQL effect is malformed")
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use rusqlite::types::{Null, ValueRef};
 use rusqlite::{Error, ErrorCode, Statement};
 use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
-use wattle_node_storage::state::StoreWrite;
 
 use super::check::{damaged, is_damage};
 use super::compiled::{Compiled, compile};
@@ -95,7 +94,7 @@ pub(super) fn end(connection: &Guarded, commit: bool) -> Result<(), SqlError> {
     if commit {
         connection.foreign_keys().check(connection.of_component())?;
     }
-    let _write = commit.then(StoreWrite::begin);
+    let _write = commit.then(|| connection.hold_backups());
     connection.run_cached(if commit { "COMMIT" } else { "ROLLBACK" }).map_err(explain)
 }
 
@@ -231,8 +230,8 @@ pub(super) fn explain(error: Error) -> SqlError {
         .is_some_and(|error| error.extended_code.get() == vfs::TRANSACTION_TOO_LARGE)
     {
         let why = format!(
-            "a transaction of a replicated database can write at most {} MiB, so this one was rolled back: change \
-             fewer rows at a time",
+            "the transaction was rolled back: it can write at most {} MiB until every node with a replica of the store \
+             is known to have finished its upgrade to Wattle 0.4; upgrade them, or change fewer rows at a time",
             MAX_TRANSACTION_BYTES >> 20
         );
         return SqlError::new(SqlErrorKind::TooLarge, why);

@@ -34,11 +34,13 @@ pub(super) fn import(
         SqlError::new(SqlErrorKind::Other, format!("its file is unusable: {error:#}"))
     })?;
     connection.leave_room().map_err(explain)?;
+    // See `Guarded::hold_backups`.
+    let holds_backups = !connection.is_view();
     let backup = Backup::new(&source, connection.exclusive()).map_err(explain)?;
     // This step waits for other writers. Each of the others may commit.
     let mut progress = backup.step(0);
     while matches!(progress, Ok(StepResult::More)) {
-        let _write = StoreWrite::begin();
+        let _write = holds_backups.then(StoreWrite::begin);
         progress = backup.step(PAGES_PER_STEP);
     }
     match progress.map_err(explain)? {

@@ -143,6 +143,11 @@ impl Encoder {
         }
     }
 
+    /// The size of the effect so far.
+    pub(super) fn bytes(&self) -> usize {
+        self.0.len()
+    }
+
     pub(super) fn finish(self) -> Bytes {
         self.0.into()
     }

@@ -7,12 +7,16 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
+use wattle_node_storage::state::StoreWrite;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::cursor::Cursor;
 use super::effect::{Change, Effect, Encoder, Page};
 use super::overlay::Overlay;
+use super::staged::Staged;
+use super::step::{Action, Step};
 use crate::sql::files::FILE;
 use crate::sql::sqlite::checksums::{PAGE_BYTES, PageChecksums};
 
@@ -25,12 +29,17 @@ const FOLDER_DEPTH: usize = 4;
 /// Maximum number of pages in one write.
 const MAX_RUN_PAGES: usize = 64;
 
+/// The number of pages after which a large transaction is synced, so that no single sync takes long.
+const SYNC_PAGES: usize = 2048;
+
 pub(super) struct DatabaseFile {
     pub(super) name: String,
     pub(super) folder: PathBuf,
     file: File,
     checksums: PageChecksums,
     pub(super) state: RwLock<State>,
+    /// It is locked before `state`.
+    pub(super) staged: Mutex<Staged>,
 }
 
 #[derive(Default)]
@@ -45,6 +54,8 @@ pub(super) struct State {
     pub(super) overlays: BTreeMap<u64, Overlay>,
     /// The effects of this tenure that are not applied yet, oldest first.
     pub(super) proposed: VecDeque<Effect>,
+    /// The number of those that were streamed. They lack their changes.
+    pub(super) streamed: usize,
     is_unflushed: bool,
     /// The folders have been synced.
     is_linked: bool,
@@ -66,7 +77,9 @@ impl DatabaseFile {
         let is_unflushed = folder.join(UNFLUSHED).try_exists()?;
         let size = u32::try_from(size).map_err(|_| ErrorKind::InvalidData)?;
         let state = State { size, is_unflushed, is_replaying: is_unflushed, ..State::default() };
-        let opened = Self { name: name.into(), folder, file, checksums, state: state.into() };
+        let staged = Mutex::new(Staged::open(&folder)?);
+        let opened =
+            Self { name: name.into(), folder, file, checksums, state: state.into(), staged };
         opened.check_size(&opened.state.read())?;
         Ok(opened)
     }
@@ -92,12 +105,37 @@ impl DatabaseFile {
         self.checksums.verify(offset(number), page, is_complete && state.is_settled())
     }
 
-    /// Reads a page as it is after all proposed effects. Returns whether it is known to be sound.
+    /// Reads a page as it is after all proposed effects. Returns whether it is known to be sound and current.
     pub(super) fn read_proposed(&self, number: u32, page: &mut Page) -> io::Result<bool> {
         let state = self.state.read();
         let is_sound = self.read(&state, number, page)?;
         state.proposed.iter().for_each(|effect| effect.patch(number, page));
-        Ok(is_sound)
+        Ok(is_sound && state.streamed == 0)
+    }
+
+    /// The piece of a copy at `cursor`, of the size of `count` pages, and the position after it, if there is one.
+    pub(super) fn copy(&self, cursor: Cursor, count: u32) -> io::Result<(Bytes, Option<Cursor>)> {
+        let pages =
+            |first| self.piece(first, count).map(|(effect, next)| (effect, next.map(Cursor::Page)));
+        let size = offset(count);
+        let staged = self.staged.lock();
+        let (transaction, offset) = match (cursor, staged.transaction()) {
+            (Cursor::Start, None) => return pages(0),
+            (Cursor::Page(first), _) => return pages(first),
+            (Cursor::Start, Some(transaction)) => (transaction, 0),
+            (Cursor::Staged { transaction, offset }, _) => (transaction, offset),
+        };
+
+        let (action, next) = match staged.read(transaction, offset, size)? {
+            Some(bytes) if bytes.len() as u64 == size => (
+                Action::Write { offset, bytes },
+                Cursor::Staged { transaction, offset: offset + size },
+            ),
+            Some(bytes) => (Action::Write { offset, bytes }, Cursor::Page(0)),
+            // It has ended meanwhile. If it was committed, the pages have it.
+            None => (Action::Discard, Cursor::Page(0)),
+        };
+        Ok((Step::encode(&self.name, transaction, &action), Some(next)))
     }
 
     /// The effect that writes up to `count` pages from `first` on, and the page after them, if there is one.
@@ -123,6 +161,66 @@ impl DatabaseFile {
     pub(super) fn apply(&self, effect: &Effect, is_replay: bool) -> io::Result<()> {
         self.mark_unflushed()?;
         let state = &mut *self.state.write();
+        self.change(state, effect, is_replay)?;
+        state.is_torn = false;
+        state.proposed.pop_front();
+        Ok(())
+    }
+
+    /// Applies a step of a large transaction. Its commit calls `on_progress` after each bounded piece of work.
+    pub(super) fn apply_step(
+        &self,
+        write: &StoreWrite,
+        step: &Step,
+        is_replay: bool,
+        on_progress: &dyn Fn(),
+    ) -> io::Result<()> {
+        self.mark_unflushed()?;
+        let mut staged = self.staged.lock();
+        let is_staged = staged.transaction() == Some(step.transaction);
+        let length = match &step.action {
+            Action::Write { offset, bytes } => {
+                return staged.write(write, step.transaction, *offset, bytes);
+            }
+            Action::Discard if is_staged => return staged.discard(write),
+            Action::Commit { length } if is_staged || !is_replay => *length,
+            // The data is from after the end of this transaction.
+            Action::Commit { .. } | Action::Discard => return Ok(()),
+        };
+
+        // A damaged part must be found while the database is still whole.
+        staged.each_part(step.transaction, length, |_| {
+            on_progress();
+            Ok(())
+        })?;
+
+        let mut unsynced = 0;
+        staged.each_part(step.transaction, length, |part| {
+            // Views read between the parts, and keep seeing the pages from before.
+            self.change(&mut self.state.write(), part, is_replay)?;
+            unsynced += part.changes.len();
+            if unsynced >= SYNC_PAGES {
+                self.file.sync_data()?;
+                unsynced = 0;
+            }
+            on_progress();
+            Ok(())
+        })?;
+
+        // The log may have dropped the parts, so only the staged file could complete a torn database.
+        self.file.sync_data()?;
+        self.checksums.sync()?;
+        staged.discard(write)?;
+
+        let mut state = self.state.write();
+        state.is_torn = false;
+        state.proposed.pop_front();
+        state.streamed = state.streamed.saturating_sub(1);
+        Ok(())
+    }
+
+    /// Writes a transaction or a part of one, and leaves the file marked as torn.
+    fn change(&self, state: &mut State, effect: &Effect, is_replay: bool) -> io::Result<()> {
         state.is_replaying |= is_replay;
         state.is_torn = true;
         // The file shrinks only after the changes have matched it. A leader with other data must not cut it down.
@@ -136,13 +234,12 @@ impl DatabaseFile {
         if shrinks {
             self.resize(state, effect.size)?;
         }
-        state.is_torn = false;
-        state.proposed.pop_front();
         Ok(())
     }
 
     /// Makes the applied effects durable.
     pub(super) fn flush(&self) -> io::Result<()> {
+        self.staged.lock().flush()?;
         if !self.state.read().is_unflushed {
             return Ok(());
         }

@@ -9,7 +9,8 @@ use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use wattle_contracts::provider::{SqlErrorKind, SqlReply};
 
-use super::tests::{damage, serve};
+use super::staged::STAGED;
+use super::tests::{damage, serve_group};
 use super::*;
 use crate::sql::Databases;
 use crate::sql::files::CHECKSUMS;
@@ -18,6 +19,10 @@ use crate::sql::sqlite::fixture::{databases, execute, query};
 const DATABASES: [&str; 2] = ["default", "archive"];
 const STEPS: usize = 80;
 const SECTOR_BYTES: usize = 512;
+
+/// Many transactions stream. They never wait, since the history decides when their parts are applied.
+const TINY: Limits =
+    Limits { first_part_bytes: 256, part_bytes: 64 << 10, window: usize::MAX, ..LIMITS };
 
 struct Replica {
     folder: PathBuf,
@@ -28,6 +33,7 @@ struct Replica {
     reached: usize,
     /// The content of the files at the last flush.
     durable: BTreeMap<PathBuf, Vec<u8>>,
+    durable_staged: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 /// One statement by itself, or several in a transaction.
@@ -39,6 +45,7 @@ struct Work {
 
 struct History {
     random: SmallRng,
+    streams: bool,
     replicas: Vec<Replica>,
     /// The committed effects, and those that the leader has proposed after them.
     log: Arc<Mutex<Vec<Bytes>>>,
@@ -124,6 +131,10 @@ async fn rows(databases: &dyn Databases) -> Vec<Result<SqlReply, SqlErrorKind>> 
     found
 }
 
+fn action(effect: &Bytes) -> Option<Action> {
+    Step::decode(effect).map(|step| step.action)
+}
+
 impl Replica {
     fn files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let paths = DATABASES
@@ -132,9 +143,15 @@ impl Replica {
         paths.filter_map(|path| Some((path.clone(), fs::read(path).ok()?))).collect()
     }
 
+    fn staged(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+        let paths = DATABASES.iter().map(|name| self.folder.join(name).join(STAGED));
+        paths.filter_map(|path| Some((path.clone(), fs::read(path).ok()?))).collect()
+    }
+
     async fn flush(&mut self) {
         assert_eq!(self.machine.flush().await.unwrap(), None);
         (self.flushed, self.durable) = (self.applied, self.files());
+        self.durable_staged = self.staged();
     }
 
     /// Keeps a random part of what was written since the last flush.
@@ -151,13 +168,20 @@ impl Replica {
             }
             fs::write(path, mixed).unwrap();
         }
+        for (path, new) in self.staged() {
+            let old = self.durable_staged.get(&path).filter(|old| new.starts_with(old));
+            let length = random.random_range(old.map_or(0, Vec::len)..=new.len());
+            fs::write(path, &new[..length]).unwrap();
+        }
         self.machine.open(false).await.unwrap();
         self.applied = self.flushed.saturating_sub(random.random_range(0..4));
+        // The log had not saved the later index, so the next replay can't begin there either.
+        self.flushed = self.applied;
     }
 }
 
 impl History {
-    async fn new(seed: u64) -> Self {
+    async fn new(seed: u64, streams: bool) -> Self {
         let root = tempfile::tempdir().unwrap();
         let mut replicas = Vec::new();
         for name in ["a", "b", "c"] {
@@ -171,10 +195,12 @@ impl History {
                 flushed: 0,
                 reached: 0,
                 durable: BTreeMap::new(),
+                durable_staged: BTreeMap::new(),
             });
         }
         let mut history = Self {
             random: SmallRng::seed_from_u64(seed),
+            streams,
             replicas,
             log: Arc::default(),
             committed: 0,
@@ -244,9 +270,19 @@ impl History {
     async fn apply(&mut self, at: usize, count: usize) {
         let replica = &mut self.replicas[at];
         let end = replica.applied.saturating_add(count).min(self.committed);
-        let effects =
+        let effects: Vec<_> =
             (replica.applied..end).map(|at| (at as u64 + 1, self.log.lock()[at].clone())).collect();
-        replica.machine.apply(effects).await.unwrap();
+        let is_commit =
+            |(_, effect): &(u64, Bytes)| matches!(action(effect), Some(Action::Commit { .. }));
+        for batch in effects.split_inclusive(is_commit) {
+            replica.machine.apply(batch.to_vec()).await.unwrap();
+            // The commit of a streamed transaction syncs its database.
+            if let Some((_, commit)) = batch.last().filter(|last| is_commit(last)) {
+                let folder = replica.folder.join(Step::decode(commit).unwrap().database);
+                let files = replica.files().into_iter();
+                replica.durable.extend(files.filter(|(path, _)| path.starts_with(&folder)));
+            }
+        }
         replica.applied = end;
         if end >= replica.reached {
             replica.machine.caught_up().await.unwrap();
@@ -268,13 +304,23 @@ impl History {
         _ = log.await;
         self.replicas[self.leader].machine.follow().await.unwrap();
         self.tentative.clear();
-        self.log.lock().truncate(self.committed);
+
+        // Some parts of the next transaction may have reached a majority.
+        let mut log = self.log.lock();
+        let is_part = |effect: &&Bytes| matches!(action(effect), Some(Action::Write { .. }));
+        let parts = log[self.committed..].iter().take_while(is_part).count();
+        if parts > 0 {
+            self.committed += self.random.random_range(0..=parts);
+        }
+        log.truncate(self.committed);
     }
 
     async fn elect(&mut self) {
         self.leader = self.random.random_range(0..3);
         self.apply(self.leader, usize::MAX).await;
-        let (service, mut requests) = serve(&self.replicas[self.leader].machine).await;
+        let machine = &mut self.replicas[self.leader].machine;
+        machine.limits = TINY;
+        let (service, mut requests) = serve_group(machine, self.streams).await;
         let log = Arc::clone(&self.log);
         // Every request succeeds at once, so that uncommitted work piles up.
         let log = tokio::spawn(async move {
@@ -327,18 +373,27 @@ impl History {
     }
 }
 
+fn check_history(seed: u64, streams: bool) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let mut history = History::new(seed, streams).await;
+        for _ in 0..STEPS {
+            history.step().await;
+        }
+        history.finish().await;
+    });
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 4, max_shrink_iters: 0, ..ProptestConfig::default() })]
 
     #[test]
     fn replicas_end_in_identical_files_with_the_committed_rows(seed in any::<u64>()) {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        runtime.block_on(async {
-            let mut history = History::new(seed).await;
-            for _ in 0..STEPS {
-                history.step().await;
-            }
-            history.finish().await;
-        });
+        check_history(seed, false);
+    }
+
+    #[test]
+    fn streamed_transactions_end_in_identical_files_with_the_committed_rows(seed in any::<u64>()) {
+        check_history(seed, true);
     }
 }

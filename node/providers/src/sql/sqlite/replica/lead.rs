@@ -1,27 +1,34 @@
 //! The state of one tenure, which the service and its views share.
 
+use std::io;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::Shared;
-use parking_lot::Mutex;
+use parking_lot::{Condvar, Mutex};
 use wattle_contracts::provider::{SqlError, SqlErrorKind};
 use wattle_contracts::wire::reasons::Reason;
 
-use super::Store;
 use super::recorder::Recorder;
-use super::view::View;
+use super::view::{View, closed};
+use super::{Limits, Store};
 use crate::replication::{Pending, Tenure};
 use crate::sql::sqlite::check::damaged;
 
+/// The interval at which a waiting transaction checks that its tenure and its view still exist.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 pub(in crate::sql::sqlite) struct Lead {
     pub(super) tenure: Tenure,
-    /// Maximum number of pages that one transaction writes.
-    pub(super) max_pages: u32,
+    pub(super) limits: Limits,
     store: Weak<Store>,
     /// The number of proposals, and the last one.
     last: Mutex<(u64, Option<Shared<Pending>>)>,
+    /// The number of parts of large transactions that are proposed and not applied.
+    parts: Mutex<usize>,
+    part_applied: Condvar,
 }
 
 /// A moment in the sequence of proposals.
@@ -29,8 +36,15 @@ pub(in crate::sql::sqlite) struct Lead {
 pub(super) struct Mark(u64);
 
 impl Lead {
-    pub(super) fn new(store: &Arc<Store>, tenure: Tenure, max_pages: u32) -> Arc<Self> {
-        Arc::new(Self { tenure, max_pages, store: Arc::downgrade(store), last: Mutex::default() })
+    pub(super) fn new(store: &Arc<Store>, tenure: Tenure, limits: Limits) -> Arc<Self> {
+        Arc::new(Self {
+            tenure,
+            limits,
+            store: Arc::downgrade(store),
+            last: Mutex::default(),
+            parts: Mutex::new(0),
+            part_applied: Condvar::new(),
+        })
     }
 
     /// A view whose commits are proposed. It replaces an earlier one of `database`, which must be closed.
@@ -43,8 +57,8 @@ impl Lead {
         if !state.lead.as_ref().is_some_and(|lead| Arc::ptr_eq(lead, self)) {
             return Err(not_leading());
         }
-        let failed = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::InvalidData => damaged(),
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::InvalidData => damaged(),
             _ => SqlError::new(
                 SqlErrorKind::Unavailable,
                 format!("the database can't be opened: {error}"),
@@ -64,6 +78,28 @@ impl Lead {
     pub(super) fn propose(&self, effect: Bytes) {
         let mut last = self.last.lock();
         *last = (last.0 + 1, Some(self.tenure.propose(effect).shared()));
+    }
+
+    /// Blocks until another part may be proposed. The log is in memory, and drops only what is applied.
+    pub(super) fn wait_for_window(&self, view: &View) -> io::Result<()> {
+        while !self.tenure.is_over() && !view.is_closed() {
+            let mut parts = self.parts.lock();
+            if *parts < self.limits.window {
+                return Ok(());
+            }
+            self.part_applied.wait_for(&mut parts, POLL_INTERVAL);
+        }
+        Err(closed())
+    }
+
+    pub(super) fn note_part_proposed(&self) {
+        *self.parts.lock() += 1;
+    }
+
+    pub(super) fn note_part_applied(&self) {
+        let mut parts = self.parts.lock();
+        *parts = parts.saturating_sub(1);
+        self.part_applied.notify_one();
     }
 
     pub(super) fn mark(&self) -> Mark {

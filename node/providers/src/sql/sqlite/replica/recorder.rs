@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::effect::{Effect, Encoder, Page};
 use super::file::offset;
 use super::lead::Lead;
+use super::stream::Stream;
 use super::view::{View, closed};
 use crate::sql::sqlite::checksums::PAGE_BYTES;
 use crate::sql::sqlite::log::{FRAME_BYTES, FRAME_HEADER_BYTES, LOG_HEADER_BYTES};
@@ -82,17 +83,17 @@ impl Recorder {
         Ok(())
     }
 
-    /// Observes a write to the log at `at`, and refuses a transaction before it outgrows an effect.
+    /// Observes a write to the log at `at`, and refuses a transaction that can't stream before it outgrows an effect.
     pub(super) fn admit(&self, view: &View, at: u64) -> io::Result<()> {
         if at == 0 {
             let mut progress = self.progress.lock();
             progress.frames = 0;
             progress.has_log = true;
         }
-        let fits =
-            || at < frame_offset(self.progress.lock().frames.saturating_add(self.lead.max_pages));
+        let max_pages = self.lead.limits.max_pages;
+        let fits = || at < frame_offset(self.progress.lock().frames.saturating_add(max_pages));
         // The previous transaction may not be recorded yet.
-        if fits() || view.record().map(|()| fits())? {
+        if fits() || self.lead.tenure.all_read_0_4() || view.record().map(|()| fits())? {
             Ok(())
         } else {
             Err(ErrorKind::FileTooLarge.into())
@@ -107,15 +108,37 @@ impl Recorder {
         pages: BTreeMap<u32, u64>,
         read: impl Fn(u64, &mut Page) -> io::Result<()>,
     ) -> io::Result<()> {
+        let limits = self.lead.limits;
+        let may_stream =
+            pages.len() > limits.first_part_bytes / PAGE_BYTES && self.lead.tenure.all_read_0_4();
+        if !may_stream && pages.len() > limits.max_pages as usize {
+            return Err(io::Error::other(
+                "the transaction is too large for a replica that is not known to run Wattle 0.4",
+            ));
+        }
+
+        let mut stream: Option<Stream<'_>> = None;
+        let mut part_bytes = limits.first_part_bytes;
         let database = &view.database;
         let mut encoder = Encoder::new(&database.name, size);
         let (mut old, mut new) = ([0; PAGE_BYTES], [0; PAGE_BYTES]);
         for (&number, &at) in pages.range(..size) {
+            if may_stream && encoder.bytes() >= part_bytes {
+                let part = std::mem::replace(&mut encoder, Encoder::new(&database.name, size));
+                stream.get_or_insert_with(|| Stream::new(&self.lead, view)).add(&part.finish())?;
+                part_bytes = limits.part_bytes;
+            }
+
             read(at, &mut new)?;
             let is_sound = database.read_proposed(number, &mut old)?;
             encoder.add(number, is_sound.then_some(&old), &new, xxh3_64(&new));
         }
         let bytes = encoder.finish();
+        if let Some(mut stream) = stream {
+            stream.add(&bytes)?;
+            return stream.commit(size);
+        }
+
         let effect = Effect::decode(bytes.clone()).ok_or(ErrorKind::InvalidInput)?;
         let mut state = database.state.write();
         if !state.overlays.contains_key(&view.id) {

@@ -6,8 +6,9 @@ use futures::FutureExt as _;
 use tempfile::TempDir;
 use tokio::sync::mpsc::UnboundedReceiver;
 use wattle_contracts::provider::{SqlErrorKind, SqlValue};
-use wattle_node_storage::state::IsCancelled;
+use wattle_node_storage::state::{BlobSnapshot, IsCancelled};
 
+use super::staged::STAGED;
 use super::*;
 use crate::replication::Request;
 use crate::sql::Databases;
@@ -17,11 +18,18 @@ use crate::sql::sqlite::{SqlSnapshot, check_sql_copy, count_rows, repair};
 const DEFAULT: &str = "default";
 const COUNT: &str = "SELECT count(*) FROM t";
 const INSERT: &str = "INSERT INTO t (b) VALUES (randomblob(20))";
+const PART_BYTES: usize = 128 << 10;
 
-pub(super) async fn serve(
+async fn serve(machine: &SqliteReplica) -> (Arc<dyn Databases>, UnboundedReceiver<Request>) {
+    serve_group(machine, false).await
+}
+
+pub(super) async fn serve_group(
     machine: &SqliteReplica,
+    all_read_0_4: bool,
 ) -> (Arc<dyn Databases>, UnboundedReceiver<Request>) {
     let (tenure, requests) = Tenure::new(0);
+    let tenure = tenure.with_version_check(Arc::new(move || all_read_0_4));
     let Service::Sql(service) = machine.lead(tenure).await.unwrap() else { panic!("not SQL") };
     (service, requests)
 }
@@ -51,7 +59,12 @@ impl Pair {
         let root = tempfile::tempdir().unwrap();
         let [mut leader, follower] =
             ["a/orders", "b/orders"].map(|name| SqliteReplica::new(&root.path().join(name)));
-        leader.max_pages = 2000;
+        leader.limits = Limits {
+            max_pages: 2000,
+            first_part_bytes: PART_BYTES,
+            part_bytes: PART_BYTES,
+            window: 2,
+        };
         let plain = databases(&leader.store.folder);
         for statement in ["CREATE TABLE t (id INTEGER PRIMARY KEY, b)", INSERT] {
             plain.run(DEFAULT, execute(statement, &[])).await.unwrap();
@@ -65,6 +78,22 @@ impl Pair {
         follower.caught_up().await.unwrap();
         let (service, requests) = serve(&leader).await;
         Self { leader, follower, service, requests, log: Vec::new(), root }
+    }
+
+    /// A pair that has applied `parts` parts of a transaction of `rows` large rows, and whether that succeeds.
+    async fn streaming(rows: usize, parts: usize) -> (Self, tokio::task::JoinHandle<bool>) {
+        let mut pair = Self::new().await;
+        (pair.service, pair.requests) = serve_group(&pair.leader, true).await;
+        let service = Arc::clone(&pair.service);
+        let statement = execute(&insert_blobs(rows, 100_000), &[]);
+        let reply = tokio::spawn(async move { service.run(DEFAULT, statement).await.is_ok() });
+
+        let is_step = |(_, effect): &&(u64, Bytes)| Step::decode(effect).is_some();
+        while pair.log.iter().filter(is_step).count() < parts {
+            let request = pair.requests.recv().await.unwrap();
+            pair.grant(request).await;
+        }
+        (pair, reply)
     }
 
     /// Drives `work`, while all its requests are committed and applied.
@@ -202,6 +231,107 @@ async fn a_transaction_that_is_too_large_has_no_effect() {
     assert!(pair.log.is_empty());
     pair.execute(&insert_blobs(75, 100_000)).await.unwrap();
     assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(76)));
+}
+
+#[tokio::test]
+async fn a_transaction_beyond_the_limit_streams_in_bounded_parts() {
+    let (mut pair, reply) = Pair::streaming(100, 20).await;
+    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 1);
+    assert!(pair.requests.len() <= pair.leader.limits.window);
+
+    assert!(pair.commit(reply).await.unwrap());
+    assert!(pair.log.iter().all(|(_, effect)| effect.len() < PART_BYTES + 2 * PAGE_BYTES));
+    assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(101)));
+    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 101);
+    assert!(pair.follower.progress() > 20);
+    assert!(!folder(&pair.follower).join(STAGED).exists());
+}
+
+#[tokio::test]
+async fn the_next_leader_discards_the_parts_of_an_unfinished_transaction() {
+    let (mut pair, reply) = Pair::streaming(20, 3).await;
+    pair.requests.close();
+    assert!(!reply.await.unwrap());
+    pair.leader.follow().await.unwrap();
+
+    (pair.service, pair.requests) = serve_group(&pair.follower, true).await;
+    assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(1)));
+    for replica in [&pair.leader, &pair.follower] {
+        assert!(!folder(replica).join(STAGED).exists());
+    }
+}
+
+#[tokio::test]
+async fn a_copy_from_the_middle_of_a_transaction_is_completed_by_the_log() {
+    // The commit comes before the copy, in the staged file, after that, and after the copy.
+    for commit_at in 0..6 {
+        let (mut pair, reply) = Pair::streaming(10, 3).await;
+        let start = pair.log.len();
+        let mut reply = Some(reply);
+        let late = SqliteReplica::new(&pair.root.path().join("c/orders"));
+        late.clear().await.unwrap();
+
+        let mut cursor = Some(Vec::new());
+        let mut pieces = 0;
+        while let Some(from) = cursor {
+            if let Some(reply) = reply.take_if(|_| pieces == commit_at) {
+                assert!(pair.commit(reply).await.unwrap());
+            }
+            let piece = pair.leader.read(from.clone(), PART_BYTES).await.unwrap();
+            assert!(piece == pair.follower.read(from, PART_BYTES).await.unwrap());
+            late.apply(vec![(0, piece.effect)]).await.unwrap();
+            cursor = piece.next;
+            pieces += 1;
+        }
+        if let Some(reply) = reply {
+            assert!(pair.commit(reply).await.unwrap());
+        }
+
+        late.apply(pair.log[start..].to_vec()).await.unwrap();
+        late.caught_up().await.unwrap();
+        assert_eq!(damage(&late.store.folder).unwrap(), 0);
+        assert_eq!(count_rows(&folder(&late)).unwrap(), 11);
+    }
+}
+
+#[tokio::test]
+async fn a_backup_from_the_middle_of_a_transaction_is_completed_by_the_log_unless_a_part_is_damaged()
+ {
+    for is_damaged in [false, true] {
+        // This size causes a checkpoint, so the transaction streams from within its COMMIT.
+        let (mut pair, reply) = Pair::streaming(50, 3).await;
+        let start = pair.log.len();
+        let from = folder(&pair.follower);
+        let (files, database) =
+            BlobSnapshot::take(&from, || SqlSnapshot::begin(&from.join(FILE)).unwrap());
+        assert!(pair.commit(reply).await.unwrap());
+
+        let restored = SqliteReplica::new(&pair.root.path().join("c/orders"));
+        let to = folder(&restored);
+        fs::create_dir_all(to.join(STAGED).parent().unwrap()).unwrap();
+        database.copy_to(&to.join(FILE), &mut || Ok(())).unwrap();
+        let mut staged = Vec::<u8>::new();
+        io::copy(&mut files.open(&from.join(STAGED)).unwrap(), &mut staged).unwrap();
+        staged[2 * PART_BYTES] ^= u8::from(is_damaged);
+        fs::write(to.join(STAGED), staged).unwrap();
+
+        restored.open(false).await.unwrap();
+        let applied = restored.apply(pair.log[start..].to_vec()).await;
+        assert_eq!(matches!(applied, Err(BackendError::Damaged(_))), is_damaged);
+        assert_eq!(count_rows(&to).unwrap(), if is_damaged { 1 } else { 51 });
+    }
+}
+
+#[test]
+fn the_encoding_of_a_step_is_stable() {
+    let encode = |action| Step::encode("db", 7, &action).to_vec();
+    let write = Action::Write { offset: 5, bytes: Bytes::from_static(b"x") };
+    assert_eq!(encode(write), b"\x02\x02db\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x05x");
+    assert_eq!(
+        encode(Action::Commit { length: 6 }),
+        b"\x03\x02db\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x06"
+    );
+    assert_eq!(encode(Action::Discard), b"\x04\x02db\0\0\0\0\0\0\0\x07");
 }
 
 #[tokio::test]
