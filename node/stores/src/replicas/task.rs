@@ -272,6 +272,7 @@ impl<'a> Task<'a> {
             Output::Work(work) => {
                 if let Work::Lead(start) = work {
                     let (tenure, requests) = Tenure::new(start);
+                    let tenure = tenure.with_version_check(self.version_check());
                     let (waiting, sealing, seal, drained_at) = (HashMap::new(), None, None, None);
                     self.leading =
                         Some(Leading { requests, waiting, tenure, sealing, seal, drained_at });
@@ -295,6 +296,18 @@ impl<'a> Task<'a> {
             }
             Output::Deposed => self.end_tenure(),
         }
+    }
+
+    /// Tells whether all present members read the effects of 0.4. Only large transactions ask.
+    fn version_check(&self) -> Arc<dyn Fn() -> bool + Send + Sync> {
+        let host = Arc::downgrade(self.host);
+        let group = Arc::downgrade(self.group);
+        Arc::new(move || {
+            let Some((host, group)) = host.upgrade().zip(group.upgrade()) else { return false };
+            let Some(status) = group.with(|shared| shared.status.clone()) else { return false };
+            host.state.reads_0_4(host.state.id())
+                && status.members.iter().all(|one| host.state.reads_0_4(one.member.node))
+        })
     }
 
     fn end_tenure(&mut self) {
