@@ -11,6 +11,7 @@ pub mod data_access;
 pub mod each_side;
 pub mod office_copies;
 mod provider_access;
+mod replica_files;
 pub mod replicas;
 
 pub use provider_access::ProviderAccess;

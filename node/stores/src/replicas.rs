@@ -6,6 +6,7 @@ mod group;
 mod histories;
 mod inbound;
 mod locate;
+mod mend;
 mod pieces;
 mod reconcile;
 mod room;

@@ -17,7 +17,8 @@ use wattle_node_providers::backends::repair_files;
 use wattle_node_storage::state::{ARTIFACTS, DATABASE, IsCancelled, damage_seen, note_damage};
 
 pub use self::folder::check_folder;
-use self::folder::{is_of, key_value_stores};
+use self::folder::{check_data, is_of, key_value_stores};
+use self::replicas::has_lost_data;
 use super::StoreAdmin;
 
 /// The delay of the first check, which leaves the disk to the apps while they start.
@@ -41,7 +42,7 @@ pub async fn check_stores(stores: Arc<StoreAdmin>, stop: CancellationToken) {
         loop {
             sleep(START_DELAY).await;
             let mut interval = RECHECK_INTERVAL;
-            match stores.check_stores(None).await {
+            match stores.check_and_mend(None).await.map(|(found, _)| found) {
                 Ok(found) if found.damaged.is_empty() && found.unchecked.is_empty() => {
                     tracing::debug!(stores = found.checked.len(), "all stores are intact");
                     _ = timeout(CHECK_INTERVAL, damage_seen()).await;
@@ -79,12 +80,13 @@ impl StoreAdmin {
             .await
     }
 
-    /// Checks like [`Self::check_stores`], and also compares replicas.
+    /// Checks like [`Self::check_and_mend`], and also compares replicas.
     pub(super) async fn check_for_operator(
         self: &Arc<Self>,
         app: Option<AppName>,
     ) -> Result<Findings> {
-        let mut findings = self.check_stores(app.clone()).await?;
+        let (mut findings, mended) = self.check_and_mend(app.clone()).await?;
+        findings.damaged.extend(mended);
         if !self.damaged_replicas(&findings).is_empty() {
             // The background check repairs them.
             note_damage();
@@ -94,18 +96,24 @@ impl StoreAdmin {
         Ok(findings)
     }
 
-    /// Repairs `store`, and returns the damage that is left. A replica is copied again from the other ones.
+    /// Repairs `store`, and returns the damage that is left. A replica is mended or copied from the other ones.
     pub(super) async fn repair_store(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
-        if self.replaceable_replicas().iter().any(|one| one.storage == store) {
-            let findings = self.check_stores(Some(store.app.clone())).await?;
-            if let Some(replica) =
-                self.damaged_replicas(&findings).iter().find(|one| one.storage == store)
-            {
-                return self.repair_replica(replica).await;
+        let replicas = self.providers.replicas();
+        let mut has_loss = false;
+        if replicas.statuses().iter().any(|one| one.storage == store) {
+            let (findings, _) = self.check_and_mend(Some(store.app.clone())).await?;
+            let damaged =
+                self.damaged_replicas(&findings).into_iter().find(|one| one.storage == store);
+            if let Some(replica) = damaged {
+                return self.repair_replica(&replica).await;
             }
+            has_loss = has_lost_data(&findings, &store);
         }
-        let findings = self.discard_damaged(store.clone()).await?;
-        match self.providers.replicas().accept_files(&store).await? {
+
+        let discard = Box::pin(self.discard_damaged(store.clone()));
+        let findings =
+            if has_loss { replicas.while_closed(&store, discard).await? } else { discard.await? };
+        match replicas.accept_files(&store).await? {
             Some(instance) => self.check_accepted(&instance).await,
             None => Ok(findings),
         }
@@ -157,7 +165,7 @@ impl StoreAdmin {
 
     fn check_now(&self, app: Option<&AppName>, is_cancelled: &IsCancelled) -> Result<Findings> {
         let replicas = self.replaceable_replicas();
-        let mut findings = check_folder(&self.data_dir, &self.database, app, is_cancelled)?;
+        let mut findings = check_data(&self.data_dir, &self.database, app, is_cancelled)?;
         self.account_for_replicas(replicas, &mut findings);
         ensure!(!is_cancelled(), "the check was cancelled");
         for (store, why) in &findings.unchecked {
@@ -187,6 +195,13 @@ impl StoreAdmin {
             is_of(store, app)
                 && findings.unchecked.iter().all(|(name, _)| name != store && name != DATABASE)
         };
+        let host = self.providers.replicas();
+        for replica in host.statuses() {
+            let is_damaged = has_lost_data(&findings, &replica.storage);
+            if is_damaged || is_settled(&replica.storage.to_string()) {
+                host.set_damaged(&replica.instance, is_damaged);
+            }
+        }
         if self.known_damage.update(is_settled, &findings.damaged) {
             self.state.wake_scheduler();
         }

@@ -9,9 +9,7 @@ use wattle_contracts::id::{Digest, NodeId};
 use wattle_node_api::Progress;
 use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS};
 use wattle_node_providers::backends::{DatabaseFormat, FileSnapshot, StoreFile};
-use wattle_node_storage::state::{
-    BlobSnapshot, Database, DatabaseSnapshot, ProviderFiles, ReplicaLogs,
-};
+use wattle_node_storage::state::{BlobSnapshot, Database, DatabaseSnapshot, ProviderFiles};
 
 use super::OnProgress;
 use super::files::{self, unless_missing};
@@ -19,6 +17,7 @@ use super::folder::Folder;
 use super::kind::{DATABASE, Kind, node_of_key};
 use super::marker::{Manifest, Marker};
 use super::owner::Owner;
+use crate::replica_files::{mismatched_replicas, unsound_copies};
 
 /// Number of names in the path of the folder of a backend's database: `providers/APP/PROVIDER/DATABASE`.
 const DATABASE_FOLDER_DEPTH: usize = 4;
@@ -140,8 +139,10 @@ impl Staging<'_> {
     fn copy_all(&mut self, database: &Database, on_progress: &mut OnProgress<'_>) -> Result<()> {
         check_replicas(self.data_dir, database)?;
         let root = self.data_dir.root();
+        let left_out = unsound_folders(self.data_dir, database);
+        let is_left_out = |path: &Path| left_out.iter().any(|folder| folder == path);
         let (blobs, begun) = BlobSnapshot::take(&self.data_dir.providers(), || {
-            anyhow::Ok((begin_snapshots(root)?, DatabaseSnapshot::begin(database)?))
+            anyhow::Ok((begin_snapshots(root, &is_left_out)?, DatabaseSnapshot::begin(database)?))
         });
         let (databases, rows) = begun?;
 
@@ -163,7 +164,9 @@ impl Staging<'_> {
         };
         // A repair sets damaged databases aside in `.damaged` and `state.redb.damaged`.
         let listed = files::list(root, &|path| {
-            is_database(path) || path.as_os_str().as_encoded_bytes().ends_with(b".damaged")
+            is_database(path)
+                || is_left_out(path)
+                || path.as_os_str().as_encoded_bytes().ends_with(b".damaged")
         })?;
         let all = blobs.files(listed.iter().map(|file| root.join(file)).collect())?;
         drop(listed);
@@ -258,23 +261,33 @@ fn check(file: &Path, copy: &Path) -> Result<()> {
 
 /// Fails if a replica lacks its files, since the previous backup may have the last copy of them.
 fn check_replicas(data_dir: &DataDir, database: &Database) -> Result<()> {
-    let logs = ReplicaLogs::new(database.clone());
-    let files = ProviderFiles::new(data_dir.providers());
-    for (name, meta) in logs.list_unrepaired()? {
-        if let Some(stamp) = logs.stamp(&name.storage, &meta)?
-            && let Some(why) = stamp.mismatch(&files.of(&name.storage))?
-        {
-            bail!(
-                "can't back up {}: {why}; put the files back, or run wattle store check while the node runs",
-                name.instance()
-            );
-        }
+    if let Some((name, why)) = mismatched_replicas(data_dir, database)?.first() {
+        bail!(
+            "can't back up {}: {why}; put the files back, or run wattle store check while the node runs",
+            name.instance()
+        );
     }
     Ok(())
 }
 
+/// The folders of the unsound data that was set aside, relative to the data folder. They would fail every backup.
+fn unsound_folders(data_dir: &DataDir, database: &Database) -> Vec<PathBuf> {
+    let files = ProviderFiles::new(data_dir.providers());
+    let mut folders = Vec::new();
+    for name in unsound_copies(database).iter().filter(|name| files.of(name).exists()) {
+        tracing::warn!(
+            "the backup leaves out `{name}`, which was set aside as damaged or incomplete"
+        );
+        folders.extend(files.of(name).strip_prefix(data_dir.root()).ok().map(Path::to_owned));
+    }
+    folders
+}
+
 /// Takes a snapshot of every database of a backend in the data folder `root`.
-fn begin_snapshots(root: &Path) -> Result<Vec<(PathBuf, FileSnapshot)>> {
+fn begin_snapshots(
+    root: &Path,
+    is_left_out: &dyn Fn(&Path) -> bool,
+) -> Result<Vec<(PathBuf, FileSnapshot)>> {
     // A side file without its database shows that the database is lost, which must fail the backup.
     let format_of = |path: &Path| match Kind::of(path) {
         Kind::Store(StoreFile::Database(format)) => Some(format),
@@ -284,7 +297,7 @@ fn begin_snapshots(root: &Path) -> Result<Vec<(PathBuf, FileSnapshot)>> {
     // Writers are waiting, so this must not visit the blobs.
     let is_elsewhere = |path: &Path| match path.iter().count() {
         0 => false,
-        1..=DATABASE_FOLDER_DEPTH => !path.starts_with(PROVIDERS),
+        1..=DATABASE_FOLDER_DEPTH => !path.starts_with(PROVIDERS) || is_left_out(path),
         _ => format_of(path).is_none(),
     };
     let found = files::list(root, &is_elsewhere)?.into_iter().filter_map(|file| {

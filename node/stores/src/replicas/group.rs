@@ -1,6 +1,6 @@
 //! The handle on the task of one replica.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -11,7 +11,7 @@ use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::consensus::{Aside, Choice, Placement, Standing, TakeOverError};
 use wattle_node_providers::backends::Service;
-use wattle_node_providers::replication::Tenure;
+use wattle_node_providers::replication::{Machine, Tenure};
 use wattle_node_storage::state::{ReplicaName, Stamp, StampMismatch};
 
 use crate::asides::derived_name;
@@ -37,6 +37,8 @@ pub(super) enum Command {
     Stop,
     /// Load the replica again, since its open files were deleted or replaced.
     Reload(StampMismatch),
+    /// Load the replica again, which closes its files for a repair.
+    Close,
     /// Pass the leadership to the member with this Raft id.
     HandOver(u64),
     Begin(Source, Choice, oneshot::Sender<Result<Lineage, TakeOverError>>),
@@ -58,6 +60,8 @@ pub(super) struct Group {
     pub(super) placement: watch::Sender<Option<Placement>>,
     /// Ends the task.
     pub(super) stop: CancellationToken,
+    /// The data, for repairs. The task does not open it anew while this is locked.
+    pub(super) machine: tokio::sync::Mutex<Option<Weak<dyn Machine>>>,
     commands: mpsc::Sender<Command>,
     /// The other end, until the task takes it. The task drops it when it ends.
     inbox: Mutex<Option<mpsc::Receiver<Command>>>,
@@ -79,6 +83,8 @@ pub(super) struct Shared {
     pub(super) serving: Option<(Service, Tenure)>,
     /// Whether it has served since its files were last checked. An idle store is not checked.
     pub(super) was_used: bool,
+    /// Whether the last check, or some work since, has found damage.
+    pub(super) is_damaged: bool,
     /// The stamp of the last flush of the replica's files.
     pub(super) stamp: Option<Arc<Stamp>>,
 }
@@ -92,6 +98,7 @@ impl Group {
             name,
             placement: watch::Sender::default(),
             stop: CancellationToken::new(),
+            machine: tokio::sync::Mutex::default(),
             commands,
             inbox: Mutex::new(Some(inbox)),
             shared: Mutex::new(Shared { owns_data, standing, ..Shared::default() }),

@@ -61,6 +61,10 @@ impl ReplicaHost {
                 let status = self.local_status(&StoreInstance { store, site });
                 wire::encode(&status).map(Reply::new).map_err(invalid)
             }
+            Request::Mend(store, site, question) => self
+                .answer_member(caller, &StoreInstance { store, site }, question)
+                .await
+                .map(Reply::new),
             Request::Parcel(id) => {
                 let (parcel, _mark) = self.state.parcels().take(caller, id).await?;
                 let Envelope { store, site, message } =

@@ -212,6 +212,7 @@ impl<'a> Task<'a> {
             Command::Begin(source, choice, done) => {
                 _ = done.send(self.begin_lineage(replica, source, choice));
             }
+            Command::Close => return Err(anyhow!("its files are closed for a repair")),
             Command::Reload(why) => return Err(why.into()),
         }
         Ok(())

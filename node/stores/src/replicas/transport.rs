@@ -22,6 +22,7 @@ use wattle_node_base::rpc::{self, Protocol};
 use wattle_node_base::state::NodeState;
 use wattle_node_storage::state::ReplicaName;
 
+use super::mend::Question;
 use super::{ReplicaHost, pieces};
 
 /// The maximum number of messages that wait for one node. More are dropped, which Raft makes up for.
@@ -53,6 +54,8 @@ pub(super) enum Request {
     Status(ComponentId, Option<StoreSite>),
     /// Delivers an uploaded `Envelope`.
     Parcel(u64),
+    /// A damaged member's question. Only nodes of 0.4 and later read it.
+    Mend(ComponentId, Option<StoreSite>, Question),
 }
 
 impl rpc::Request for Request {

@@ -47,6 +47,7 @@ pub(super) async fn run(
     done.result = match host.work(&group, &mut done, work, tenure).await {
         Ok(result) => result,
         Err(BackendError::Damaged(why)) => Worked::Damaged(why.to_string()),
+        Err(BackendError::Mismatch(why)) => Worked::Mismatch(why.to_string()),
         Err(error) => Worked::Failed(error.to_string()),
     };
     if matches!(done.result, Worked::Failed(_)) {
@@ -84,6 +85,7 @@ impl ReplicaHost {
             None => {
                 self.close_backend(&group.name.storage).await?;
                 let machine = self.machine(&group.name.contract, &group.name.storage)?;
+                *group.machine.lock().await = Some(Arc::downgrade(&machine));
                 Arc::clone(done.machine.insert(machine))
             }
         };
@@ -96,7 +98,10 @@ impl ReplicaHost {
                 }
                 machine.open(is_new).await?;
             }
-            Work::Apply(effects) => machine.apply(effects).await?,
+            Work::Apply(effects) => {
+                let applied = self.with_mending(group, || machine.apply(effects.clone())).await;
+                self.unless_needed(group, applied).await?;
+            }
             Work::CaughtUp => machine.caught_up().await?,
             Work::Flush => {
                 let first_left = machine.flush().await?;
@@ -107,11 +112,13 @@ impl ReplicaHost {
                 return Ok(Worked::Flushed(first_left));
             }
             Work::Read(cursor, size) => {
-                let Piece { effect, next } = machine.read(cursor, size).await?;
+                let read = self.with_mending(group, || machine.read(cursor.clone(), size)).await;
+                let Piece { effect, next } = self.unless_needed(group, read).await?;
                 return Ok(Worked::Piece(effect, next));
             }
             Work::Checksum(cursor, size) => {
-                let Piece { effect, next } = machine.read(cursor, size).await?;
+                let read = self.with_mending(group, || machine.read(cursor.clone(), size)).await;
+                let Piece { effect, next } = read?;
                 let sum = Digest::of(&effect).as_bytes().first_chunk().copied().unwrap_or_default();
                 return Ok(Worked::Checksum(u64::from_be_bytes(sum), next));
             }
@@ -119,6 +126,7 @@ impl ReplicaHost {
             Work::Restore => self.restore(group, &*machine).await?,
             Work::Clear => {
                 machine.clear().await?;
+                group.with(|shared| shared.is_damaged = false);
                 group.with(|shared| shared.last_write = None);
             }
             Work::Lead(_) => {

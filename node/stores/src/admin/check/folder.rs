@@ -12,6 +12,9 @@ use wattle_node_storage::state::{
     ARTIFACTS, ArtifactStore, DATABASE, Database, IsCancelled, ProviderFiles,
 };
 
+use super::replicas::wrong_files;
+use crate::replica_files::{mismatched_replicas, unsound_copies};
+
 /// Whether `store` belongs to `app`; without an app, every store does.
 pub(super) fn is_of(store: &str, app: Option<&AppName>) -> bool {
     app.is_none_or(|app| store.split_once('/').is_some_and(|(of, _)| of == app.as_str()))
@@ -25,8 +28,25 @@ pub(super) fn key_value_stores(data_dir: &DataDir) -> Result<BTreeSet<String>> {
     Ok(stores.filter(|store| !files.of(store).exists()).map(|store| store.to_string()).collect())
 }
 
-/// Reads all stored data, or that of one app, and compares it with its checksums. Blocks.
+/// Checks a folder on which no node runs: its data, and that the files of its replicas belong to their logs. Blocks.
 pub fn check_folder(
+    data_dir: &DataDir,
+    database: &Database,
+    app: Option<&AppName>,
+    is_cancelled: &IsCancelled,
+) -> Result<Findings> {
+    let mut findings = check_data(data_dir, database, app, is_cancelled)?;
+    let damage = mismatched_replicas(data_dir, database).map(|found| {
+        let all =
+            found.iter().map(|(name, why)| wrong_files(&name.storage.to_string(), why, false));
+        all.filter(|damage| is_of(&damage.store, app)).collect()
+    });
+    findings.add(DATABASE, damage);
+    Ok(findings)
+}
+
+/// Reads all stored data, or that of one app, and compares it with its checksums. Blocks.
+pub(super) fn check_data(
     data_dir: &DataDir,
     database: &Database,
     app: Option<&AppName>,
@@ -40,9 +60,10 @@ pub fn check_folder(
     });
     findings.add(DATABASE, damage);
     let files = ProviderFiles::new(data_dir.providers());
+    let unsound = unsound_copies(database);
     for store in files.providers()? {
         let name = store.to_string();
-        if is_of(&name, app) {
+        if is_of(&name, app) && !unsound.contains(&store) {
             findings.add(&name, check_files(&name, &files.of(&store), is_cancelled));
             findings.checked.insert(name);
         }

@@ -14,11 +14,14 @@ use wattle_node_storage::state::StampMismatch;
 
 use super::folder::is_of;
 use crate::admin::StoreAdmin;
-use crate::admin::replica_sets::{POLL_INTERVAL, has_majority};
+use crate::admin::replica_sets::POLL_INTERVAL;
 use crate::replicas::LocalReplica;
 
 /// Timeout for the replicas of one store to compare or copy all their data.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// The time without a new entry after which a leader has given up its comparison.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Number of consecutive queries in which two each-side replicas must differ. Writes in flight cause shorter differences.
 const STABLE_QUERIES: usize = 20;
@@ -29,10 +32,40 @@ const DEMOTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout for an only replica to open its files and serve.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
-const REMEDY: &str = "the node gets a new copy by itself if the other replicas have a quorum without it; if they never \
+const REMEDY: &str = "the node gets a new copy by itself if the undamaged replicas have a quorum; if they never \
      will, stop this node and run wattle store take-over";
 
+const MENDED: &str = "it was repaired from the other replicas, and no data is lost; check the disk";
+
 impl StoreAdmin {
+    /// Checks the stores, and mends damaged replicas. Returns the findings after that, and the damage that is gone.
+    pub(super) async fn check_and_mend(
+        self: &Arc<Self>,
+        app: Option<AppName>,
+    ) -> Result<(Findings, Vec<Damage>)> {
+        let before = self.check_stores(app.clone()).await?;
+        let mut mended = Vec::new();
+        for LocalReplica { instance, storage, .. } in self.replaceable_replicas() {
+            let name = storage.to_string();
+            let damage = before.damaged.iter().find(|damage| damage.store == name).cloned();
+            if let Some(damage) = damage.filter(|_| self.provider_files.of(&storage).exists()) {
+                self.providers.replicas().mend(&instance).await;
+                mended.push(Damage { remedy: MENDED.into(), is_lossy: false, ..damage });
+            }
+        }
+        if mended.is_empty() {
+            return Ok((before, mended));
+        }
+
+        // Also if nothing was mended here: another check may have done it, and a sound replica must not be discarded.
+        let after = self.check_stores(app).await?;
+        mended.retain(|gone| {
+            after.damaged.iter().all(|damage| damage.store != gone.store)
+                && after.unchecked.iter().all(|(store, _)| *store != gone.store)
+        });
+        Ok((after, mended))
+    }
+
     /// The local replicas that the store has other copies of.
     pub(super) fn replaceable_replicas(&self) -> Vec<LocalReplica> {
         let mut all = self.providers.replicas().statuses();
@@ -76,11 +109,7 @@ impl StoreAdmin {
             if !is_of(&name, app) {
                 continue;
             }
-            let describe = |why: StampMismatch| {
-                let damage = Damage::lost(&name, why.to_string());
-                let otherwise = if status.members.len() > 1 { REMEDY } else { &damage.remedy };
-                Damage { remedy: format!("put the files back; otherwise, {otherwise}"), ..damage }
-            };
+            let describe = |why: StampMismatch| wrong_files(&name, &why, status.members.len() > 1);
             let found = replicas.check_files(&storage).await;
             findings.add(&name, found.map(|why| Vec::from_iter(why.map(describe))));
         }
@@ -89,25 +118,20 @@ impl StoreAdmin {
     /// The replicas that have lost data according to `findings`.
     pub(super) fn damaged_replicas(&self, findings: &Findings) -> Vec<LocalReplica> {
         let mut all = self.replaceable_replicas();
-        all.retain(|one| {
-            findings
-                .damaged
-                .iter()
-                .any(|found| found.is_lossy && found.store == one.storage.to_string())
-        });
+        all.retain(|one| has_lost_data(findings, &one.storage));
         all
     }
 
     /// Gives up the data of a damaged replica, so that it is copied again. Most of a store is better than none, so the
-    /// others must be able to serve without it.
+    /// undamaged others must be able to serve without it.
     async fn discard_replica(self: &Arc<Self>, replica: &LocalReplica) -> Result<()> {
         let (LocalReplica { instance, storage, .. }, me) = (replica, self.state.id());
-        let mut set = self.replica_set(instance).await.context("its store is not declared")?;
-        let own = set.members.iter_mut().filter(|one| one.node == me);
-        own.for_each(|one| one.reachable = false);
+        let set = self.replica_set(instance).await.context("its store is not declared")?;
+        let voters = set.members.iter().filter(|one| one.voter).map(|one| one.node).collect();
+        let is_spare = self.providers.replicas().has_sound_quorum(instance, voters).await;
         ensure!(
-            has_majority(&set),
-            "{instance} has no quorum without this replica: start its other nodes, or stop this one and run: {}",
+            is_spare,
+            "the undamaged replicas of {instance} have no quorum: start its other nodes, or stop the damaged ones and run: {}",
             instance.take_over_command()
         );
         self.providers.replicas().detach(storage).await;
@@ -198,13 +222,24 @@ impl StoreAdmin {
     ) -> Result<Vec<Damage>> {
         let (host, until) = (self.providers.replicas(), Instant::now() + COMPARISON_TIMEOUT);
         host.verify(instance).await;
+        let mut last = before.last;
+        let mut progressed = Instant::now();
         let after = loop {
             let status = host.status_of(self.state.id(), instance).await?;
             let status = status.context("its replica was removed during the comparison")?;
             if status.verified > before.verified {
                 break status;
             }
-            if status.state != ReplicaState::Leader || Instant::now() >= until {
+            // A leader that can't read its own data gives up, and reports no end.
+            ensure!(
+                !host.is_damaged(instance),
+                "its replicas can't be compared while the leader's is damaged"
+            );
+            if std::mem::replace(&mut last, status.last) != status.last {
+                progressed = Instant::now();
+            }
+            let is_late = Instant::now() >= until.min(progressed + STALL_TIMEOUT);
+            if status.state != ReplicaState::Leader || is_late {
                 bail!("its leader has not finished comparing the replicas");
             }
             sleep(POLL_INTERVAL).await;
@@ -249,6 +284,19 @@ impl StoreAdmin {
             "check the disks of both nodes, and replace the faulty one",
         ))
     }
+}
+
+/// Whether `findings` show that the data under the name `storage` is incomplete.
+pub(super) fn has_lost_data(findings: &Findings, storage: &ComponentId) -> bool {
+    let name = storage.to_string();
+    findings.damaged.iter().any(|found| found.is_lossy && found.store == name)
+}
+
+/// The damage of a replica whose files don't belong to its log.
+pub(super) fn wrong_files(store: &str, why: &StampMismatch, has_peers: bool) -> Damage {
+    let damage = Damage::lost(store, why.to_string());
+    let otherwise = if has_peers { REMEDY } else { &damage.remedy };
+    Damage { remedy: format!("put the files back; otherwise, {otherwise}"), ..damage }
 }
 
 fn difference(store: &ComponentId, problem: String, remedy: &str) -> Damage {
