@@ -10,6 +10,8 @@ mod epochs;
 mod founding;
 mod holds;
 mod implied;
+mod leader_call;
+mod leader_search;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +24,9 @@ pub use self::epochs::{EpochDirectory, Histories, next_record};
 pub use self::founding::{FoundingWait, LISTEN_TIME, Surroundings};
 pub use self::holds::{DataLedger, StoreHold};
 pub use self::implied::keep_groups;
-use crate::consensus::Standing;
+pub use self::leader_call::{AttemptFailure, LeaderCall};
+pub use self::leader_search::{Leader, LeaderSearch};
+use crate::consensus::{Placement, Standing};
 use crate::desired_state::DesiredState;
 
 /// What one node knows about one store.
@@ -63,6 +67,11 @@ pub fn earlier_declarations<'a>(
         declaration_in(version.record?.app()?, instance).cloned()
     });
     kept.collect()
+}
+
+/// Whether a node with `labels` may have a replica that serves `instance`, in either mode.
+pub fn may_serve(instance: &StoreInstance, spec: &ProviderSpec, labels: &Labels) -> bool {
+    Placement::role(instance, spec, labels) == Some(false)
 }
 
 fn declaration_in<'a>(app: &'a App, instance: &StoreInstance) -> Option<&'a ProviderSpec> {
