@@ -6,6 +6,7 @@ mod fixtures;
 mod folders;
 mod mixed;
 mod promises;
+mod store_upgrades;
 mod stores;
 
 use std::ffi::OsStr;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{App, RecordBody, RecordKey};
+use wattle_contracts::wire;
 use wattle_mesh_core::cells::ranked;
 use wattle_mesh_net::{Load, Mesh, MeshConfig, NodeStatus, NodeView, Runs, View};
 
@@ -108,6 +109,24 @@ async fn declare(mesh: &Mesh, name: &str) -> RecordKey {
     let key = RecordKey::App(name.clone());
     mesh.put_record(key.clone(), RecordBody::App(Box::new(App::new(name)))).await.unwrap();
     key
+}
+
+#[tokio::test]
+async fn a_change_of_the_announced_version_reaches_the_node_itself_and_other_cells() {
+    let world = World::new();
+    let north = start(in_cell(world.config(1), "north")).await;
+    let config = MeshConfig { reads: wire::RELEASE_0_3, ..world.joining(2, &north) };
+    let south = start(in_cell(config, "south")).await;
+    let all_see = async |version: u16| {
+        for mesh in [&south, &north] {
+            let is_known = |view: &View| view.node(id(2)).is_some_and(|it| it.reads == version);
+            until(mesh, "the version is known", is_known).await;
+        }
+    };
+
+    all_see(wire::RELEASE_0_3).await;
+    south.say_reads(wire::NEWEST).await;
+    all_see(wire::NEWEST).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,12 +2,14 @@
 
 use std::path::Path;
 
+use wattle_contracts::wire;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
-use wattle_tests::wait::PATIENCE;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up, paths};
 
 use super::V0_3;
+use super::store_upgrades::announced;
 use super::stores::{are_replicated, comes_to_read, reads, writes};
 use crate::upgrade::{good_release, upgrade};
 
@@ -38,7 +40,7 @@ async fn pair(mesh: &TestMesh, programs: [&Path; 2], transport: &str) -> [TestNo
 }
 
 /// Declares a teller on both nodes. Each of `stores` gets `settings`.
-async fn declare(
+pub(super) async fn declare(
     mesh: &TestMesh,
     node: &TestNode,
     app: &str,
@@ -172,6 +174,11 @@ async fn wattle_upgrade_takes_a_node_from_0_3_to_this_version() {
     let release = good_release(&mesh, version).await;
     let (code, said) = upgrade(&node, &release, mesh.key(), "--healthy-after 1").await;
     assert!(code == Some(0) && said.contains(&format!("1 node runs Wattle {version}")), "{said}");
+    eventually("the end of the trial is announced", PATIENCE, async || {
+        let version = announced(&node, &node).await;
+        holds(version == u64::from(wire::NEWEST), version)
+    })
+    .await;
 
     // The installed program of 0.3 is the launcher from now on.
     assert!(node.stop(PATIENCE).await.success());
