@@ -51,7 +51,7 @@ async fn sell_in_all_stores(node: &TestNode, sale: u32) {
     sell(node, "shop", sale).await;
     sell(node, "plain", sale).await;
     for app in ["plain", "sides"] {
-        reads(node, app, &[("/get/count", &(sale - 1).to_string())]).await;
+        comes_to_read(node, app, &[("/get/count", &(sale - 1).to_string())]).await;
         writes(node, app, &["/add/count/1"]).await;
     }
 }
@@ -176,6 +176,7 @@ async fn a_store_of_0_3_gets_its_record_without_a_copy_and_a_take_over_fences_0_
     // Unless they are fenced, these two are a majority of the former lineage.
     b.program(&old);
     tokio::join!(b.restart(), c.restart());
+    meet(&[&*a, &*b, &*c], PATIENCE).await;
     are_replicated(a, &["shop/bank"]).await;
     let (_, chosen) = stop_replica(a).await;
     assert!(chosen.epoch().is_chosen());
