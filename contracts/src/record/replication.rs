@@ -62,11 +62,16 @@ impl fmt::Display for ReplicationMode {
 impl StoreInstance {
     /// The command with which an operator continues this store without a quorum.
     pub fn take_over_command(&self) -> String {
+        format!("wattle store take-over {}{}", self.store, self.site_flag())
+    }
+
+    /// The flag that selects its site in a command, after a space; empty if it has no site.
+    pub fn site_flag(&self) -> String {
         let site = self.site.as_ref().map(|site| match site.label.as_str() {
             CellName::LABEL => format!(" --cell {}", site.value),
             _ => format!(" --site {site}"),
         });
-        format!("wattle store take-over {}{}", self.store, site.unwrap_or_default())
+        site.unwrap_or_default()
     }
 }
 

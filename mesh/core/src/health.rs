@@ -13,7 +13,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{App, Hlc};
+use wattle_contracts::record::{App, Hlc, StoreSite};
 use wattle_contracts::trust::UnixMillis;
 
 use crate::deployment::{Deployment, SiteRef};
@@ -144,6 +144,17 @@ impl<'a> AppHealth<'a> {
         observer: &HealthObserver<'_>,
     ) -> Self {
         sites::assess(deployment, app, observer)
+    }
+
+    /// Adds a `finding` that leaves the state as it is: to `site` if the app has that one, or else to the app.
+    pub fn add(&mut self, site: Option<&StoreSite>, finding: HealthFinding) {
+        let wanted = site.map(|site| (site.label.as_str(), site.value.as_str()));
+        let mut sites = self.sites.iter_mut();
+        match sites.find(|one| one.site.is_some_and(|it| Some((it.label, it.name)) == wanted)) {
+            Some(site) => site.findings.insert(finding),
+            None => self.findings.insert(finding),
+        };
+        self.sites.sort_by_key(|health| (health.state, !health.needs_attention()));
     }
 
     /// The state of its worst site.

@@ -5,6 +5,7 @@
 //! node, and does what they answer.
 
 mod admission;
+mod candidates;
 mod deletions;
 mod epochs;
 mod founding;
@@ -19,6 +20,7 @@ use wattle_contracts::id::Labels;
 use wattle_contracts::record::{App, AppVersion, ProviderSpec, Record, RecordKey, StoreInstance};
 
 pub use self::admission::{Refusal, Sender};
+pub use self::candidates::Candidates;
 pub use self::deletions::Deletions;
 pub use self::epochs::{EpochDirectory, Histories, next_record};
 pub use self::founding::{FoundingWait, LISTEN_TIME, Surroundings};

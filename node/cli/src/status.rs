@@ -250,6 +250,9 @@ fn text(
     text.push_str(&section("answers at", url_lines(urls, nodes, names)));
     let providers = app.providers.iter().flat_map(|provider| parts.provider(provider));
     text.push_str(&section("stores and other providers", providers.collect()));
+    let forked = stores.iter().filter(|one| !one.identity.forks.is_empty());
+    let forks = forked.flat_map(|one| &one.problem).flat_map(|problem| problem.split("; "));
+    text.push_str(&section("histories to choose from", forks.map(str::to_owned).collect()));
     let timers = app.timers.iter();
     let timers = timers.map(|timer| format!("{}: {}", timer.name, apps::timer_note(timer)));
     text + &section("timers", timers.collect())

@@ -348,6 +348,7 @@ impl Node {
                 bundles: bundles.clone(),
                 replicas: replicas.clone(),
                 updates: updates.clone(),
+                providers: providers.clone(),
             },
             running: running.clone(),
             known_damage: known_damage.clone(),

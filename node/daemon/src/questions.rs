@@ -13,14 +13,14 @@ use futures::{Stream, StreamExt as _};
 use tokio::sync::Semaphore;
 use wattle_contracts::call::{CallError, CallRoute, Encoding, ErrorKind, OperatorCallProof};
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::StoreInstance;
+use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire;
 use wattle_mesh_net::{BodyStream, Reply};
 use wattle_node_api::{
-    BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, ComponentCalls, KEY_VALUE_QUESTION, LogQuery,
-    MAX_ARGUMENTS, MIGRATIONS_QUESTION, OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION,
-    OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION, PARKED_QUESTION, RESTORE_STORE_QUESTION, SQL_QUESTION,
-    TAKE_OVER_QUESTION,
+    BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
+    ContinueStore, ContinueWith, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS, MIGRATIONS_QUESTION,
+    OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION,
+    PARKED_QUESTION, RESTORE_STORE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION,
 };
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
@@ -100,7 +100,11 @@ impl QuestionService {
             "repair-store" => Ok(self.stores.answer_repair(question)),
             "move-store" => self.stores.answer_move(question).await,
             "assign-store" => self.stores.answer_assign(question),
-            TAKE_OVER_QUESTION => self.answer_take_over(question),
+            TAKE_OVER_QUESTION => self.answer_take_over(question, question.read()?, None),
+            CONTINUE_STORE_QUESTION => {
+                let ContinueStore { site, with } = question.read()?;
+                self.answer_take_over(question, site, Some(with))
+            }
             "delete-store" => self.stores.answer_delete(question),
             "open-store" => self.stores.answer_open(question),
             "copy-store" => self.stores.answer_copy(question),
@@ -123,11 +127,25 @@ impl QuestionService {
         }
     }
 
-    fn answer_take_over(&self, question: &Question) -> Result<BodyStream, CallError> {
-        let instance = StoreInstance { store: question.target.clone(), site: question.read()? };
-        let site = instance.site.as_ref().map(ToString::to_string).unwrap_or_default();
-        self.data.admit(question, &site, "take-over".into())?;
-        Ok(self.stores.answer_take_over(instance))
+    fn answer_take_over(
+        &self,
+        question: &Question,
+        site: Option<StoreSite>,
+        with: Option<ContinueWith>,
+    ) -> Result<BodyStream, CallError> {
+        let operation = match &with {
+            Some(ContinueWith::ChosenCopy(name) | ContinueWith::LastCopy(name)) => {
+                format!("take-over from {name}")
+            }
+            Some(ContinueWith::Anew) => "take-over anew".into(),
+            Some(ContinueWith::Restored { is_dry_run: true }) => "take-over check".into(),
+            Some(ContinueWith::Restored { is_dry_run: false }) | None => "take-over".into(),
+        };
+        let part = site.as_ref().map(ToString::to_string).unwrap_or_default();
+        self.data.admit(question, &part, operation)?;
+
+        let instance = StoreInstance { store: question.target.clone(), site };
+        Ok(self.stores.answer_take_over(instance, with))
     }
 
     fn answer_logs(&self, question: &Question) -> Result<BodyStream, CallError> {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
-use wattle_contracts::record::{App, ComponentSpec};
+use wattle_contracts::record::{App, ComponentSpec, StoreInstance};
 use wattle_contracts::wire::OPEN_RECORDS;
 use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::deployment::{Deployment, ObservedNode, SiteRef, StoreLocations};
@@ -19,9 +19,10 @@ use wattle_mesh_core::health::HealthFinding;
 use wattle_mesh_core::rollout::{Outcome, site_label};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{NodeView, View, WallClock};
-use wattle_node_api::{Names, OfflineSiteInfo};
+use wattle_node_api::{Names, OfflineSiteInfo, StoreFork};
 use wattle_node_base::state::NodeState;
 use wattle_node_base::updates::Updates;
+use wattle_node_stores::ProviderAccess;
 
 pub(crate) use self::parts::serving;
 pub use self::survival::SurvivalError;
@@ -47,6 +48,8 @@ pub struct MeshSnapshot<'a> {
     pub update: &'a dyn Fn(&AppName, SiteRef<'_>) -> Option<HealthFinding>,
     /// The exchanges of bundles in which its cell takes part.
     pub exchanges: &'a [OfflineSiteInfo],
+    /// The histories of stores that wait for an operator's decision.
+    pub forks: &'a [(StoreInstance, StoreFork)],
     /// The current number of replicas of a shared component.
     pub replicas: &'a dyn Fn(&ComponentId, &ComponentSpec) -> u32,
 }
@@ -75,12 +78,13 @@ pub(crate) struct SnapshotSources {
     pub(crate) bundles: Arc<Bundles>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) updates: Arc<Updates>,
+    pub(crate) providers: Arc<dyn ProviderAccess>,
 }
 
 impl SnapshotSources {
     /// Calls `read` with the current snapshot.
     pub(crate) fn read<T>(&self, read: impl FnOnce(&MeshSnapshot<'_>) -> T) -> T {
-        let Self { state, bundles, replicas, updates } = self;
+        let Self { state, bundles, replicas, updates, providers } = self;
         let (desired, mesh) = (state.desired(), state.mesh());
         let view = mesh.map(|mesh| mesh.view()).unwrap_or_default();
         let records = mesh.map(|mesh| mesh.records()).unwrap_or_default();
@@ -107,6 +111,7 @@ impl SnapshotSources {
             served.into_iter().flatten().flatten().map(|(_, one)| one).collect();
         read(&MeshSnapshot {
             exchanges: &exchanges,
+            forks: &providers.replicas().recorded_forks(),
             me: state.id(),
             view: &view,
             desired: &desired,

@@ -4,6 +4,7 @@
 mod choices;
 mod group;
 mod histories;
+mod holdings;
 mod inbound;
 mod locate;
 mod mend;
@@ -22,11 +23,12 @@ use anyhow::{Context as _, Result};
 use futures::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
-use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
+use wattle_contracts::consensus::ReplicaStatus;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{StoreEventKind, StoreInstance};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::consensus::Standing;
+use wattle_mesh_core::deployment::StoreStatus;
 use wattle_mesh_core::drain::handover_timeout;
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
@@ -289,19 +291,10 @@ impl ReplicaHost {
 
     /// Whether the store needs this node until another replica leads.
     fn awaits_successor(&self, status: &ReplicaStatus) -> bool {
-        let (Some(mesh), me) = (self.state.mesh(), self.state.id()) else { return false };
+        let Some(mesh) = self.state.mesh() else { return false };
         let view = mesh.view();
-        let voters = || status.members.iter().map(|one| one.member).filter(|one| one.is_voter);
-        let others = voters().filter(|one| {
-            let node = mesh.present(one.node);
-            node != me && view.node(node).is_some_and(reconcile::is_alive)
-        });
-        let others: Vec<_> = others.collect();
-        let is_led_by_other = status.leader.is_some_and(|leader| mesh.present(leader) != me);
-        matches!(status.state, ReplicaState::Leader | ReplicaState::Follower)
-            && !is_led_by_other
-            && 2 * (others.len() + 1) > voters().count()
-            && others.iter().any(|one| !one.is_tiebreaker)
+        let is_alive = |node| view.node(node).is_some_and(reconcile::is_alive);
+        StoreStatus::awaits_successor(self.state.id(), status, |node| mesh.present(node), is_alive)
     }
 
     /// Ends the task of a replica that has no data, and deletes its metadata.

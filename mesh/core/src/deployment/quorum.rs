@@ -1,18 +1,25 @@
 //! The quorum of a replicated store, estimated from the nodes' statements.
 //!
 //! Only the replicas know the store's members, so each of them announces whether it reaches a majority. A tiebreaker
-//! announces nothing, and any node with its labels may be the one.
+//! announces nothing, and any node with its labels may be the one. The rules for counting are those of [`StoreStatus`].
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::ReplicationMode;
 
-use super::{DataLocation, DeployedPart, ObservedNode, PartInstance, ReplicaTrouble};
+use super::{
+    DataLocation, DeployedPart, ObservedNode, PartInstance, ReplicaTrouble, StoreStatus,
+    VoterCondition,
+};
 
 impl<'a> PartInstance<'a> {
     /// The trouble that `node` announces for this store, with its text.
     pub fn trouble(&self, node: NodeId) -> Option<(ReplicaTrouble, &'a str)> {
         let (_, why) = self.failing.iter().find(|(other, _)| other.id == node)?;
         Some((ReplicaTrouble::of(why), why))
+    }
+
+    fn condition(&self, node: NodeId) -> VoterCondition {
+        self.trouble(node).map_or(VoterCondition::Sound, |(_, why)| VoterCondition::of(why))
     }
 
     fn has_trouble(&self, node: NodeId, kind: ReplicaTrouble) -> bool {
@@ -41,7 +48,7 @@ impl Quorum {
             part.spec.replication().filter(|_| instance.data == Some(DataLocation::Replicated))?;
         let up = instance.serving.iter().filter(|node| is_up(node)).map(|node| node.id);
         let replicas: Vec<NodeId> =
-            up.filter(|node| !instance.has_trouble(*node, ReplicaTrouble::Unusable)).collect();
+            up.filter(|node| instance.condition(*node) != VoterCondition::Down).collect();
         let says = |kind| replicas.iter().filter(|node| instance.has_trouble(**node, kind)).count();
         let count = instance.serving.len();
         let has_tie = replication.tiebreaker.is_some() && count.is_multiple_of(2);
@@ -54,7 +61,9 @@ impl Quorum {
             _ if says(ReplicaTrouble::NoQuorum) == replicas.len() => working + 1,
             ReplicationMode::EachSide => 1,
             // After a take-over, nodes that are no longer members still seem to be.
-            ReplicationMode::Majority => working.min((count + usize::from(has_tie)) / 2 + 1),
+            ReplicationMode::Majority => {
+                working.min(StoreStatus::majority(count + usize::from(has_tie)))
+            }
         };
         Some(Self { replicas, tiebreakers, needed })
     }

@@ -2,7 +2,7 @@
 //!
 //! A node that knows only the statements, and not the members, estimates a [`Quorum`](super::Quorum) instead.
 
-use wattle_contracts::consensus::ReplicaStatus;
+use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::wire::reasons::Reason;
 
@@ -29,6 +29,13 @@ impl StoreStatus {
     /// The status of a store with these voters.
     pub fn new(voters: impl IntoIterator<Item = (NodeId, VoterCondition)>) -> Self {
         Self { voters: voters.into_iter().collect() }
+    }
+
+    /// The same, if it is only known whether each voter works.
+    pub fn of_working(voters: impl IntoIterator<Item = (NodeId, bool)>) -> Self {
+        Self::new(voters.into_iter().map(|(node, works)| {
+            (node, if works { VoterCondition::Sound } else { VoterCondition::Down })
+        }))
     }
 
     /// The status of `store` as the `replica` on the node `me` sees it.
@@ -61,6 +68,31 @@ impl StoreStatus {
         }))
     }
 
+    /// Whether the stopping node `me` should wait until another replica leads the store of its `replica`.
+    ///
+    /// Announcements are ignored: an outdated one must not cut a handover short.
+    pub fn awaits_successor(
+        me: NodeId,
+        replica: &ReplicaStatus,
+        present: impl Fn(NodeId) -> NodeId,
+        is_alive: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let voters = || replica.members.iter().map(|one| one.member).filter(|one| one.is_voter);
+        let nodes = voters().map(|one| present(one.node));
+        let status = Self::of_working(nodes.map(|node| (node, node == me || is_alive(node))));
+        let mut successors = voters().filter(|one| !one.is_tiebreaker).map(|one| present(one.node));
+
+        matches!(replica.state, ReplicaState::Leader | ReplicaState::Follower)
+            && replica.leader.is_none_or(|leader| present(leader) == me)
+            && status.serves()
+            && successors.any(|node| node != me && is_alive(node))
+    }
+
+    /// The number of working voters that a store with so many `voters` needs.
+    pub(super) fn majority(voters: usize) -> usize {
+        voters / 2 + 1
+    }
+
     /// The nodes of all voters.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
         self.voters.iter().map(|(node, _)| *node)
@@ -73,13 +105,13 @@ impl StoreStatus {
 
     /// Whether a majority of the voters works.
     pub fn serves(&self) -> bool {
-        2 * self.working() > self.voters.len()
+        self.working() >= Self::majority(self.voters.len())
     }
 
     /// Whether a sound majority remains without `node`.
     pub fn can_spare(&self, node: NodeId) -> bool {
         let sound = self.others(node).filter(|condition| *condition == VoterCondition::Sound);
-        2 * sound.count() > self.voters.len()
+        sound.count() >= Self::majority(self.voters.len())
     }
 
     /// Whether `node` may restart. One or two voters can never spare one, so there it is enough that the rest is sound.
@@ -95,7 +127,7 @@ impl StoreStatus {
 
 impl VoterCondition {
     /// The condition of a live replica that announces the failure `why`.
-    fn of(why: &str) -> Self {
+    pub(super) fn of(why: &str) -> Self {
         let detail = Reason::Degraded.detail_in(why).unwrap_or_default();
         match ReplicaTrouble::of(why) {
             ReplicaTrouble::Degraded if Reason::LogFailed.matches(detail) => Self::Unsettled,
@@ -136,7 +168,7 @@ impl ReplicaTrouble {
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::consensus::{Lineage, Member, MemberStatus, Position, ReplicaState};
+    use wattle_contracts::consensus::{Lineage, Member, MemberStatus, Position};
     use wattle_contracts::record::Declaration;
 
     use super::*;
@@ -224,6 +256,21 @@ mod tests {
         assert_eq!(verdict(&replica, 3, &runs), (true, false, false));
         replica.leader = Some(node(1));
         assert_eq!(verdict(&replica, 3, &runs), (true, true, true));
+    }
+
+    #[test]
+    fn a_stopping_node_waits_only_for_a_successor_that_can_be_elected_and_serve() {
+        let awaits = |replica: &ReplicaStatus, alive: u8| {
+            StoreStatus::awaits_successor(node(0), replica, |same| same, |it| it < node(alive))
+        };
+        assert!(awaits(&replica(3), 2));
+        assert!(!awaits(&replica(5), 2));
+
+        let mut replica = replica(3);
+        replica.members[1].member.is_tiebreaker = true;
+        assert!(!awaits(&replica, 2));
+        replica.leader = Some(node(2));
+        assert!(!awaits(&replica, 3));
     }
 
     #[test]

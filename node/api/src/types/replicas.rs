@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::ReplicationMode;
 
-use crate::ReplicaRole;
+use crate::{KeptCopyInfo, ReplicaRole};
 
 /// The replicas of one store at one site, as they report themselves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,9 +25,33 @@ pub struct ReplicaSet {
     pub generation: u64,
     /// The replicas.
     pub members: Vec<ReplicaInfo>,
+    /// While it has forks: the time of the leader's last write, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_write: Option<u64>,
+    /// While it has forks or no quorum: the reachable copies with which it could continue.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept: Vec<KeptCopyInfo>,
 }
 
 impl ReplicaSet {
+    /// The epoch of its leader.
+    pub fn serving_epoch(&self) -> Option<u64> {
+        let leader = self.members.iter().find(|one| Some(one.node) == self.leader)?;
+        leader.log.map(|(epoch, ..)| epoch)
+    }
+
+    /// Whether a reachable replica has all the data, and so can take over.
+    pub fn has_whole_replica(&self) -> bool {
+        self.members.iter().any(|one| one.log.is_some())
+    }
+
+    /// Whether no reachable node has a replica's data, not even damaged or set aside.
+    pub fn is_lost(&self) -> bool {
+        !self.has_whole_replica()
+            && self.kept.is_empty()
+            && self.members.iter().all(|one| !one.reachable || one.role == ReplicaRole::Learner)
+    }
+
     /// Whether any replica that could serve has responded. Otherwise the store may be serving beyond a broken line.
     pub fn has_contact(&self) -> bool {
         self.members.iter().any(|one| one.reachable && one.role != ReplicaRole::Tiebreaker)
@@ -47,7 +71,7 @@ pub struct ReplicaInfo {
     pub reachable: bool,
     /// The number of changes that it lacks, if that is known.
     pub lag: Option<u64>,
-    /// The generation, term and index of the end of its log, if it has all the data and so can take over.
+    /// The epoch, term and index of the end of its log, if it has all the data and so can take over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log: Option<(u64, u64, u64)>,
     /// A problem that it reports.
@@ -56,5 +80,5 @@ pub struct ReplicaInfo {
 }
 
 /// The name of the question that makes a replica the only one of its store. Its argument is the store's site, and
-/// its answer an [`AssignStatus`](crate::AssignStatus).
+/// its answer a [`ContinueStatus`](crate::ContinueStatus).
 pub const TAKE_OVER_QUESTION: &str = "take-over-store";

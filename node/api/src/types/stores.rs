@@ -8,7 +8,7 @@ use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, StoreInstance, StoreSite};
 use wattle_node_local::store_report::{Damage, StoreSize};
 
-use crate::{Base64Wire, ReplicaSet, StoreState};
+use crate::{Base64Wire, KeptCopyInfo, ReplicaSet, StoreIdentity, StoreState};
 
 /// The reason why a revoked node must not continue a store.
 pub const NODE_IS_REVOKED: &str =
@@ -49,6 +49,9 @@ pub struct StoreInfo {
     /// Its origin, if it is the copy of an offline site's store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub office_copy: Option<OfficeCopy>,
+    /// Its origin, if it was set aside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<KeptCopyInfo>,
     /// The size of the data.
     #[serde(flatten)]
     pub size: StoreSize,
@@ -206,6 +209,9 @@ pub struct DeclaredStore {
     /// The replicas, if it is replicated. It then has no `homes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<ReplicaSet>,
+    /// Its identity and its histories.
+    #[serde(flatten)]
+    pub identity: StoreIdentity,
 }
 
 /// The query of `GET /v1/stores`. Each field that is set narrows the list.
@@ -221,6 +227,8 @@ pub struct StoresQuery {
     pub node: Option<NodeId>,
     /// `false` leaves out the replicated stores, whose nodes would have to be queried.
     pub replicas: Option<bool>,
+    /// `true` adds the stores whose declaration names their home. Earlier clients would take those for elected ones.
+    pub all: Option<bool>,
 }
 
 /// A request to make a node the home of an elected store. It goes to each other home, and then to that node.

@@ -3,7 +3,8 @@
 use anyhow::Result;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
-use wattle_node_api::{AppsReply, Client, HOME_IS_GONE, NodesReply, ReplicaSet};
+use wattle_mesh_core::deployment::StoreStatus;
+use wattle_node_api::{AppsReply, Client, HOME_IS_GONE, NodesReply, ReplicaInfo, ReplicaSet};
 
 use crate::deploy::{confirm, is_interactive};
 use crate::output::shown;
@@ -115,13 +116,12 @@ impl Holdings {
 }
 
 fn serves_without(set: &ReplicaSet, node: NodeId) -> bool {
-    let mut rest =
-        set.members.iter().filter(|one| one.node != node && one.reachable && one.role.works());
+    let works = |one: &ReplicaInfo| one.reachable && one.role.works();
     match set.mode {
-        ReplicationMode::EachSide => rest.next().is_some(),
+        ReplicationMode::EachSide => set.members.iter().any(|one| one.node != node && works(one)),
         ReplicationMode::Majority => {
-            rest.filter(|one| one.voter).count() * 2
-                > set.members.iter().filter(|one| one.voter).count()
+            let voters = set.members.iter().filter(|one| one.voter);
+            StoreStatus::of_working(voters.map(|one| (one.node, works(one)))).can_spare(node)
         }
     }
 }

@@ -124,6 +124,7 @@ fn with_chain(shops: usize, read: impl FnOnce(&MeshSnapshot<'_>)) {
     read(&MeshSnapshot {
         me: node_id("hq", 1),
         view: &view,
+        forks: &[],
         desired: &DesiredState::new([&record]),
         apps: &[chain()],
         homes: &chain()

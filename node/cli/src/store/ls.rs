@@ -12,13 +12,13 @@ use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{
-    AppsReply, ClientError, DeclaredStore, MemberStatus, Names, NodesReply, OfficeCopy,
-    STORES_OF_ALL, StoreInfo, StoreState,
+    AppsReply, ClientError, DeclaredStore, KeptCopyInfo, MemberStatus, Names, NodesReply,
+    OfficeCopy, STORES_OF_ALL, StoreIdentity, StoreInfo, StoreState, last_write_text,
 };
 
 use super::office_copy;
 use super::replicas::ReplicaRow;
-use super::sites::StoreScope;
+use super::sites::{StoreScope, declared_stores};
 use super::{bytes, is_there, name_unanswered};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown, table};
@@ -77,6 +77,12 @@ pub(super) struct Row {
     /// The other nodes with replicas of undeclared data.
     #[serde(skip)]
     pub(super) other_replicas: Vec<NodeId>,
+    /// Its origin, if it was set aside.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) kept: Option<KeptCopyInfo>,
+    /// The store's identity, in the rows of its home or its replicas.
+    #[serde(flatten)]
+    identity: Option<StoreIdentity>,
     #[serde(flatten)]
     replica: Option<ReplicaRow>,
 }
@@ -135,6 +141,8 @@ impl Ls {
             elected().chain(&replicated).filter_map(|one| one.problem.as_ref()).collect();
         problems.iter().for_each(|problem| eprintln!("wattle: {}", shown(problem)));
         if self.node.json {
+            let plain = declared_stores(&client, &[("replicas", "false"), ("all", "true")]).await?;
+            add_identities(&mut rows, plain.iter().chain(&replicated));
             return print_json(&rows);
         }
         let names = nodes.names();
@@ -229,6 +237,7 @@ pub(super) async fn stored(
                      kept_as,
                      other_replicas,
                      office_copy,
+                     kept,
                  }| {
                     let (entries, bytes) =
                         ((!damaged).then_some(size.entries), (!damaged).then_some(size.bytes));
@@ -247,6 +256,8 @@ pub(super) async fn stored(
                         kept_as,
                         other_replicas,
                         office_copy,
+                        kept,
+                        identity: None,
                         replica: None,
                     }
                 },
@@ -281,6 +292,31 @@ fn add_replicas(rows: &mut Vec<Row>, replicated: &[DeclaredStore], scope: &Store
     rows.extend(listed.into_values());
 }
 
+fn add_identities<'a>(rows: &mut [Row], stores: impl Iterator<Item = &'a DeclaredStore>) {
+    let all: BTreeMap<_, _> = stores.map(|one| (one.instance.clone(), &one.identity)).collect();
+    for row in
+        rows.iter_mut().filter(|row| matches!(row.state, StoreState::Home | StoreState::Replica))
+    {
+        let instance = StoreInstance { store: row.store.clone(), site: row.site.clone() };
+        row.identity = all.get(&instance).copied().cloned();
+    }
+}
+
+/// The state of data that was set aside.
+fn origin(copy: &KeptCopyInfo) -> String {
+    let deleted = if copy.of_deleted { "the deleted " } else { "" };
+    let fate = if copy.temporary {
+        "goes away once it is replaced"
+    } else {
+        "stays until wattle store rm"
+    };
+    format!(
+        "set aside from {deleted}{}, {}; {fate}",
+        copy.of.store,
+        last_write_text(copy.last_write)
+    )
+}
+
 impl Row {
     /// The row of data that its node has not reported.
     fn unknown(
@@ -305,6 +341,8 @@ impl Row {
             kept_as,
             other_replicas: Vec::new(),
             office_copy: None,
+            kept: None,
+            identity: None,
             replica,
         }
     }
@@ -318,6 +356,7 @@ impl Row {
                 .replica
                 .as_ref()
                 .map_or("a replica that is joining or leaving".into(), |one| one.text.clone()),
+            (StoreState::Fenced, _) if let Some(copy) = &self.kept => origin(copy),
             (StoreState::Fenced, _) => {
                 "set aside by a take-over; may have writes that the store lacks".into()
             }

@@ -38,7 +38,11 @@ pub(crate) struct Rm {
 impl Rm {
     pub(super) async fn run(self) -> Result<()> {
         let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
-        let scope = StoreScope::new(&self.site, &self.node.client()?, &nodes).await?;
+        let mut scope = StoreScope::new(&self.site, &self.node.client()?, &nodes).await?;
+        if scope.site.is_some() {
+            // A tiebreaker keeps its copies outside the site.
+            scope.add_replicated(&self.node.client()?, Some(&self.store.app)).await?;
+        }
         let (rows, names) = (self.find(&scope, &nodes).await?, nodes.names());
         let is_declared = rows
             .iter()

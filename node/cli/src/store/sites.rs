@@ -90,7 +90,7 @@ impl StoreScope {
         Ok(Self { site, nodes: ids, elected })
     }
 
-    /// Queries the replicated stores of `app` within the scope, and adds the nodes of their replicas to it.
+    /// Queries the replicated stores of `app` within the scope, and adds the nodes of their replicas and copies to it.
     pub(super) async fn add_replicated(
         &mut self,
         client: &Client,
@@ -107,9 +107,12 @@ impl StoreScope {
                 is_own || set.members.iter().any(|member| self.has_node(member.node))
             })
         });
-        let own =
-            all.iter().filter(|one| one.instance.site.is_some()).flat_map(|one| &one.replication);
-        self.nodes.extend(own.flat_map(|set| &set.members).map(|member| member.node));
+        for one in all.iter().filter(|one| one.instance.site.is_some()) {
+            let Some(set) = &one.replication else { continue };
+            self.nodes.extend(set.members.iter().map(|member| member.node));
+            self.nodes.extend(set.kept.iter().map(|copy| copy.node));
+            self.nodes.extend(one.identity.forks.iter().map(|fork| fork.node));
+        }
         Ok(all)
     }
 

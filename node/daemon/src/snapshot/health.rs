@@ -12,7 +12,9 @@ use wattle_mesh_core::health::{
 };
 use wattle_mesh_core::rollout::Outcome;
 use wattle_mesh_net::WallClock;
-use wattle_node_api::{AppHealthInfo, HealthNote, OfflineSiteInfo, SiteHealthInfo};
+use wattle_node_api::{
+    AppHealthInfo, HealthNote, OfflineSiteInfo, SiteHealthInfo, last_write_text,
+};
 
 use super::MeshSnapshot;
 
@@ -29,7 +31,27 @@ impl MeshSnapshot<'_> {
             let node = site.site.and_then(|site| deployment.nodes_at(site).first());
             self.add_last_word(site, node.map(|node| node.cell));
         }
+        self.add_forks(&mut health, app);
         health
+    }
+
+    /// Forks come from the records. No replica announces one, so it holds up no update, upgrade or drain.
+    fn add_forks(&self, health: &mut AppHealth<'_>, app: &App) {
+        for (instance, fork) in self.forks {
+            let store = &instance.store;
+            if store.app != app.name || !app.providers.contains_key(&store.name) {
+                continue;
+            }
+            let name = self.view.node(fork.node).and_then(|node| node.name.clone());
+            let text = format!(
+                "{store} has another history on {} ({}); see: wattle store ls {}{}",
+                name.unwrap_or_else(|| fork.node.short()),
+                last_write_text(fork.last_write),
+                app.name,
+                instance.site_flag()
+            );
+            health.add(instance.site.as_ref(), HealthFinding::new(FindingLevel::Warning, text));
+        }
     }
 
     /// Dates the news of an offline site by the last bundle from its `cell`. Its summary may be much older.

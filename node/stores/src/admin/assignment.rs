@@ -65,6 +65,7 @@ impl StoreAdmin {
             homes: holders.get(&instance).cloned().unwrap_or_default(),
             problem: state.problem(&instance),
             per: spec.per.clone(),
+            identity: self.providers.replicas().identity(&instance),
             instance,
             replication: None,
         };

@@ -15,7 +15,7 @@ use super::StoreAdmin;
 use super::requests::{is_embedded, is_replicated};
 use crate::office_copies::OfficeCopies;
 
-/// The part of a store's name that marks the data of a fenced replica.
+/// The part of a store's name that marks data that was set aside. Wattle 0.3 left no other note of that.
 const FENCED: &str = "-fenced-";
 
 impl StoreAdmin {
@@ -70,6 +70,7 @@ impl StoreAdmin {
                 only_copy: false,
                 other_replicas: Vec::new(),
                 office_copy: None,
+                kept: None,
                 size,
             });
         }
@@ -102,6 +103,7 @@ impl StoreAdmin {
                 only_copy: false,
                 other_replicas: Vec::new(),
                 office_copy: None,
+                kept: None,
                 size,
             });
         }
@@ -121,11 +123,13 @@ impl StoreAdmin {
                     only_copy: false,
                     other_replicas: Vec::new(),
                     office_copy: None,
+                    kept: None,
                     size,
                 });
             }
         }
         self.mark_replicas(&desired, &mut stores, &wanted);
+        self.mark_kept_copies(&mut stores);
         self.add_other_replicas(&mut stores)?;
         // Only a move or a switch hands over the data of an elected store, and both leave a record.
         for info in stores.iter_mut().filter(|info| info.state == StoreState::Copy) {
@@ -146,6 +150,7 @@ impl StoreAdmin {
             other_replicas: Vec::new(),
             size: copy.size,
             office_copy: Some(copy),
+            kept: None,
         }));
         Ok(stores)
     }
@@ -194,6 +199,7 @@ impl StoreAdmin {
                 only_copy: false,
                 other_replicas: Vec::new(),
                 office_copy: None,
+                kept: None,
                 size: data.map(|data| data.size).unwrap_or_default(),
             });
         }
@@ -202,12 +208,23 @@ impl StoreAdmin {
                 info.state = StoreState::Copy;
                 info.size != StoreSize::default()
             }
-            StoreState::Undeclared if info.store.name.as_str().contains(FENCED) => {
-                info.state = StoreState::Fenced;
-                true
-            }
             _ => true,
         });
+    }
+
+    /// Adds its origin to the data that was set aside, unless an app declares it.
+    fn mark_kept_copies(&self, stores: &mut [StoreInfo]) {
+        let copies = self.providers.replicas().kept_copies(|_| true).into_iter();
+        let copies: BTreeMap<_, _> = copies.map(|copy| (copy.name.clone(), copy)).collect();
+        for info in stores.iter_mut().filter(|info| info.state == StoreState::Undeclared) {
+            info.kept = copies.get(&info.store).cloned();
+            if let Some(copy) = &info.kept {
+                info.site.clone_from(&copy.of.site);
+            }
+            if info.kept.is_some() || info.store.name.as_str().contains(FENCED) {
+                info.state = StoreState::Fenced;
+            }
+        }
     }
 
     /// Names the nodes that would bring undeclared data back, if it were deleted only here and declared again.

@@ -12,7 +12,8 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{
-    AssignStatus, CheckStatus, CopyStatus, DeleteStatus, MoveStatus, OpenStatus, STORES_OF_ALL,
+    AssignStatus, CheckStatus, ContinueStatus, ContinueWith, CopyStatus, DeleteStatus, MoveStatus,
+    OpenStatus, STORES_OF_ALL,
 };
 use wattle_node_base::question::{Question, json_line};
 
@@ -103,13 +104,19 @@ impl StoreAdmin {
         })))
     }
 
-    /// Makes this node's replica the only one of a store.
-    pub fn answer_take_over(self: &Arc<Self>, instance: StoreInstance) -> BodyStream {
+    /// Continues a store on this node, `with` other data or else with its replica.
+    pub fn answer_take_over(
+        self: &Arc<Self>,
+        instance: StoreInstance,
+        with: Option<ContinueWith>,
+    ) -> BodyStream {
         let stores = Arc::clone(self);
+        // A caller that disconnects must not leave it half done.
+        let task = tokio::spawn(async move { stores.take_over(&instance, with).await });
         lines(stream::once(async move {
-            Ok(match stores.take_over(&instance).await {
-                Ok(()) => AssignStatus::Done,
-                Err(error) => AssignStatus::Failed { why: format!("{error:#}") },
+            Ok(match task.await.unwrap_or_else(|error| Err(error.into())) {
+                Ok(epoch) => ContinueStatus::Done { epoch },
+                Err(error) => ContinueStatus::Failed { why: format!("{error:#}") },
             })
         }))
     }

@@ -1,5 +1,6 @@
 //! Queries the replicas of stores, for operators.
 
+mod advice;
 mod judge;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +13,9 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::consensus::{MemberStatus, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
-use wattle_mesh_core::consensus::Placement;
+use wattle_mesh_core::consensus::KnownNode;
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::stores::Candidates;
 use wattle_mesh_net::{NodeStatus, NodeView};
 use wattle_node_api::{DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, ReplicaSet, StoresQuery};
 
@@ -48,9 +50,16 @@ impl Group<'_> {
         nodes.filter(|node| node.runs.components.contains_key(&self.instance.store))
     }
 
-    /// Whether `node` is eligible as a tiebreaker or as a replica; `None` if as neither.
-    fn role(&self, node: &NodeView) -> Option<bool> {
-        Placement::role(&self.instance, self.spec, &node.about.labels)
+    /// Its nodes, and these `others`.
+    fn candidates<'c>(&'c self, others: &[&'c NodeView]) -> Candidates<'c> {
+        let known = |node: &'c NodeView| KnownNode {
+            id: node.id,
+            labels: &node.about.labels,
+            is_alive: node.status == NodeStatus::Alive,
+        };
+        let nodes: &[&'c NodeView] = &self.nodes;
+        let nodes = nodes.iter().chain(others).copied().map(known);
+        Candidates::new(&self.instance, self.spec, nodes.collect())
     }
 }
 
@@ -71,6 +80,11 @@ impl StoreAdmin {
             let first = all.len();
             if spec.replication.is_none() && spec.is_elected() {
                 all.extend(self.elected_homes(store, spec));
+            } else if spec.replication.is_none()
+                && spec.kind.is_stateful()
+                && query.all == Some(true)
+            {
+                all.push(self.named_home(store, spec));
             }
             if query.replicas == Some(false) || !spec.kind.is_stateful() {
                 continue;
@@ -120,6 +134,21 @@ impl StoreAdmin {
         all.into_iter().find(|one| one.instance == *instance)?.replication
     }
 
+    /// A store whose declaration names its home.
+    fn named_home(&self, store: &ComponentId, spec: &ProviderSpec) -> DeclaredStore {
+        let instance = StoreInstance { store: store.clone(), site: None };
+        let home = spec.node.zip(self.state.mesh()).map(|(home, mesh)| mesh.present(home));
+        let is_gone = home.is_some_and(|home| self.state.is_gone(home));
+        DeclaredStore {
+            per: None,
+            homes: home.filter(|_| !is_gone).into_iter().collect(),
+            problem: is_gone.then(|| format!("{instance}: {HOME_IS_GONE}")),
+            replication: None,
+            identity: self.providers.replicas().identity(&instance),
+            instance,
+        }
+    }
+
     /// The groups of `store` at each site of which this node knows a node or a replica.
     fn groups<'a>(
         &self,
@@ -157,7 +186,7 @@ impl StoreAdmin {
     async fn describe(&self, group: &Group<'_>) -> DeclaredStore {
         let (instance, view) = (&group.instance, self.state.view().unwrap_or_default());
         let judge = Judge { group, view: &view, is_gone: &|node| self.state.is_gone(node) };
-        let set = if group.spec.replication_mode() == Some(ReplicationMode::EachSide) {
+        let mut set = if group.spec.replication_mode() == Some(ReplicationMode::EachSide) {
             let mut nodes: Vec<&NodeView> = group.nodes.clone();
             nodes.sort_by_key(|node| {
                 (!node.runs.components.contains_key(&instance.store), node.from_summary)
@@ -177,10 +206,18 @@ impl StoreAdmin {
                 sleep(POLL_INTERVAL).await;
             }
         };
+
+        let mut identity = self.providers.replicas().identity(instance);
+        // The record may not have arrived yet, and a leader of Wattle 0.3 writes none.
+        identity.epoch = set.serving_epoch().map(|epoch| epoch.to_string()).or(identity.epoch);
+        if set.mode == ReplicationMode::Majority && (!set.quorum || !identity.forks.is_empty()) {
+            self.add_holdings(group, &mut set).await;
+        }
+
         let problem = if !set.quorum && self.state.is_told_revoked() {
             Some(format!("{instance} does not serve here: {NODE_IS_REVOKED}"))
         } else if set.members.is_empty() {
-            Some(self.why_unfounded(group))
+            Some(self.why_unfounded(&judge, &set))
         } else if set
             .members
             .iter()
@@ -190,8 +227,31 @@ impl StoreAdmin {
         } else {
             judge.problem(&set)
         };
-        let (instance, per) = (instance.clone(), group.spec.per.clone());
-        DeclaredStore { instance, per, homes: Vec::new(), problem, replication: Some(set) }
+        DeclaredStore {
+            instance: instance.clone(),
+            per: group.spec.per.clone(),
+            homes: Vec::new(),
+            problem: judge.with_forks(problem, &set, &identity.forks),
+            replication: Some(set),
+            identity,
+        }
+    }
+
+    /// Adds what an operator needs to choose the data with which a store continues.
+    async fn add_holdings(&self, group: &Group<'_>, set: &mut ReplicaSet) {
+        let members = set.members.iter().filter(|one| one.reachable).map(|one| one.node);
+        let others = group.nodes.iter().map(|node| node.id);
+        let others = others.filter(|node| set.members.iter().all(|one| one.node != *node));
+        let nodes: Vec<NodeId> = members.chain(others).take(MAX_ASKED).collect();
+
+        let ask = |node| self.providers.replicas().holdings_of(node, &group.instance);
+        for (node, holdings) in self.ask(&nodes, ask).await {
+            let Some(holdings) = holdings else { continue };
+            if set.leader == Some(node) {
+                set.last_write = holdings.last_write;
+            }
+            set.kept.extend(holdings.kept.into_iter().filter(|copy| copy.node == node));
+        }
     }
 
     /// Asks the nodes that announce a replica, and then the members that they name. Without a leader, it asks every node
@@ -243,8 +303,19 @@ impl StoreAdmin {
         answers.filter_map(|(node, answer)| Some((node, answer.ok()?.ok()?))).collect()
     }
 
-    /// The reason why a store has no replica. Until it has one, it depends on its home.
-    fn why_unfounded(&self, Group { instance, spec, nodes }: &Group<'_>) -> String {
+    /// The reason why no replica of a store is known. Until it has had one, it depends on its home.
+    fn why_unfounded(&self, judge: &Judge<'_>, set: &ReplicaSet) -> String {
+        let Group { instance, spec, nodes } = judge.group;
+        let epochs = self.providers.replicas().epochs();
+        let recorded = epochs.of(instance, self.state.desired().deletions()).current();
+        if recorded.is_some() && set.mode == ReplicationMode::Majority {
+            return format!(
+                "{instance} has no replica that can be reached, and does not start again by itself, since the nodes that \
+                 had its data may return; {}",
+                judge.remedy(set)
+            );
+        }
+
         let elected =
             spec.is_elected().then(|| self.state.desired().homes().state(instance, &spec.on));
         let why = match spec.node {

@@ -148,6 +148,14 @@ impl ReplicaHost {
         copy.aside.is_fork(&self.known_lineages(&copy.instance, histories))
     }
 
+    /// Whether `copy` is deleted once it is replaced.
+    pub(super) fn is_temporary(&self, copy: &KeptCopy, histories: Histories<'_>) -> bool {
+        copy.aside.lineage.is_some()
+            && copy.incarnation == histories.incarnation()
+            && !copy.was_declared
+            && !self.is_fork(copy, histories)
+    }
+
     /// Deletes the copies that are replaced. Returns whether any still waits for that.
     async fn drop_replaced(&self, may_ask: bool) -> Result<bool> {
         self.asides.tidy().await?;
@@ -157,10 +165,7 @@ impl ReplicaHost {
         for (name, copy) in self.asides.all() {
             let histories = epochs.of(&copy.instance, desired.deletions());
             let Some(spec) = declaration(&desired, &copy.instance) else { continue };
-            let is_replaceable = copy.aside.lineage.is_some()
-                && copy.incarnation == histories.incarnation()
-                && !copy.was_declared;
-            if !is_replaceable || self.is_fork(&copy, histories) {
+            if !self.is_temporary(&copy, histories) {
                 continue;
             }
 

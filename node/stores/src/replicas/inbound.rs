@@ -14,6 +14,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::stores::{LeaderSearch, Refusal, Sender, declaration, earlier_declarations};
 use wattle_mesh_net::{BodyStream, Mesh, Reply};
 use wattle_node_base::lock;
+use wattle_node_base::question::json_line;
 
 use super::ReplicaHost;
 use super::group::{Command, Group, name_of};
@@ -65,6 +66,9 @@ impl ReplicaHost {
                 .answer_member(caller, &StoreInstance { store, site }, question)
                 .await
                 .map(Reply::new),
+            Request::Holdings(store, site) => {
+                json_line(&self.holdings(&StoreInstance { store, site })).map(Reply::new)
+            }
             Request::Parcel(id) => {
                 let (parcel, _mark) = self.state.parcels().take(caller, id).await?;
                 let Envelope { store, site, message } =

@@ -56,6 +56,8 @@ pub(super) enum Request {
     Parcel(u64),
     /// A damaged member's question. Only nodes of 0.4 and later read it.
     Mend(ComponentId, Option<StoreSite>, Question),
+    /// The reply is the node's `Holdings` of a store, as JSON. Needs Wattle 0.4.
+    Holdings(ComponentId, Option<StoreSite>),
 }
 
 impl rpc::Request for Request {

@@ -6,7 +6,8 @@ use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::{MergeState, MergeStatus};
 use wattle_contracts::record::{Replication, ReplicationMode};
-use wattle_mesh_core::deployment::{StoreStatus, VoterCondition};
+use wattle_contracts::wire;
+use wattle_mesh_core::deployment::StoreStatus;
 use wattle_mesh_core::health::list;
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{ReplicaInfo, ReplicaRole, ReplicaSet};
@@ -61,7 +62,10 @@ impl Judge<'_> {
                 _ if member.is_some() && !voter => ReplicaRole::Learner,
                 _ => ReplicaRole::Follower,
             };
-            let log = status.filter(|status| status.has_data && current(status));
+            // A fenced replica of Wattle 0.3 refuses to take over.
+            let is_new =
+                self.view.node(node).is_some_and(|it| it.is_self || it.reads >= wire::RELEASE_0_4);
+            let log = status.filter(|status| status.has_data && (is_new || current(status)));
             ReplicaInfo {
                 node,
                 role,
@@ -69,7 +73,7 @@ impl Judge<'_> {
                 reachable: reports.contains_key(&node),
                 lag: member.and_then(|one| one.lag),
                 log: log
-                    .map(|status| (status.lineage.generation, status.last.term, status.last.index)),
+                    .map(|status| (status.lineage.epoch().0, status.last.term, status.last.index)),
                 problem: status.and_then(|status| status.problem.clone()),
             }
         };
@@ -77,9 +81,10 @@ impl Judge<'_> {
         let leader = set.members.iter().find(|one| one.role == ReplicaRole::Leader);
         set.leader = leader.map(|one| one.node).filter(|_| has_majority(&set));
         set.quorum = set.leader.is_some();
-        set.generation = best.map_or(0, |(_, status)| status.lineage.generation);
+        set.generation = best.map_or(0, |(_, status)| status.lineage.epoch().take_overs());
         let members: Vec<Member> = listed.iter().map(|one| one.member).collect();
-        let is_placed = self.is_placed(&members, false) && self.is_placed(&members, true);
+        let known: Vec<_> = members.iter().filter_map(|one| self.view.node(one.node)).collect();
+        let is_placed = self.group.candidates(&known).is_settled(&members, self.is_gone);
         finish(set, is_placed)
     }
 
@@ -111,9 +116,8 @@ impl Judge<'_> {
         };
         let mut set = self.set(nodes.iter().map(describe).collect());
         set.quorum = set.members.iter().any(|one| one.reachable && one.role.works());
-        let fits = |node: &&&NodeView| self.group.role(node).is_some() && nodes.contains(&node.id);
-        let is_placed = self.group.nodes.iter().filter(fits).count() >= set.declared as usize
-            || !self.has_free_node(false, |node| nodes.contains(&node));
+        let candidates = self.group.candidates(&[]);
+        let is_placed = candidates.is_filled(set.declared as usize, |node| nodes.contains(&node));
         finish(set, is_placed)
     }
 
@@ -148,13 +152,12 @@ impl Judge<'_> {
         all.extend(reported.map(|(node, why)| format!("on {}, {why}", self.name(node))));
         if !set.quorum {
             if !set.has_contact() && set.members.iter().any(|one| !one.reachable) {
-                let has_tiebreaker = set.members.iter().any(|one| one.reachable);
-                all.extend(has_tiebreaker.then(|| {
-                    format!(
-                        "if its site has lost these nodes for good: {}",
-                        instance.take_over_command()
-                    )
-                }));
+                if set.has_whole_replica() || !set.kept.is_empty() {
+                    all.push(format!(
+                        "if its site has lost these nodes for good, {}",
+                        self.remedy(set)
+                    ));
+                }
                 return Some(format!("there is no contact with {instance}: {}", all.join("; ")));
             }
             if set.mode == ReplicationMode::EachSide {
@@ -164,10 +167,7 @@ impl Judge<'_> {
                 all.push("its replicas are electing one".into());
                 return Some(format!("{instance} has no leader: {}", all.join("; ")));
             }
-            all.push(format!(
-                "to continue without the missing nodes: {}",
-                instance.take_over_command()
-            ));
+            all.push(self.remedy(set));
             return Some(format!("{instance} has no quorum: {}", all.join("; ")));
         }
         let ties = set.members.iter().filter(|one| one.role == ReplicaRole::Tiebreaker).count();
@@ -176,8 +176,8 @@ impl Judge<'_> {
             all.push(format!("it has {count} of {} replicas", set.declared));
         }
         // An offline site does without a tiebreaker in the office.
-        let mut able = self.group.nodes.iter().filter(|node| self.group.role(node) == Some(true));
-        let is_out_of_reach = able.next().is_some_and(|node| self.view.is_offline(node));
+        let able = self.group.candidates(&[]).eligible(true).find_map(|it| self.view.node(it.id));
+        let is_out_of_reach = able.is_some_and(|node| self.view.is_offline(node));
         let wants_one = self.replication().is_some_and(|one| one.tiebreaker.is_some());
         if ties == 0 && wants_one && !is_out_of_reach {
             all.push("it has no tiebreaker".into());
@@ -204,54 +204,22 @@ impl Judge<'_> {
             settled: false,
             complete: false,
             generation: 0,
+            last_write: None,
+            kept: Vec::new(),
             members,
         }
     }
 
-    /// Whether the leader has nothing left to change about the tiebreakers, or about the other members.
-    fn is_placed(&self, members: &[Member], is_tiebreaker: bool) -> bool {
-        let wanted = match self.replication() {
-            Some(one) if is_tiebreaker => one.tiebreaker.iter().count(),
-            declared => declared.map_or(1, |one| one.replicas as usize),
-        };
-        let kind = || members.iter().filter(|one| one.is_tiebreaker == is_tiebreaker);
-        let node = |one: &Member| self.view.node(one.node);
-        let fits = |one: &&Member| {
-            node(one).is_none_or(|node| self.group.role(node) == Some(is_tiebreaker))
-        };
-        let voters = members.iter().filter(|one| one.is_voter && !one.is_tiebreaker).count();
-        let votes = !is_tiebreaker || voters.is_multiple_of(2);
-        let is_final = |one: &Member| {
-            !(self.is_gone)(one.node) && (one.is_voter == votes || !node(one).is_some_and(is_alive))
-        };
-        // The leader turns a tiebreaker into a replica if one is needed.
-        let is_taken = |node| {
-            members.iter().any(|one| one.node == node && (is_tiebreaker || !one.is_tiebreaker))
-        };
-        kind().count() <= wanted
-            && kind().all(is_final)
-            && (kind().filter(fits).count() == wanted
-                || !self.has_free_node(is_tiebreaker, is_taken))
-    }
-
-    fn has_free_node(&self, is_tiebreaker: bool, is_member: impl Fn(NodeId) -> bool) -> bool {
-        let mut nodes =
-            self.group.nodes.iter().filter(|node| is_alive(node) && !is_member(node.id));
-        nodes.any(|node| self.group.role(node) == Some(is_tiebreaker))
-    }
-
-    fn name(&self, node: NodeId) -> String {
+    pub(super) fn name(&self, node: NodeId) -> String {
         self.view.node(node).and_then(|node| node.name.clone()).unwrap_or_else(|| node.short())
     }
 }
 
 /// Whether more than half of the voters respond and work.
 pub(in crate::admin) fn has_majority(set: &ReplicaSet) -> bool {
-    let voters = set.members.iter().filter(|one| one.voter).map(|one| {
-        let works = one.reachable && one.role.works();
-        (one.node, if works { VoterCondition::Sound } else { VoterCondition::Down })
-    });
-    StoreStatus::new(voters).serves()
+    let voters = set.members.iter().filter(|one| one.voter);
+    StoreStatus::of_working(voters.map(|one| (one.node, one.reachable && one.role.works())))
+        .serves()
 }
 
 fn finish(set: ReplicaSet, is_placed: bool) -> ReplicaSet {
