@@ -271,7 +271,13 @@ pub(super) async fn stored(
 
 /// Adds its role to the row of each replica, and a row for each replica whose node has not listed it.
 fn add_replicas(rows: &mut Vec<Row>, replicated: &[DeclaredStore], scope: &StoreScope) {
-    let listed = rows.extract_if(.., |row| row.state == StoreState::Replica);
+    // The only replica of a store without `replicas` is listed as its home.
+    let listed = rows.extract_if(.., |row| {
+        let is_its_group =
+            |one: &DeclaredStore| one.instance.store == row.store && one.replication.is_some();
+        row.state == StoreState::Replica
+            || (row.state == StoreState::Home && replicated.iter().any(is_its_group))
+    });
     let mut listed: BTreeMap<_, _> =
         listed.map(|row| ((row.store.clone(), row.site.clone(), row.node), row)).collect();
     for (instance, set) in

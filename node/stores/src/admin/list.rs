@@ -130,6 +130,7 @@ impl StoreAdmin {
         }
         self.mark_replicas(&desired, &mut stores, &wanted);
         self.mark_kept_copies(&mut stores);
+        self.mark_groups_of_one(&desired, &mut stores);
         self.add_other_replicas(&mut stores)?;
         // Only a move or a switch hands over the data of an elected store, and both leave a record.
         for info in stores.iter_mut().filter(|info| info.state == StoreState::Copy) {
@@ -223,6 +224,23 @@ impl StoreAdmin {
             }
             if info.kept.is_some() || info.store.name.as_str().contains(FENCED) {
                 info.state = StoreState::Fenced;
+            }
+        }
+    }
+
+    /// Lists the only replica of a store whose manifest has no `replicas` as its home.
+    fn mark_groups_of_one(&self, desired: &DesiredState, stores: &mut [StoreInfo]) {
+        let replicas = self.providers.replicas().statuses();
+        for info in stores.iter_mut().filter(|info| info.state == StoreState::Replica) {
+            let Ok(Target::Provider(spec)) = desired.target(&info.store) else { continue };
+            let storage = info.kept_as.as_ref().unwrap_or(&info.store);
+            let is_alone = replicas.iter().any(|one| {
+                one.storage == *storage
+                    && one.status.leader.is_some()
+                    && one.status.members.len() == 1
+            });
+            if is_alone && spec.stated_replication().is_none() {
+                info.state = StoreState::Home;
             }
         }
     }
