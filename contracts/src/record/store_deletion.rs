@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Open, OtherKey, RecordBody, RecordKey, Right, StoreSite};
+use super::{Kept, Open, OtherKey, RecordBody, RecordKey, Right, StoreInstance, StoreSite};
 use crate::id::{ComponentId, LocalName};
 use crate::store_identity::Incarnation;
 
@@ -23,6 +23,13 @@ pub struct StoreDeletion {
 }
 
 impl StoreDeletion {
+    /// Whether it applies to data of this `incarnation` of `instance`.
+    pub fn ends(&self, instance: &StoreInstance, incarnation: Incarnation) -> bool {
+        instance.store == self.store
+            && (self.site.is_none() || self.site == instance.site)
+            && incarnation < self.next
+    }
+
     /// Converts it to a record, which anyone who may declare the store's app can write.
     pub fn to_record(&self) -> (RecordKey, RecordBody) {
         let site = self.site.as_ref().map(|site| format!("/{site}")).unwrap_or_default();

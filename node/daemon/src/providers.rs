@@ -3,6 +3,7 @@
 mod backend_health;
 mod backends;
 pub(crate) mod brokers;
+mod held_stores;
 mod migrations;
 mod moving_stores;
 mod outage;
@@ -13,6 +14,7 @@ mod store_access;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use futures::future::BoxFuture;
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::record::{Backend, ProviderKind, ProviderSpec, ReplicationMode};
@@ -126,6 +128,7 @@ impl ProviderHost {
             .chain(self.brokers.away())
             .chain(self.backend_health.away())
             .chain(homes)
+            .chain(self.hold_problems())
             .chain(self.each_side.problems())
     }
 
@@ -188,6 +191,19 @@ impl StoreHost for ProviderHost {
 
     fn replica(&self, store: &ComponentId, declared: Option<ReplicationMode>) -> ReplicaAccess {
         self.access(store, declared)
+    }
+
+    fn hold_end<'a>(
+        &'a self,
+        store: &'a ComponentId,
+    ) -> Option<BoxFuture<'a, Result<(), CallError>>> {
+        self.hold(store)?;
+        Some(Box::pin(async move {
+            // The records that have arrived meanwhile may give the store replicas.
+            let hold = self.state.released(store).await.err().and_then(|_| self.hold(store));
+            let Some(hold) = hold else { return Ok(()) };
+            Err(CallError::new(ErrorKind::Unreachable, format!("`{store}` is not served: {hold}")))
+        }))
     }
 
     fn is_home_of(&self, store: &ComponentId) -> bool {

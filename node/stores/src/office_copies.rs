@@ -25,7 +25,8 @@ use wattle_node_local::timestamp;
 use wattle_node_storage::state::Reserve;
 
 pub use self::splitter::{MAX_PIECE, Splitter};
-use crate::data_access::{BACKUP_VERSION, BackupHead, Section};
+use crate::asides::derived_name;
+use crate::data_access::{BACKUP_VERSION, BackupHead, DataOrigin, Section};
 
 /// The start of a copy's name within its app.
 const PREFIX: &str = "office-copy-";
@@ -62,6 +63,9 @@ pub struct About {
     pub entries: u64,
     /// The digest of its records, by [`Splitter`].
     pub id: Digest,
+    /// The identity of the store, unless the site runs Wattle 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<DataOrigin>,
 }
 
 /// An open generation.
@@ -154,6 +158,38 @@ impl OfficeCopies {
         Ok(Draft { folder, file, splitter: Splitter::new(), reserve })
     }
 
+    /// Makes the copy `name` of a deleted store that of an undeclared one, which it returns.
+    pub(crate) fn set_aside(
+        &self,
+        name: &ComponentId,
+        current: &Generation,
+    ) -> Result<ComponentId> {
+        let mut about = current.about.clone();
+        let unused = (1..u16::MAX).find_map(|number| {
+            let store = derived_name(&about.instance.store, &format!("fenced-{number}"))?;
+            let instance = StoreInstance { store, site: about.instance.site.clone() };
+            let folder = self.folder(&Self::name_of(&instance, &about.cell).ok()?);
+            (!folder.exists()).then_some((instance, folder))
+        });
+        let (instance, folder) = unused.context("no name is left for its copy")?;
+        about.instance = instance;
+
+        // A generation names its store, so it is written again.
+        current.verify()?;
+        let mut draft = self.draft(name)?;
+        let mut rest = current.records.clone();
+        while let Some(bytes) = rest.next_part()? {
+            draft.write(&bytes)?;
+        }
+        if !draft.commit(&about, None)? {
+            bail!("its copy differs from its checksum");
+        }
+
+        fs::rename(self.folder(name), folder)?;
+        File::open(self.0.join(name.app.as_str()))?.sync_all()?;
+        Ok(about.instance.store)
+    }
+
     /// Deletes a copy with all its generations.
     pub fn remove(&self, name: &ComponentId) -> io::Result<()> {
         fs::remove_dir_all(self.folder(name))
@@ -207,9 +243,9 @@ impl Generation {
 
     /// The first line of its backup.
     pub(crate) fn head(&self) -> BackupHead {
-        let About { instance, contract, taken_ms, .. } = self.about.clone();
+        let About { instance, contract, taken_ms, origin, .. } = self.about.clone();
         let taken_at = timestamp::rfc3339(taken_ms);
-        BackupHead { version: BACKUP_VERSION, contract, store: instance.store, taken_at }
+        BackupHead { version: BACKUP_VERSION, contract, store: instance.store, taken_at, origin }
     }
 
     /// Writes it to a file for `wattle store restore`, which outlasts the generation.

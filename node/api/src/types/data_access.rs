@@ -88,6 +88,9 @@ pub enum RestoreStep {
         upload: u64,
         /// The digest of all its bytes.
         digest: Digest,
+        /// Whether the client reads a [`DataLine::StoreId`].
+        #[serde(default)]
+        wants_id: bool,
     },
 }
 
@@ -116,6 +119,8 @@ pub enum DataLine {
     OtherBuckets(Vec<String>),
     /// The id under which the node receives a backup.
     Upload(u64),
+    /// The id of the store that a backup is restored into.
+    StoreId(String),
     /// The number of keys, databases or objects that were backed up or restored.
     Entries(u64),
     /// One side of a conflict.

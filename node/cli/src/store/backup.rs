@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use serde_json::json;
+use serde_json::{Deserializer, Value, json};
 use tempfile::NamedTempFile;
 use wattle_contracts::id::{ComponentId, Digest};
 use wattle_node_api::{
@@ -120,7 +120,7 @@ impl Restore {
         })?;
 
         let unit = unit(&self.at, store).await?;
-        let upload = self.step(RestoreStep::Begin { size, replace: self.replace }).await?;
+        let (upload, _) = self.step(RestoreStep::Begin { size, replace: self.replace }).await?;
         let (mut sent, mut progress) = (0, Progress::new());
         for part in parts(&file, size).with_context(failed)? {
             let data = Base64Bytes(part.with_context(failed)?);
@@ -132,25 +132,44 @@ impl Restore {
             }
         }
         progress.end();
-        let entries = self.step(RestoreStep::Finish { upload, digest }).await?;
+        let (entries, id) =
+            self.step(RestoreStep::Finish { upload, digest, wants_id: true }).await?;
+        if let Some(other) = other_store(&file, store, id.as_deref()) {
+            eprintln!("note: the backup is of another store: {other}");
+        }
         let outcome =
             json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
         let text = format!("restored {store} from {path}: {}\n", amount(entries, unit, size));
         print_outcome(self.at.node.json, &outcome, &text)
     }
 
-    /// Executes `step`, and returns the number in its response.
-    async fn step(&self, step: RestoreStep) -> Result<u64> {
+    /// Executes `step`, and returns the number and any store id in its response.
+    async fn step(&self, step: RestoreStep) -> Result<(u64, Option<String>)> {
+        let mut id = None;
         let mut number = 0;
         let mut on_line = |line| {
-            if let DataLine::Upload(found) | DataLine::Entries(found) = line {
-                number = found;
+            match line {
+                DataLine::Upload(found) | DataLine::Entries(found) => number = found,
+                DataLine::StoreId(found) => id = Some(found),
+                _ => {}
             }
             Ok(true)
         };
         self.at.ask(&self.store, (RESTORE_STORE_QUESTION, &step), &mut on_line).await?;
-        Ok(number)
+        Ok((number, id))
     }
+}
+
+/// The store of the backup in `file`, if that is known to differ from `store`, which has this `id`.
+fn other_store(mut file: &File, store: &ComponentId, id: Option<&str>) -> Option<String> {
+    file.rewind().ok()?;
+    let head = Deserializer::from_reader(file).into_iter::<Value>().next()?.ok()?;
+    let source: ComponentId = head.get("store")?.as_str()?.parse().ok()?;
+    if source != *store {
+        return Some(format!("`{source}`"));
+    }
+    (head.pointer("/origin/id")?.as_str()? != id?)
+        .then(|| format!("a deleted `{source}`, or that of another site"))
 }
 
 /// The name of one entry in a backup of `store`.

@@ -31,7 +31,7 @@ const PIECES: &str = ".tmp-store-pieces";
 /// The start of a frame. Its bytes follow.
 #[derive(Debug, Serialize, Deserialize)]
 enum Step {
-    /// Begins a copy that was taken at this time, on the basis of an earlier one.
+    /// Begins a copy that was taken at this time, on the basis of an earlier one. Its bytes are the store's identity as JSON.
     Begin { taken_ms: u64, base: Option<Digest> },
     /// Appends a range of that one.
     Keep { start: u64, length: u64 },
@@ -196,7 +196,8 @@ impl Cargo for StoreCopyCargo {
             };
             let (copies, cell) = (self.data.copies.clone(), turn.route.site.clone());
             let (origin, is_one_way) = ((instance, cell, contract), turn.known.one_way.is_some());
-            spawn_blocking(move || take::take(&copies, origin, is_one_way, frames)).await?
+            let state = Arc::clone(&self.state);
+            spawn_blocking(move || take::take(&state, &copies, origin, is_one_way, frames)).await?
         })
     }
 }

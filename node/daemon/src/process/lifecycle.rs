@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -13,21 +13,25 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::id::{Labels, NodeId, PublisherKey};
+use wattle_contracts::record::StoreDeletion;
 use wattle_contracts::trust::Token;
 use wattle_contracts::wire;
 use wattle_mesh_core::drain::local_work_timeout;
 use wattle_mesh_core::names;
 use wattle_mesh_core::outbox::Config as OutboxConfig;
 use wattle_mesh_core::records::Write;
+use wattle_mesh_core::stores::DataLedger;
 use wattle_mesh_net::{
     About, HostDirectory, JoinTarget, LoadedRecords, Mesh, MeshConfig, MeshError, Proxy,
     RecordStore, StoreError, WallClock,
 };
+use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::{self, DataDir, DataDirLock, Release};
 use wattle_node_local::system::disable_core_dumps;
 use wattle_node_storage::audit::{self, Audit, Folder};
 use wattle_node_storage::state::RecordTable;
 use wattle_node_stores::ProviderAccess as _;
+use wattle_node_stores::admin::StoreAdmin;
 
 use super::credentials::{self, NodeCredentials};
 use super::signals::StopSignals;
@@ -211,7 +215,12 @@ async fn serve(
             .map(|address| address.to_string())
             .or(https.map(|address| format!("https://{address}"))),
     };
-    let records = Arc::new(DiskRecords { desired: records, lock: Arc::clone(&lock) });
+    let records = Arc::new(DiskRecords {
+        desired: records,
+        lock: Arc::clone(&lock),
+        state: Arc::downgrade(&node.state),
+        stores: Arc::downgrade(&node.stores),
+    });
     let config =
         MeshConfig { about, reads: own.reads(), ..MeshConfig::new(Arc::clone(&key), certificate) };
     let mesh = start_mesh(&data_dir, &options, config, records, &node).await?;
@@ -422,15 +431,28 @@ const FIRST_READERS: [(u16, Release); 2] =
 /// The mesh's records in the node's database.
 struct DiskRecords {
     desired: RecordTable,
+    state: Weak<NodeState>,
+    stores: Weak<StoreAdmin>,
     lock: Arc<DataDirLock>,
 }
 
 impl RecordStore for DiskRecords {
     fn load(&self) -> Result<LoadedRecords, StoreError> {
-        self.desired.load().map_err(|error| StoreError(format!("{error:#}")))
+        let loaded = self.desired.load().map_err(|error| StoreError(format!("{error:#}")))?;
+        if let Some(state) = self.state.upgrade() {
+            let deletions =
+                loaded.records.iter().filter_map(|it| StoreDeletion::of(&it.record.key));
+            state.holds().note(|ledger| deletions.for_each(|deletion| ledger.load(deletion)));
+        }
+        Ok(loaded)
     }
 
     fn persist(&self, writes: &[Write]) -> Result<(), StoreError> {
+        // A deletion that is stored without this note counts as carried out at the next start.
+        let stores =
+            self.stores.upgrade().ok_or_else(|| StoreError("the node has stopped".into()))?;
+        stores.note_records(writes);
+
         // Wattle 0.1 would treat records that it can't read as damaged, and 0.2 would ignore their new settings.
         let needs = |write: &Write| match write {
             Write::Current(record) | Write::Lost(record) => record.needs(),

@@ -17,6 +17,7 @@ use wattle_node_backends::{kind_of, preflight};
 use wattle_node_providers::backends::processes::{Log, Program};
 use wattle_node_providers::backends::{BackendSource, Kind, MadeOf, Service, Settings, in_time};
 use wattle_node_providers::error::{BackendError, SettingsError};
+use wattle_node_providers::keyvalue::StoreHost as _;
 use wattle_node_providers::replication::ReplicaAccess;
 
 use super::ProviderHost;
@@ -31,6 +32,13 @@ impl BackendSource for ProviderHost {
         backend: &Backend,
     ) -> Result<Service, BackendError> {
         if backend.is_embedded() {
+            if let Some(end) = self.hold_end(provider) {
+                end.await.map_err(|error| BackendError::other(error.message))?;
+                if !self.is_home_of(provider) {
+                    let why = format!("another node serves `{provider}` now: try again");
+                    return Err(BackendError::Moved(why.into()));
+                }
+            }
             match self.access(provider, self.mode_of(provider)) {
                 ReplicaAccess::Unreplicated => {}
                 ReplicaAccess::Here(service) => return Ok(service),

@@ -29,6 +29,12 @@ impl ProviderHost {
         if !matches!(server, LocalProvider::Backend(backend) if backend.is_embedded()) {
             return Ok(StoreEntry::Served(None));
         }
+        if let Some(end) = self.hold_end(provider) {
+            end.await?;
+            if !self.is_home_of(provider) {
+                return Ok(StoreEntry::Left);
+            }
+        }
         match self.mode_of(provider) {
             Some(ReplicationMode::Majority) => {
                 return Ok(Box::pin(self.enter_replica(provider)).await);

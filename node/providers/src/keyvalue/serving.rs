@@ -69,6 +69,12 @@ pub trait StoreHost: BackendSource {
     /// Its access to the embedded store `store`, which is `declared` to be replicated like this.
     fn replica(&self, store: &ComponentId, declared: Option<ReplicationMode>) -> ReplicaAccess;
 
+    /// If it holds back its unreplicated data of `store`, a short wait for the end of that. The store may then be elsewhere.
+    fn hold_end<'a>(
+        &'a self,
+        store: &'a ComponentId,
+    ) -> Option<BoxFuture<'a, Result<(), CallError>>>;
+
     /// Whether it is the home of `store` by its latest records.
     fn is_home_of(&self, store: &ComponentId) -> bool;
 }
@@ -134,6 +140,13 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         backend: StoreBackend<'_>,
         request: KeyValueRequest,
     ) -> Result<StoreOutcome, CallError> {
+        if let Some(end) = self.0.hold_end(store) {
+            end.await?;
+            if !self.serves(&self.0.desired_state(), store) {
+                return Ok(StoreOutcome::Moved(request));
+            }
+            return self.execute(store, request).await.map(StoreOutcome::Reply);
+        }
         match self.try_handle(store, backend, request).await {
             Ok(reply) => Ok(StoreOutcome::Reply(reply)),
             Err((StoreAway::Switched(to), request)) => {
@@ -162,6 +175,9 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         Box::pin(async move {
             let mut store = store.clone();
             for _ in 0..MAX_SWITCHES {
+                if let Some(end) = self.0.hold_end(&store) {
+                    end.await?;
+                }
                 let desired = self.0.desired_state();
                 let backend = self.served(&desired, &store)?;
                 match self.try_handle(&store, backend, request).await {
@@ -230,6 +246,9 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
             BackendError::Moved(why) => not_served(store, &why),
             error => CallError::new(ErrorKind::Internal, format!("`{store}`: {error}")),
         };
+        if let Some(end) = self.0.hold_end(store) {
+            end.await?;
+        }
         let desired = self.0.desired_state();
         let opened: Arc<dyn Store + '_> = match self.served(&desired, store)? {
             StoreBackend(Some(backend), _) => self.connect(store, backend).await.map_err(failed)?,

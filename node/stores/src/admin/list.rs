@@ -280,7 +280,7 @@ impl StoreAdmin {
     }
 
     /// The site for which this node has the data of `store`, as its home or as one that has resigned.
-    fn site_of(&self, desired: &DesiredState, store: &ComponentId) -> Option<StoreSite> {
+    pub(super) fn site_of(&self, desired: &DesiredState, store: &ComponentId) -> Option<StoreSite> {
         let claims = desired.homes().claims(self.state.id())?;
         let resigned = claims.roles.iter().find(|(one, role)| {
             one.store == *store && matches!(role, HomeRole::Gave { attempt: None, .. })

@@ -53,7 +53,10 @@ pub async fn recover_moves(stores: Arc<StoreAdmin>, stop: CancellationToken) {
             let Ok(store) = name.parse::<ComponentId>() else { continue };
             let is_home =
                 stores.home_of(&stores.state.desired(), &store) == Some(stores.state.id());
-            if (is_settled && !is_home) || stores.keyvalue.is_leaving(&name) {
+            if (is_settled && !is_home)
+                || stores.keyvalue.is_leaving(&name)
+                || stores.state.hold_of(&store).is_some()
+            {
                 continue;
             }
             match recover_move(&stores, &store, handoff, is_home).await {

@@ -56,6 +56,7 @@ impl StoreAdmin {
         if has_files && let Some(why) = self.known_damage.stores().get(store) {
             bail!("`{store}` is not moved as it is: {why}");
         }
+        self.check_same_store(store, to).await?;
         let (mover, attempt) = match self.keyvalue.handoff(&name)? {
             None | Some(Handoff::Received { .. }) => {
                 (Mover::new(), SmallRng::from_os_rng().random())
@@ -84,6 +85,23 @@ impl StoreAdmin {
         let going = Move::new(Arc::clone(self), store.clone(), (to, attempt), record, status);
         tokio::spawn(going.run(mover));
         Ok(lines)
+    }
+
+    /// Checks that neither end of a move lags. A receiver that learns of a deletion later would set the data aside.
+    async fn check_same_store(&self, store: &ComponentId, to: NodeId) -> Result<()> {
+        if let Some(hold) = self.state.hold_of(store) {
+            bail!("`{store}` is not moved: {hold}");
+        }
+        if let Some(instance) = self.state.own_instance(store).filter(|_| self.state.reads_0_4(to))
+        {
+            let incarnation = self.state.data_incarnation(&instance);
+            let question = Transfer::IsAt { site: instance.site, incarnation };
+            ensure!(
+                self.ask_node_again(to, store, &question).await? == Answer::Is(true),
+                "only one of the two nodes has carried out the deletion of an earlier `{store}`: try again"
+            );
+        }
+        Ok(())
     }
 
     /// Whether a move of `store` includes files: it has SQL databases or blobs, or had them under the same name.

@@ -12,6 +12,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
 use wattle_contracts::record::{HomeRole, Record, StoreInstance, StoreSite};
+use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_contracts::wire::{self, WireError};
 use wattle_mesh_net::{BodyStream, Reply};
@@ -80,6 +81,8 @@ pub(super) enum Transfer {
     KeepRows { attempt: u64, after: Option<KeyOf>, ranges: Vec<RowRange> },
     /// Keep those pieces of a resumed copy's files that are equal.
     KeepFiles { attempt: u64, probes: Vec<FileProbe> },
+    /// Whether the receiver's data of the store has this incarnation. It needs Wattle 0.4.
+    IsAt { site: Option<StoreSite>, incarnation: Incarnation },
 }
 
 impl rpc::Request for Transfer {
@@ -162,6 +165,16 @@ impl StoreAdmin {
     ) -> anyhow::Result<Answer> {
         let (tables, name) = (&self.keyvalue, store.to_string());
         let sender = |attempt| Sender { node: from, attempt };
+        // The other node may delete its own data once this one has taken or serves the store.
+        if matches!(
+            what,
+            Transfer::Prepare { .. }
+                | Transfer::PrepareElected { .. }
+                | Transfer::Serves
+                | Transfer::IsAt { .. }
+        ) {
+            self.state.released(store).await?;
+        }
         let desired = self.refresher.fresh_desired_state();
         let home = self.home_of(&desired, store);
         match what {
@@ -172,6 +185,8 @@ impl StoreAdmin {
                     return Ok(Answer::Is(true));
                 }
                 tables.receive(&name, sender(attempt), size, is_home).await?;
+                // A sender before Wattle 0.4 has not asked whether this node lags.
+                self.state.holds().note(|ledger| ledger.begin(store.clone(), record.version.at));
             }
             Transfer::PrepareElected { attempt, site, size } => {
                 let instance = StoreInstance { store: store.clone(), site };
@@ -192,6 +207,10 @@ impl StoreAdmin {
             }
             Transfer::Introduce { request, record } => {
                 return Ok(Answer::Records(self.witness(from, &request, *record).await?));
+            }
+            Transfer::IsAt { site, incarnation } => {
+                let instance = StoreInstance { store: store.clone(), site };
+                return Ok(Answer::Is(self.state.data_incarnation(&instance) == incarnation));
             }
             Transfer::Holds => {
                 return Ok(Answer::Is(desired.homes().held_by(self.state.id(), store).is_some()));

@@ -9,13 +9,14 @@ mod uploads;
 
 use std::sync::Arc;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Context as _, Result, anyhow};
 use futures::FutureExt as _;
 use tokio::sync::mpsc;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::{KeyValueOperation, KeyValueReply};
-use wattle_contracts::record::Backend;
+use wattle_contracts::record::{Backend, StoreEventKind};
+use wattle_contracts::store_identity::{Epoch, StoreId};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{DataLine, RestoreStep};
@@ -25,7 +26,7 @@ use wattle_node_providers::backends::Service;
 use wattle_node_providers::blobstore::Containers;
 use wattle_node_providers::sql::Databases;
 
-use self::format::{Head, VERSION, Writer};
+use self::format::{DataOrigin, Head, VERSION, Writer};
 pub use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
 use super::{DataAccess, channel_response, invalid, response};
@@ -67,14 +68,36 @@ impl DataAccess {
         }
         let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
         self.admit(question, ALL_PARTS, "backup".into())?;
+        let origin = self.origin_of(&store.id);
         Ok(channel_response(lines_of(move |out| async move {
             let (contract, taken_at) =
                 (store.contract.clone(), timestamp::rfc3339(timestamp::now().0));
             let mut out = Writer::new(out);
-            out.head(&Head { version: VERSION, contract, store: store.id.clone(), taken_at })
-                .await?;
+            out.head(&Head {
+                version: VERSION,
+                contract,
+                store: store.id.clone(),
+                taken_at,
+                origin,
+            })
+            .await?;
             Ok(Some(DataLine::Entries(dump::dump(&store, &uploads, out, 1).await?)))
         })))
+    }
+
+    /// The identity of this node's data of `store`, if that is an embedded store.
+    pub fn origin_of(&self, store: &ComponentId) -> Option<DataOrigin> {
+        let instance = self.state.own_instance(store)?;
+        // Data of an earlier incarnation is held, so it can't be read.
+        let incarnation = self.state.published().deletions().incarnation(&instance);
+        let replica =
+            self.providers.replicas().statuses().into_iter().find(|it| it.instance == instance);
+        let epoch = replica.map_or(Epoch::first(incarnation), |it| it.status.lineage.epoch());
+        Some(DataOrigin {
+            id: StoreId::new(&instance, incarnation).to_string(),
+            incarnation,
+            epoch,
+        })
     }
 
     /// The lines of the backup of `store` without its head. They are the same for as long as the store is.
@@ -98,6 +121,13 @@ impl DataAccess {
                 if replace { "restore, replace" } else { "restore" }.into(),
             )?;
         }
+        let instance = self.state.own_instance(&store.id);
+        let wants_id = matches!(step, RestoreStep::Finish { wants_id: true, .. });
+        let id = self
+            .origin_of(&store.id)
+            .filter(|_| wants_id)
+            .map(|origin| DataLine::StoreId(origin.id));
+
         // A restore that has begun to write continues if the operator disconnects.
         let task = tokio::spawn(async move {
             match step {
@@ -110,14 +140,21 @@ impl DataAccess {
                 RestoreStep::Part { upload, data } => {
                     uploads.append(&store.id, upload, data.0).await.map(|()| None)
                 }
-                RestoreStep::Finish { upload, digest } => {
+                RestoreStep::Finish { upload, digest, .. } => {
                     let (file, replace) = uploads.finish(&store.id, upload, digest).await?;
-                    Ok(Some(DataLine::Entries(load::load(&store, &uploads, file, replace).await?)))
+                    let entries = load::load(&store, &uploads, file, replace).await?;
+                    if let Some(instance) = instance {
+                        let event = StoreEventKind::Restored { at: timestamp::now() };
+                        let recorded = store.providers.replicas().record(&instance, event).await;
+                        recorded.context("the data is restored, but that could not be recorded")?;
+                    }
+                    Ok(Some(DataLine::Entries(entries)))
                 }
             }
         });
         Ok(response(
             task.map(|outcome| ending(outcome.unwrap_or_else(|error| Err(error.into()))))
+                .map(move |lines| id.into_iter().chain(lines).collect())
                 .into_stream(),
         ))
     }

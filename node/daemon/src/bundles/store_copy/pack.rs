@@ -42,6 +42,8 @@ pub(super) struct Packer {
 struct Steps<'a> {
     out: &'a FrameSender,
     begin: Option<Step>,
+    /// The bytes of that step.
+    origin: Vec<u8>,
     /// The range of the base that comes next, or else the bytes.
     kept: Option<(u64, u64)>,
     added: Vec<u8>,
@@ -79,7 +81,8 @@ impl Packer {
         let (known, mut in_place): (HashMap<_, _>, _) =
             (pieces(&base_list).collect(), pieces(&base_list));
         let begin = Some(Step::Begin { taken_ms: timestamp::now().0, base });
-        let mut steps = Steps { out, begin, kept: None, added: Vec::new() };
+        let origin = serde_json::to_vec(&self.data.origin_of(&self.store))?;
+        let mut steps = Steps { out, begin, origin, kept: None, added: Vec::new() };
         let (id, entries, list) = self.read(|tag, piece| {
             // A piece may occur several times, and an unchanged store must be one range.
             let same = in_place.next().filter(|(old, _)| old == tag).map(|(_, start)| start);
@@ -172,7 +175,7 @@ impl Steps<'_> {
     fn send(&mut self, items: u32, step: &Step, bytes: &[u8]) -> Result<()> {
         let runtime = Handle::current();
         if let Some(begin) = self.begin.take() {
-            runtime.block_on(self.out.send(0, &begin, &[]))?;
+            runtime.block_on(self.out.send(0, &begin, &self.origin))?;
         }
         runtime.block_on(self.out.send(items, step, bytes))
     }

@@ -4,6 +4,9 @@ use anyhow::{Context as _, Result, bail, ensure};
 use tokio::runtime::Handle;
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::stores::StoreHold;
+use wattle_node_base::state::NodeState;
+use wattle_node_stores::data_access::DataOrigin;
 use wattle_node_stores::office_copies::{About, OfficeCopies};
 
 use super::Step;
@@ -15,6 +18,7 @@ const NO_BASE: &str = "it has only the changes since a copy that this node no lo
 
 /// Unless the bundle `is_one_way`, a copy that builds on none of this node's may have lost data, which is saved.
 pub(super) fn take(
+    state: &NodeState,
     copies: &OfficeCopies,
     (instance, cell, contract): (StoreInstance, CellName, String),
     is_one_way: bool,
@@ -23,7 +27,18 @@ pub(super) fn take(
     let mut next = || {
         Handle::current().block_on(receive::<Step>(&mut frames))?.context("the copy is incomplete")
     };
-    let (Step::Begin { taken_ms, base }, _) = next()? else { bail!("the copy has no beginning") };
+    let (Step::Begin { taken_ms, base }, origin) = next()? else {
+        bail!("the copy has no beginning")
+    };
+    ensure!(state.hold(&instance) != Some(StoreHold::Deleted), "{}", StoreHold::Deleted);
+    let origin: Option<DataOrigin> = serde_json::from_slice(&origin).ok();
+    if origin.as_ref().is_some_and(|it| it.incarnation < state.data_incarnation(&instance)) {
+        let warning = format!(
+            "the copy of {instance} was not kept: it is of a deleted store, whose data the site sets aside with the next bundle"
+        );
+        return Ok(Taken { warnings: vec![warning], ..Taken::default() });
+    }
+
     let name = OfficeCopies::name_of(&instance, &cell)?;
     let kept = copies.kept(&name);
     if kept.iter().any(|copy| copy.about.taken_ms == taken_ms) {
@@ -54,7 +69,7 @@ pub(super) fn take(
                         file.display()
                     ));
                 }
-                let about = About { instance, cell, contract, taken_ms, entries, id };
+                let about = About { instance, cell, contract, taken_ms, entries, id, origin };
                 let is_intact = draft.commit(&about, base)?;
                 // A damaged base is set aside, so that the next inventory no longer names it.
                 base.filter(|_| !is_intact).map(|base| base.verify()).transpose()?;

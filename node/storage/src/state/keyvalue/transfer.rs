@@ -105,14 +105,18 @@ impl KeyValueTables {
     /// Whether `store` has any values.
     pub async fn has_values(&self, store: &str) -> Result<bool> {
         let store = store.to_owned();
-        self.bulk_read(move |tables| {
-            let Some(table) = tables.values(&store)? else { return Ok(false) };
-            match table.range::<(&str, &str, &str)>((&*store, "", "")..)?.next() {
+        self.bulk_read(move |tables| tables.has_values_now(&store)).await
+    }
+
+    /// The same without waiting for other readers. Blocks.
+    pub fn has_values_now(&self, store: &str) -> Result<bool> {
+        crate::state::Database::read_again(|| {
+            let Some(table) = self.values(store)? else { return Ok(false) };
+            match table.range::<(&str, &str, &str)>((store, "", "")..)?.next() {
                 Some(row) => Ok(row?.0.value().0 == store),
                 None => Ok(false),
             }
         })
-        .await
     }
 
     /// The rows that come after a key, as many as fit in one part; none after the last.

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::store_identity::{Epoch, Incarnation};
 use wattle_node_api::{Base64Bytes, DataLine};
 
 /// The version of the format.
@@ -38,6 +39,19 @@ pub(crate) struct Head {
     pub(crate) contract: String,
     pub(crate) store: ComponentId,
     pub(crate) taken_at: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<DataOrigin>,
+}
+
+/// The store from which a backup or a copy was taken. Wattle 0.3 neither writes nor reads it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DataOrigin {
+    /// Its [id](wattle_contracts::store_identity::StoreId).
+    pub id: String,
+    /// Its incarnation.
+    pub incarnation: Incarnation,
+    /// The epoch of its history.
+    pub epoch: Epoch,
 }
 
 /// An entry of a store.
