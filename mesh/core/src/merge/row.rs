@@ -185,6 +185,9 @@ impl Row {
             let mut tallies = self.tallies(self.0.iter().filter_map(Entry::run));
             // Its own runs end here, so nothing can continue them.
             tallies.retain(|run, _| run.writer != dot.writer);
+            // A writer begins a run only when its last one is gone. Whoever merges this entry has seen that too.
+            let last: BTreeMap<_, _> = tallies.keys().map(|run| (run.writer, run.number)).collect();
+            tallies.retain(|run, _| last.get(&run.writer) == Some(&run.number));
             Self(vec![entry(content, deadline, tallies)])
         };
         let replace = |is_replaced: &dyn Fn(&Entry) -> bool, new| {
@@ -256,4 +259,22 @@ impl Row {
 fn number(value: &[u8]) -> Option<i128> {
     let number = str::from_utf8(value).ok()?.parse().ok()?;
     (i128::from(i64::MIN)..=i128::from(u64::MAX)).contains(&number).then_some(number)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_one_node_sets_and_another_decrements_stays_small() {
+        let mut row = Row::default();
+        for number in 1..=200 {
+            let stock = Write::Set(StoredValue::permanent(b"10".to_vec()));
+            row = row.written(Dot { writer: 1, number }, 0, stock);
+            row = row.written(Dot { writer: 2, number }, 0, Write::Add(-1));
+        }
+
+        assert_eq!(row.value().unwrap().value, b"9");
+        assert!(row.encode().unwrap().len() < 100);
+    }
 }
