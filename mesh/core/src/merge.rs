@@ -6,6 +6,7 @@
 //!
 //! [`Replica`] holds the data, [`Layout`] chooses the nodes and the links between them, and [`Peers`] drives those links.
 
+mod admission;
 mod difference;
 mod expiry;
 mod frames;
@@ -15,6 +16,7 @@ mod replica;
 mod row;
 mod vector;
 
+pub use admission::{Admission, Selection, deleted_before};
 pub use difference::{Difference, Part};
 pub use expiry::ExpiryClock;
 pub use layout::{Eligible, Layout};

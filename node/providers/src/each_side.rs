@@ -4,6 +4,7 @@ mod blobs;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -41,6 +42,7 @@ pub struct MergingStore {
     /// The id of its writes. It is new at each start, since nothing shows that a data folder was restored from a copy.
     writer: Mutex<u64>,
     changed: Arc<Notify>,
+    is_closed: Arc<AtomicBool>,
     /// Only a blob store has this.
     released: Option<Arc<Released>>,
 }
@@ -49,7 +51,15 @@ impl MergingStore {
     /// The replica of the store `id` in `values`, which need not exist yet.
     pub fn new(values: KeyValueTables, id: ComponentId) -> Self {
         let (tables, writer) = (MergeTables::new(values.clone(), &id), Mutex::new(random()));
-        Self { id, values, tables, writer, changed: Arc::default(), released: None }
+        Self {
+            id,
+            values,
+            tables,
+            writer,
+            changed: Arc::default(),
+            is_closed: Arc::default(),
+            released: None,
+        }
     }
 
     /// Its rows.
@@ -67,6 +77,11 @@ impl MergingStore {
         self.changed.notified().await;
     }
 
+    /// Refuses all steps that have not begun. Callers may hold it longer than its store exists.
+    pub fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+    }
+
     /// Runs a step that adds about `bytes`, and returns its outcome once it is on the disk.
     pub async fn write<T, F>(&self, bytes: usize, step: F) -> Result<T>
     where
@@ -75,6 +90,14 @@ impl MergingStore {
     {
         let (tables, changed, released) =
             (self.tables.clone(), self.changed.clone(), self.released.clone());
+        let is_closed = Arc::clone(&self.is_closed);
+        let step = move |replica: &mut MergeStep<'_>| -> Result<T> {
+            if is_closed.load(Ordering::SeqCst) {
+                return Err(MergeError::NotReady.into());
+            }
+            step(replica)
+        };
+
         // A task, since a write is committed and must reach other replicas even if its caller gives up.
         let write = tokio::spawn(async move {
             let (outcome, changes) = tables.write(bytes as u64, step).await?;

@@ -1,5 +1,6 @@
 //! The replicas of stores in `each-side` mode that this node has. It drives `wattle_mesh_core::merge`.
 
+mod deleted;
 mod exchange;
 mod lifecycle;
 mod plan;
@@ -30,7 +31,9 @@ use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::each_side::MergingStore;
-use wattle_node_storage::state::{KeyValueTables, KnownDamage, MergeSnapshot, ProviderFiles};
+use wattle_node_storage::state::{
+    KeyValueTables, KnownDamage, MergeSnapshot, MergeStep, ProviderFiles,
+};
 
 pub use self::lifecycle::enter;
 pub use self::plan::Plan;
@@ -42,6 +45,9 @@ use crate::admin::StoreAdmin;
 /// Maximum time between two plans. No event reports damage, or that another version of an app has come into force.
 const PLAN_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The same, while a new store waits until the data of a deleted one is set aside.
+const BEHIND_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Keeps this node's replicas, and merges them with their peers.
 pub struct EachSideHost {
     state: Arc<NodeState>,
@@ -50,6 +56,8 @@ pub struct EachSideHost {
     files: ProviderFiles,
     /// One for each declared store that this node's site has. Only those that it is chosen for get data.
     replicas: RwLock<BTreeMap<ComponentId, Arc<LocalReplica>>>,
+    /// Their tasks. Held while replicas are opened or closed.
+    tasks: tokio::sync::Mutex<BTreeMap<ComponentId, JoinHandle<()>>>,
 }
 
 impl EachSideHost {
@@ -60,7 +68,14 @@ impl EachSideHost {
         keyvalue: KeyValueTables,
         files: ProviderFiles,
     ) -> Self {
-        Self { state, refresher, keyvalue, files, replicas: RwLock::default() }
+        Self {
+            state,
+            refresher,
+            keyvalue,
+            files,
+            replicas: RwLock::default(),
+            tasks: tokio::sync::Mutex::default(),
+        }
     }
 
     /// The local replica of `store`, if it serves.
@@ -134,6 +149,13 @@ impl EachSideHost {
         Ok(MergingStore::new(self.keyvalue.clone(), store.clone()).tables().head()?.is_some())
     }
 
+    /// Whether this node's unused replica of `store` has writes that no serving replica has confirmed; `None` without one.
+    pub fn has_unmerged_writes(&self, store: &ComponentId) -> Option<bool> {
+        let replica = self.replica(store)?;
+        let Ok(head) = replica.store.tables().head() else { return Some(true) };
+        head.map(|head| !replica.has_handed_over(&head.vector))
+    }
+
     /// Deletes the replica of an undeclared store, or an unused copy.
     pub async fn remove(&self, store: &ComponentId) -> anyhow::Result<()> {
         let open = self.replicas().get(store).map(|replica| Arc::clone(&replica.store));
@@ -176,12 +198,34 @@ impl EachSideHost {
         }
     }
 
+    /// Stops the replica of `store`, and its `task`. The data stays.
+    async fn close(&self, store: &ComponentId, task: Option<JoinHandle<()>>) {
+        let Some(replica) = self.replica(store) else { return };
+        self.set_replica(store, None);
+        replica.store.close();
+        if let Some(task) = task {
+            task.abort();
+            _ = task.await;
+        }
+
+        replica.store.tables().claim(false);
+        self.state.wake_scheduler();
+    }
+
     /// Notes that `store` is written to as an unreplicated one, if it has a replica here, as after a rollback of its app. Those
     /// writes become the replica's when it is declared again.
     async fn suspend(&self, store: &ComponentId) -> anyhow::Result<()> {
         let replica = MergingStore::new(self.keyvalue.clone(), store.clone());
         if replica.tables().head()?.is_some_and(|head| head.stage == Stage::Ready) {
-            enter(&replica, Stage::Adopting).await?;
+            let suspend = |step: &mut MergeStep<'_>| {
+                // The replica of a deleted store may have been erased meanwhile.
+                if step.head().stage == Stage::Ready {
+                    let site = step.head().site.clone();
+                    step.enter(Stage::Adopting, site);
+                }
+                Ok(())
+            };
+            replica.write(0, suspend).await?;
         }
         Ok(())
     }
@@ -221,7 +265,6 @@ pub async fn run(
     stop: CancellationToken,
 ) {
     let (mut view, mut records) = (mesh.watch_view(), mesh.watch_records());
-    let mut tasks = BTreeMap::<ComponentId, JoinHandle<()>>::new();
     let (mut pace, mut others) = (Pace::new(), BTreeSet::new());
     loop {
         view.mark_unchanged();
@@ -233,20 +276,15 @@ pub async fn run(
         let instance = |id: &ComponentId| {
             StoreInstance::of(id.clone(), merging.get(id)?.per.as_deref(), desired.labels())
         };
+        let mut tasks = host.tasks.lock().await;
         let open = host.replicas().clone();
         for (id, replica) in open {
             let is_same = instance(&id).as_ref() == Some(&replica.instance)
                 && merging
                     .get(&id)
                     .is_some_and(|spec| spec.kind.is_blob_store() == replica.blobs.is_some());
-            if !is_same {
-                host.set_replica(&id, None);
-                if let Some(task) = tasks.remove(&id) {
-                    task.abort();
-                    _ = task.await;
-                }
-                replica.store.tables().claim(false);
-                host.state.wake_scheduler();
+            if !is_same || replica.is_deleted() {
+                host.close(&id, tasks.remove(&id)).await;
             }
         }
         others.retain(|id| plain.contains_key(id));
@@ -255,10 +293,16 @@ pub async fn run(
                 others.insert(id);
             }
         }
+        let mut interval = PLAN_INTERVAL;
         let plan_all = || {
             let damaged = damage.stores();
             for (id, spec) in &merging {
                 let Some(instance) = instance(id) else { continue };
+                let recorded = host.state.published().deletions().incarnation(&instance);
+                if host.state.data_incarnation(&instance) < recorded {
+                    interval = BEHIND_INTERVAL;
+                    continue;
+                }
                 let plan = Plan::new(
                     &mesh,
                     &desired,
@@ -282,14 +326,17 @@ pub async fn run(
             }
         };
         pace.run_throttled(plan_all).await;
+        drop(tasks);
+
         let is_updating = desired.updates().next().is_some();
         tokio::select! {
             () = stop.cancelled() => break,
             changed = records.changed() => if changed.is_err() { break },
             changed = view.changed(), if !merging.is_empty() => if changed.is_err() { break },
-            () = sleep(PLAN_INTERVAL), if !merging.is_empty() || is_updating => {}
+            () = sleep(interval), if !merging.is_empty() || is_updating => {}
         }
     }
+    let tasks = std::mem::take(&mut *host.tasks.lock().await);
     for task in tasks.into_values() {
         task.abort();
         _ = task.await;

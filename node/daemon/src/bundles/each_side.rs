@@ -19,8 +19,9 @@ use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::Route;
-use wattle_mesh_core::merge::{Difference, Stage, Vector};
+use wattle_mesh_core::merge::{Admission, Difference, Stage, Vector};
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::stores::Refusal;
 use wattle_mesh_net::NodeView;
 use wattle_node_base::lock;
 use wattle_node_base::state::NodeState;
@@ -84,20 +85,29 @@ fn positions<'a>(all: &'a [Holding], store: &'a str) -> impl Iterator<Item = (No
     all.filter_map(|one| Some((one.node, wire::decode_first(&one.position).ok()?.0)))
 }
 
-/// What the other end has of `store`, once its replicas have merged. Nodes that are away may never return, so they count
+/// What the other end has of the store, once its replicas have merged. Nodes that are away may never return, so they count
 /// only if there is no other.
-fn position_of_peer(known: &Known, store: &str) -> Position {
-    let mut all: Vec<_> = positions(&known.theirs, store).collect();
+fn position_of_peer(known: &Known, replica: &LocalReplica) -> Result<Position> {
+    let store = replica.instance.store.to_string();
+    let mut all: Vec<_> = positions(&known.theirs, &store).collect();
     if all.iter().any(|(node, _)| !known.away.contains(node)) {
         all.retain(|(node, _)| !known.away.contains(node));
     }
     let mut joined = Position::default();
-    for (_, Position { vector, receiving, missing }) in all {
+    for (node, Position { vector, receiving, missing }) in all {
+        if let Some(Err(error)) = vector.as_ref().map(|seen| replica.check_receiver(node, seen)) {
+            // The bundle's records make that node set its data aside, so it needs everything. Wattle 0.3 would merge the two.
+            let is_deleted = error.downcast_ref::<Refusal>() == Some(&Refusal::Deleted);
+            if is_deleted && !Admission::ignores_deletions(replica.version_of(node)) {
+                continue;
+            }
+            return Err(error.context(format!("`{store}` is not sent to node {}", node.short())));
+        }
         vector.iter().for_each(|vector| joined.vector.get_or_insert_default().join(vector));
         joined.receiving = joined.receiving.or(receiving);
         joined.missing.extend(missing);
     }
-    joined
+    Ok(joined)
 }
 
 /// Repeats `check` until it finds something, for at most [`READY_TIMEOUT`].
@@ -129,7 +139,10 @@ impl EachSideCargo {
     /// The replica of the store `name`, whose declaration may have arrived a moment ago.
     async fn replica(&self, route: &Route, name: &str) -> Result<Arc<LocalReplica>> {
         let store: ComponentId = name.parse()?;
-        let found = || Ok(self.host.replica(&store).filter(|one| self.crosses(route, one)));
+        let found = || {
+            let current = self.host.replica(&store).filter(|one| !one.is_deleted());
+            Ok(current.filter(|one| self.crosses(route, one)))
+        };
         wait_for(found).await?.with_context(|| {
             format!(
                 "`{store}` is not an each-side store with replicas in both {} and {}",
@@ -212,7 +225,7 @@ impl Cargo for EachSideCargo {
                 turn.route.near()
             );
             let spools = Spools::of(&self.folder, turn.route.peer(), &replica.instance.store);
-            let theirs = position_of_peer(&turn.known, name);
+            let theirs = position_of_peer(&turn.known, &replica)?;
             Ok(produce(move |out| pack::pack(replica, spools, theirs, out)))
         })
     }
@@ -243,8 +256,8 @@ impl Cargo for EachSideCargo {
     }
 
     fn take<'a>(&'a self, turn: &'a Turn, section: &'a Section, frames: Frames) -> Work<'a, Taken> {
-        work(
-            async move { take::take(self.replica(&turn.route, &section.name).await?, frames).await },
-        )
+        work(async move {
+            take::take(self.replica(&turn.route, &section.name).await?, section.node, frames).await
+        })
     }
 }

@@ -112,6 +112,23 @@ impl MergingBlobs {
         Ok(())
     }
 
+    /// Copies the objects into containers of the unreplicated store, which can be read without the replica. An object
+    /// that is there already stays.
+    pub async fn export(&self) -> Outcome<()> {
+        for container in self.names().await? {
+            self.files.create(&container).await?;
+
+            let mut objects = self.keys(&container, None).await?;
+            while let Some(last) = objects.last().cloned() {
+                for object in objects {
+                    self.export_object(ObjectId { container: container.clone(), object }).await?;
+                }
+                objects = self.keys(&container, Some(last)).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether this replica has the bytes of `stored`.
     pub async fn has_bytes(&self, stored: Stored) -> Outcome<bool> {
         match self.files.info(BYTES, &stored.file()).await {
@@ -209,6 +226,22 @@ impl MergingBlobs {
             }
         }
         Ok(released.lock().front().map(|(due, ..)| *due))
+    }
+
+    async fn export_object(&self, to: ObjectId) -> Outcome<()> {
+        let Some(stored) = self.find(&to.container, &to.object).await? else { return Ok(()) };
+        if self.files.info(&to.container, &to.object).await?.is_some() {
+            return Ok(());
+        }
+
+        match self.files.copy(BYTES, &stored.file(), &to).await {
+            // An object that is lost must not hold up all others.
+            Err(error @ (BackendError::NotFound(_) | BackendError::Damaged(_))) => {
+                tracing::warn!(store = %self.names.id, %error, "can't keep the object `{}`", to.object);
+                Ok(())
+            }
+            copied => copied,
+        }
     }
 
     async fn adopt_key(&self, name: String, value: Vec<u8>) -> Outcome<()> {

@@ -45,6 +45,7 @@ impl LocalReplica {
             bail!(unexpected());
         };
         ensure!(theirs.checksum.is_some(), "it is in the middle of a copy or a merge");
+        self.check_source(node, &theirs.vector)?;
         Ok(theirs)
     }
 
@@ -63,6 +64,8 @@ impl LocalReplica {
                 (difference, Part { from: String::new(), next, rows }, false)
             }
         };
+        self.check_source(node, &difference.vector)?;
+
         let is_long = part.next.is_some() || difference.is_whole || is_resumed;
         let staging = is_long.then(|| self.staging.try_lock()).transpose();
         let _staging = staging.context("the changes of another replica are being received")?;

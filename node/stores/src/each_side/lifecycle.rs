@@ -132,9 +132,23 @@ impl LocalReplica {
         self.store.write(0, abandon).await
     }
 
+    /// Records the incarnation in data that came from Wattle 0.3.
+    pub(super) async fn identify(&self) -> Result<()> {
+        let incarnation = self.incarnation;
+        let identify = move |replica: &mut MergeStep<'_>| {
+            replica.identify(incarnation);
+            Ok(())
+        };
+        self.store.write(0, identify).await
+    }
+
     async fn begin(&self, stage: Stage) -> Result<()> {
         let site = self.instance.site.clone();
+        let incarnation = self.incarnation;
         let begin = move |replica: &mut MergeStep<'_>| {
+            if stage == Stage::Ready {
+                replica.identify(incarnation);
+            }
             replica.enter(stage, site);
             Ok(())
         };

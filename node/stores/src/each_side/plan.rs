@@ -6,7 +6,7 @@ use wattle_contracts::id::{LabelSelector, NodeId};
 use wattle_contracts::record::{OfflineSite, ProviderSpec, RecordKey, StoreInstance};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::merge::{Eligible, Layout};
+use wattle_mesh_core::merge::{Eligible, Layout, deleted_before};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView};
 
@@ -28,6 +28,8 @@ pub struct Plan {
     pub(super) former_homes: BTreeSet<NodeId>,
     /// Some other nodes that have announced a replica.
     pub(super) holders: BTreeSet<NodeId>,
+    /// Some of them that are alive.
+    pub(super) live_holders: Vec<NodeId>,
     /// Other nodes that may have the data without having announced it yet.
     pub(super) witnesses: BTreeSet<NodeId>,
     /// Whether a check has found damage in the local data.
@@ -53,6 +55,13 @@ impl Plan {
         let (far, near): (Vec<&NodeView>, Vec<_>) =
             view.nodes.values().filter(is_eligible).partition(|node| view.is_offline(node));
         let (records, own) = (mesh.records(), view.node(me));
+        // A node that is away still announces a store that was deleted meanwhile. One that is here soon stops.
+        let deleted = deleted_before(instance, desired, |key| records.get(key));
+        let serves = |node: &NodeView| {
+            let is_here = node.status == NodeStatus::Alive && !view.is_offline(node);
+            let announced = node.runs.components.get(&instance.store);
+            announced.is_some_and(|it| is_here || deleted.is_none_or(|before| it.app >= before))
+        };
         // A new site has the summary of its office a moment before its view shows those nodes.
         let office =
             own.and_then(|own| OfflineSite::of(records.get(&OfflineSite::key(&own.cell))?));
@@ -62,7 +71,7 @@ impl Plan {
         });
         let has_holder_across_gap = is_office_pending
             || far.iter().any(|node| {
-                node.runs.components.contains_key(&instance.store)
+                serves(node)
                     && own.is_some_and(|own| {
                         Route::between(&own.cell, &node.cell, |key| records.get(key)).is_some()
                     })
@@ -74,7 +83,7 @@ impl Plan {
             is_leaf: view.leaves.contains(&node.cell)
                 || (view.is_partial && view.node(me).is_some_and(|own| own.cell == node.cell)),
             is_alive: node.is_self || node.status == NodeStatus::Alive,
-            serves: node.runs.components.contains_key(&instance.store),
+            serves: serves(node),
         });
         let eligible: Vec<_> = eligible.collect();
         let replication =
@@ -86,7 +95,9 @@ impl Plan {
         let alive = eligible.iter().filter(|one| one.is_alive).map(|one| one.node);
         let witnesses = alive.take(MAX_WITNESSES).chain(former_homes.iter().copied());
         let holders = eligible.iter().filter(|one| one.serves && one.node != me);
+        let live_holders = holders.clone().filter(|one| one.is_alive);
         Self {
+            live_holders: live_holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
             holders: holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
             layout: replication.map(|it| Layout::new(&instance.store, it, me, &eligible)),
             on: spec.on.clone(),

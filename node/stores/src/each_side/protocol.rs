@@ -17,7 +17,8 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::merge::MergeStatus;
 use wattle_contracts::wire::{self, WireError};
-use wattle_mesh_core::merge::{Difference, Summary, Vector};
+use wattle_mesh_core::merge::{Difference, Selection, Summary, Vector};
+use wattle_mesh_core::stores::Refusal;
 use wattle_mesh_net::{BodyStream, NodeStatus, Reply};
 use wattle_node_base::bulk::{BulkTransfer, Offered, Packing};
 use wattle_node_base::lock;
@@ -130,6 +131,15 @@ pub(super) fn failed(error: impl Into<anyhow::Error>) -> CallError {
     CallError::new(ErrorKind::Internal, format!("{:#}", error.into()))
 }
 
+/// Words a refusal for the caller.
+fn another_store(error: anyhow::Error) -> CallError {
+    if !error.is::<Refusal>() {
+        return failed(error);
+    }
+    let why = "one of the two replicas is of a deleted store; its node sets it aside, if it runs Wattle 0.4 or later";
+    CallError::new(ErrorKind::NotAllowed, why)
+}
+
 pub(super) fn unexpected() -> CallError {
     CallError::new(ErrorKind::Internal, "the other replica's response does not fit the request")
 }
@@ -207,13 +217,15 @@ pub(super) async fn serve(
     payload: Bytes,
     body: Option<BodyStream>,
 ) -> Result<Reply, CallError> {
-    let plan = replica.plan();
-    let is_allowed = plan.layout.is_some() && plan.eligible.contains(&caller);
+    let own = if replica.plan().layout.is_some() { Selection::Current } else { Selection::Former };
+    let may_fetch = || own.supplies(replica.selection_of(caller));
+    let may_supply = || replica.selection_of(caller).supplies(own);
     let refusal = || {
+        replica.log_refusal(caller, "`on` does not select both nodes");
         let why = format!("only nodes that {} selects may exchange its data", replica.instance);
         CallError::new(ErrorKind::NotAllowed, why)
     };
-    if !is_allowed && body.is_some() {
+    if body.is_some() && !may_fetch() && !may_supply() {
         return Err(refusal());
     }
     let request: Request = wire::decode(&whole(payload, body).await?).map_err(failed)?;
@@ -223,16 +235,22 @@ pub(super) async fn serve(
         Request::Holding => {
             (Response::Holding(replica.holding().await.map_err(failed)?), Bytes::new())
         }
-        _ if !is_allowed => return Err(refusal()),
+        Request::Greet(_) if !may_supply() => return Err(refusal()),
         Request::Greet(theirs) => {
-            replica.heard(caller, theirs);
+            // A replica of another store gets the summary too, from which it learns that.
+            if theirs.checksum.is_none() || replica.check_source(caller, &theirs.vector).is_ok() {
+                replica.heard(caller, theirs);
+            }
             (Response::Summary(replica.summary().map_err(failed)?), Bytes::new())
         }
+        _ if !may_fetch() => return Err(refusal()),
         Request::Pull(base, packing) => {
+            replica.check_receiver(caller, &base).map_err(another_store)?;
             let offer = Offer::new(replica, SmallRng::from_os_rng().random(), base)?;
             part(replica, caller, offer, (String::new(), packing)).await?
         }
         Request::Continue { difference, from, packing } => {
+            replica.check_receiver(caller, &difference.base).map_err(another_store)?;
             let kept = lock(&replica.offers).0.get(&caller).map(|(offer, _)| Arc::clone(offer));
             // After a restart, the same vector means the same data.
             let offer = match kept.filter(|offer| offer.difference == difference) {

@@ -1,5 +1,6 @@
 //! One replica on this node: the state that its task shares with requests.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -9,7 +10,10 @@ use tokio::sync::Notify;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::MergeStatus;
 use wattle_contracts::record::{ProviderKind, ProviderSpec, StoreInstance};
-use wattle_mesh_core::merge::{MergeError, Peers, Summary};
+use wattle_contracts::store_identity::Incarnation;
+use wattle_contracts::wire;
+use wattle_mesh_core::merge::{Admission, MergeError, Peers, Selection, Summary, Vector};
+use wattle_mesh_core::stores::Refusal;
 use wattle_node_base::lock;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
@@ -21,11 +25,16 @@ use super::EachSideHost;
 use super::plan::Plan;
 use super::protocol::Offers;
 
+/// Maximum number of nodes whose refusal a replica logs.
+const MAX_REFUSED: usize = 4_096;
+
 /// This node's part in one store. It has data only if the node is, or was, chosen for a replica.
 pub struct LocalReplica {
     pub(super) state: Arc<NodeState>,
     /// The store, at its site.
     pub instance: StoreInstance,
+    /// The store's incarnation. The next one gets another replica.
+    pub incarnation: Incarnation,
     /// Its keys and values; for a blob store, the names of the blobs.
     pub store: Arc<MergingStore>,
     /// Its blobs, if it is a blob store.
@@ -42,6 +51,10 @@ pub struct LocalReplica {
     pub(super) problem: Mutex<Option<String>>,
     /// Some blobs whose bytes no linked replica has.
     pub missing: Mutex<Vec<Stored>>,
+    /// The writes that a serving replica has confirmed, since `on` no longer selects this node.
+    pub(super) handed_over: Mutex<Vector>,
+    /// The nodes whose refusal was logged.
+    refused: Mutex<BTreeSet<NodeId>>,
     serves: AtomicBool,
     pub(super) woken: Notify,
 }
@@ -70,6 +83,7 @@ impl LocalReplica {
         store.tables().claim(true);
         Ok(Arc::new(Self {
             state: Arc::clone(&host.state),
+            incarnation: host.state.data_incarnation(&instance),
             instance,
             store,
             blobs,
@@ -82,6 +96,8 @@ impl LocalReplica {
             status: Mutex::default(),
             problem: Mutex::default(),
             missing: Mutex::default(),
+            handed_over: Mutex::default(),
+            refused: Mutex::default(),
             serves: AtomicBool::new(false),
             woken: Notify::new(),
         }))
@@ -89,7 +105,49 @@ impl LocalReplica {
 
     /// Whether it answers calls.
     pub fn serves(&self) -> bool {
-        self.serves.load(Ordering::Relaxed)
+        self.serves.load(Ordering::Relaxed) && !self.is_deleted()
+    }
+
+    /// Checks that the writes `theirs` of `node` are this store's. Otherwise the error is a [`Refusal`].
+    pub fn check_source(&self, node: NodeId, theirs: &Vector) -> Result<()> {
+        self.admit(node, |own| own.check_source(theirs, self.version_of(node)))
+    }
+
+    /// Like [`Self::check_source`], for a replica that is to get this one's writes.
+    pub fn check_receiver(&self, node: NodeId, theirs: &Vector) -> Result<()> {
+        self.admit(node, |own| own.check_receiver(theirs, self.version_of(node)))
+    }
+
+    /// The protocol version that `node` reads, as far as this node knows.
+    pub fn version_of(&self, node: NodeId) -> u16 {
+        let view = self.state.view().ok();
+        view.and_then(|view| view.node(node).map(|node| node.reads)).unwrap_or(wire::VERSION)
+    }
+
+    /// Whether the records say that its store was deleted.
+    pub fn is_deleted(&self) -> bool {
+        self.incarnation < self.state.published().deletions().incarnation(&self.instance)
+    }
+
+    /// The relation of another node to the store's `on`.
+    pub(super) fn selection_of(&self, node: NodeId) -> Selection {
+        if self.plan().eligible.contains(&node) {
+            return Selection::Current;
+        }
+
+        let mesh = self.state.mesh().filter(|mesh| !mesh.rights().is_revoked(node));
+        let Some(mesh) = mesh else { return Selection::Never };
+        let view = mesh.view();
+        let records = mesh.records();
+        let desired = self.state.published();
+        let Some(labels) = view.node(node).map(|node| &node.about.labels) else {
+            return Selection::Never;
+        };
+        Selection::of_unselected(&self.instance, labels, &desired, |key| records.get(key))
+    }
+
+    pub(super) fn has_handed_over(&self, writes: &Vector) -> bool {
+        lock(&self.handed_over).includes(writes)
     }
 
     pub(super) fn service(&self) -> Service {
@@ -161,5 +219,31 @@ impl LocalReplica {
         if self.serves.swap(serves, Ordering::Relaxed) != serves {
             self.state.wake_scheduler();
         }
+    }
+
+    /// Logs the first refusal of `node`.
+    pub(super) fn log_refusal(&self, node: NodeId, why: &str) {
+        let mut refused = lock(&self.refused);
+        if refused.len() < MAX_REFUSED && refused.insert(node) {
+            let name = self.state.view().ok().and_then(|view| view.node(node)?.name.clone());
+            let name = name.unwrap_or_else(|| node.short());
+            tracing::warn!("{} is not merged with node {name}: {why}", self.instance);
+        }
+    }
+
+    fn admit(
+        &self,
+        node: NodeId,
+        check: impl FnOnce(Admission<'_>) -> Result<(), Refusal>,
+    ) -> Result<()> {
+        let seen = self.snapshot()?.read(|step| Ok(step.head().vector.clone()))?;
+        let Err(refusal) = check(Admission { incarnation: self.incarnation, seen: &seen }) else {
+            return Ok(());
+        };
+
+        self.log_refusal(node, &refusal.to_string());
+        // That replica passes nothing on, so its links need a detour.
+        self.heard(node, Summary::default());
+        Err(refusal.into())
     }
 }

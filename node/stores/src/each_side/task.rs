@@ -35,6 +35,9 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The time for which a chosen node can have neither data nor a source of it before that is reported.
 const DATA_PATIENCE: Duration = Duration::from_secs(4);
 
+/// Maximum time between two attempts of a node that is no longer selected to hand over its writes.
+const MAX_HANDOVER_PAUSE: Duration = Duration::from_secs(600);
+
 /// Keeps `replica` in line with its plan and its peers.
 pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
     let now = Instant::now();
@@ -53,6 +56,7 @@ pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
         waits_since: None,
         failing: None,
         missing: 0,
+        handover: Handover::default(),
     };
     loop {
         task.due = None;
@@ -98,6 +102,15 @@ struct Task {
     failing: Option<(Instant, String)>,
     /// The number of blobs whose bytes no linked replica has.
     missing: usize,
+    handover: Handover,
+}
+
+/// The attempts to hand over the writes to one of some replicas.
+#[derive(Default)]
+struct Handover {
+    to: Vec<NodeId>,
+    attempts: usize,
+    next: Option<Instant>,
 }
 
 impl Task {
@@ -113,10 +126,14 @@ impl Task {
             .and_then(|it| it.read(|step| Ok(step.exists().then(|| step.head().clone()))));
         self.head = head.inspect_err(|_| replica.set_serves(false))?;
         let stage = self.head.as_ref().map(|head| head.stage);
+        if self.head.as_ref().is_some_and(|head| head.lacks_identity(replica.incarnation)) {
+            return replica.identify().await;
+        }
         let Some(layout) = &plan.layout else {
             replica.set_serves(false);
-            return Ok(());
+            return self.hand_over(&plan.live_holders).await;
         };
+        self.handover = Handover::default();
         replica.set_serves(stage == Some(Stage::Ready) && !layout.is_surplus);
         let is_waiting = stage != Some(Stage::Ready) && (layout.is_chosen || stage.is_some());
         self.waits_since = is_waiting.then(|| self.waits_since.unwrap_or_else(Instant::now));
@@ -156,6 +173,39 @@ impl Task {
         }
         self.compare(layout).await?;
         self.clean(layout).await.and(tended)
+    }
+
+    /// Greets the `holders` in turn, which makes them fetch this replica's writes, until one has them all.
+    async fn hand_over(&mut self, holders: &[NodeId]) -> Result<()> {
+        let replica = Arc::clone(&self.replica);
+        let Some(head) = self.head.as_ref().filter(|head| head.stage == Stage::Ready) else {
+            return Ok(());
+        };
+        if head.is_merging {
+            return replica.store.merge().await;
+        }
+        if replica.has_handed_over(&head.vector) {
+            return Ok(());
+        }
+
+        let handover = &mut self.handover;
+        if handover.to != holders {
+            *handover = Handover { to: holders.to_vec(), ..Handover::default() };
+        }
+        let Some(&node) = holders.iter().cycle().nth(handover.attempts) else { return Ok(()) };
+        if handover.next.is_none_or(|next| next <= Instant::now()) {
+            if let Some(theirs) = replica.greet(node).await.ok().filter(|theirs| theirs.serves) {
+                *lock(&replica.handed_over) = theirs.vector;
+            }
+            let pause = RETRY_PAUSE.saturating_mul(1 << handover.attempts.min(16));
+            handover.next = Some(Instant::now() + pause.min(MAX_HANDOVER_PAUSE));
+            handover.attempts += 1;
+        }
+
+        if let Some(next) = handover.next {
+            self.again_at(next);
+        }
+        Ok(())
     }
 
     /// Begins the exchanges that are due.
@@ -322,14 +372,14 @@ impl Task {
         };
         let peers: Vec<_> = lock(&replica.peers).links().map(lag).collect();
         let is_stranded = plan.layout.is_none()
-            && self.head.is_some()
+            && !replica.has_handed_over(&head.vector)
             && !peers.is_empty()
             && peers.iter().all(|peer| peer.lag.is_some_and(|lag| lag > 0));
         if peers.is_empty() {
             self.failing = None;
         }
         let problem = problem.or_else(|| match (&self.failing, self.waits_since) {
-            _ if is_stranded => Some("`on` no longer selects this node, which has writes that no other replica has: select it again".into()),
+            _ if is_stranded => Some("`on` no longer selects this node, which has writes that no other replica has yet: connect it to one, or select it again".into()),
             _ if self.missing > 0 && plan.has_holder_across_gap => Some(format!("this replica lacks the bytes of {} objects, and asks for them with the next bundle", self.missing)),
             _ if self.missing > 0 => Some(format!("no reachable replica has the bytes of {} objects: write or delete them", self.missing)),
             (Some((since, why)), _) if since.elapsed() > PATIENCE => Some(why.clone()),

@@ -27,7 +27,8 @@ pub(super) async fn pack(
     let blobs = replica.blobs.as_deref();
     let (id, cursor) = receiving.unzip();
     let begun = spools.keep_only(id).filter(|Spool { difference, .. }| {
-        lacks(vector.as_ref(), &difference.vector)
+        difference.vector.incarnation() == replica.incarnation
+            && lacks(vector.as_ref(), &difference.vector)
             && vector.clone().unwrap_or_default().includes(&difference.base)
     });
     send_blobs(blobs, missing, 1, &out).await?;

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use wattle_contracts::id::NodeId;
 use wattle_mesh_core::merge::{Difference, Head, Part, Stage};
+use wattle_mesh_core::stores::Refusal;
 use wattle_node_base::lock;
 use wattle_node_providers::each_side::{MergingBlobs, Stored};
 use wattle_node_providers::error::BackendError;
@@ -22,7 +24,11 @@ const MAX_WRITES: usize = 8;
 
 type Writes = JoinSet<Result<(), BackendError>>;
 
-pub(super) async fn take(replica: Arc<LocalReplica>, mut frames: Frames) -> Result<Taken> {
+pub(super) async fn take(
+    replica: Arc<LocalReplica>,
+    source: NodeId,
+    mut frames: Frames,
+) -> Result<Taken> {
     let _staging = replica.staging.lock().await;
     let (mut taken, mut writes, mut rows) = (Taken::default(), Writes::new(), Vec::new());
     // The difference whose parts are wanted. Blobs before the first difference replace lost ones.
@@ -31,6 +37,20 @@ pub(super) async fn take(replica: Arc<LocalReplica>, mut frames: Frames) -> Resu
     while let Some((piece, data)) = receive(&mut frames).await? {
         match piece {
             Piece::Difference(difference) => {
+                match replica.check_source(source, &difference.vector) {
+                    // No later bundle could do better, so this is not a failure.
+                    Err(error) if error.downcast_ref::<Refusal>() == Some(&Refusal::Deleted) => {
+                        taken.warnings.push(format!(
+                            "the changes of {} from node {} are not merged: {error}",
+                            replica.instance,
+                            source.short()
+                        ));
+                        current = None;
+                        wants_blobs = false;
+                        continue;
+                    }
+                    checked => checked?,
+                }
                 let head = prepare(&replica, &difference).await?;
                 wants_blobs =
                     head.stage != Stage::Ready || !head.vector.includes(&difference.vector);
