@@ -78,9 +78,10 @@ impl StoreInstance {
 impl ProviderSpec {
     /// The replication that its manifest states.
     pub fn stated_replication(&self) -> Option<Box<Replication>> {
-        self.replication
-            .clone()
-            .filter(|it| **it != Replication::IMPLIED || !self.kind.is_stateful())
+        self.replication.clone().filter(|it| {
+            **it != Replication { mode: it.mode, ..Replication::IMPLIED }
+                || !self.kind.is_stateful()
+        })
     }
 
     /// The mode of replication, if this declares a replicated store.

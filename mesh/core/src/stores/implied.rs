@@ -4,10 +4,10 @@
 //! which may no longer have the data.
 
 use wattle_contracts::id::LocalName;
-use wattle_contracts::record::{App, Replication, ReplicationMode};
+use wattle_contracts::record::{App, ProviderSpec, Replication, ReplicationMode};
 
 /// Gives [`Replication::IMPLIED`] to each store of `app` that has no `replicas` and is a group: by the version that is
-/// `declared` now, or because it `has_replicas` from an earlier one.
+/// `declared` now, or because it `has_replicas` from an earlier one. An `each-side` store keeps its mode.
 pub fn keep_groups(
     app: &mut App,
     declared: Option<&App>,
@@ -15,21 +15,19 @@ pub fn keep_groups(
 ) {
     for (name, spec) in &mut app.providers {
         let before = declared.and_then(|app| app.providers.get(name));
-        let is_declared_group = before.is_some_and(|before| {
-            before.replication_mode() == Some(ReplicationMode::Majority)
-                && before.kind == spec.kind
-                && before.per == spec.per
-        });
+        let before = before.filter(|before| before.kind == spec.kind && before.per == spec.per);
+        let mode = before.and_then(ProviderSpec::replication_mode);
 
-        if spec.replication.is_none() && (is_declared_group || has_replicas(name)) {
-            spec.replication = Some(Box::new(Replication::IMPLIED));
+        if spec.replication.is_none() && (mode.is_some() || has_replicas(name)) {
+            let mode = mode.unwrap_or(ReplicationMode::Majority);
+            spec.replication = Some(Box::new(Replication { mode, ..Replication::IMPLIED }));
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use wattle_contracts::record::{ProviderKind, ProviderSpec};
+    use wattle_contracts::record::ProviderKind;
 
     use super::*;
     use crate::app_versions::is_same_version;

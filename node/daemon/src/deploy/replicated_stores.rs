@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::ManifestProvider;
-use wattle_contracts::record::{ProviderSpec, ReplicationMode};
+use wattle_contracts::record::{ProviderSpec, ReplicationMode, VersionHealth};
 use wattle_mesh_core::placement::{Candidate, replica_shortfalls};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::View;
@@ -34,6 +34,15 @@ impl Deployer {
             Some((_, Some(mode), Some(next))) if mode != next => {
                 return fixed("`during_partition`");
             }
+            Some((spec, Some(ReplicationMode::EachSide), None))
+                if spec.stated_replication().is_none() || self.is_conversion_unfinished(store) =>
+            {
+                check_data_stays_selected(&self.state.view().unwrap_or_default(), store, wanted)?;
+                return Ok(Notes::from_iter([format!(
+                    "store `{store}` stays an each-side store with one replica, so that the writes of all its former replicas \
+                     reach it. It has no compare-and-swap; for that, restore its backup into a store with another name"
+                )]));
+            }
             Some((_, Some(ReplicationMode::EachSide), None)) => {
                 let why = "an each-side store stays one".into();
                 return Err(StoreChangeError::KeepsReplicas { store: store.clone(), why });
@@ -56,6 +65,15 @@ impl Deployer {
         let lacks =
             wanted.replication.iter().flat_map(|one| replica_shortfalls(one, place, &nodes));
         Ok(lacks.map(|why| format!("store `{store}` {why}")).collect())
+    }
+
+    /// Whether `store` got its replicas from an update that has not succeeded. The last good manifest must still apply.
+    fn is_conversion_unfinished(&self, store: &ComponentId) -> bool {
+        let desired = self.state.desired();
+        let update = desired.update(&store.app).and_then(|it| it.declared.update.as_deref());
+        let before = update.and_then(|update| update.previous.providers.get(&store.name));
+        before.is_some_and(|spec| spec.replication.is_none())
+            && self.health_of(&store.app) != Some(VersionHealth::Healthy)
     }
 
     /// Whether a known node announces a replica of `store`.
