@@ -371,7 +371,7 @@ impl Row {
             (StoreState::Undeclared, _) => "no app declares it".into(),
             (StoreState::Arriving, _) => "on its way here".into(),
             (StoreState::Copy, _) if self.only_copy => {
-                "unused data that no home has received".into()
+                "unused data with writes that the store may lack".into()
             }
             (StoreState::Copy | StoreState::OfficeCopy, _) => {
                 self.office_copy.as_ref().map_or("an old copy".into(), office_copy::origin)

@@ -135,6 +135,13 @@ impl Rm {
     /// Prompts for confirmation on a terminal; otherwise `--yes` is required.
     fn confirm(&self, rows: &[Row], names: &Names) -> Result<()> {
         if self.yes {
+            for row in rows.iter().filter(|row| row.only_copy) {
+                eprintln!(
+                    "deleting the only copy of writes that `{}` may lack, on node {}",
+                    self.store,
+                    names.short(row.node)
+                );
+            }
             return Ok(());
         }
         let what: Vec<String> = rows
@@ -145,7 +152,7 @@ impl Rm {
                     row.site.as_ref().map(|site| format!(" of {}", shown(&site.to_string())));
                 let site = site.unwrap_or_default();
                 let only = if row.only_copy {
-                    " (the only copy: no home has received this data)"
+                    " (the only copy of writes that the store may lack)"
                 } else {
                     ""
                 };

@@ -136,7 +136,10 @@ impl StoreAdmin {
         for info in stores.iter_mut().filter(|info| info.state == StoreState::Copy) {
             let is_elected = desired.elected_store(&info.store).is_some()
                 || desired.target(&info.store).is_ok_and(|target| target.per().is_some());
-            info.only_copy = is_elected && tables.handoff(&info.store.to_string())?.is_none();
+            info.only_copy = match self.providers.each_side().has_unmerged_writes(&info.store) {
+                Some(has_unmerged) => has_unmerged,
+                None => is_elected && tables.handoff(&info.store.to_string())?.is_none(),
+            };
         }
         let copies = OfficeCopies::of(&self.data_dir);
         let copies = copies.all().map(|(name, current)| current.describe(name));
