@@ -3,14 +3,19 @@
 //!
 //! After each step, every value is compared with one that is computed from the history alone.
 
+mod administration;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::Rng as _;
 use wattle_contracts::provider::{KeyValueOperation as Op, KeyValueReply, KeyValueRequest};
+use wattle_contracts::store_identity::Incarnation;
 use wattle_mesh_core::merge::{
-    Difference, Head, MergeError, Part, Replica, Stage, Table, Vector, name_of,
+    Difference, Head, MergeError, Part, Replica, Selection, Stage, Table, Vector, name_of,
 };
+use wattle_mesh_core::stores::Deletions;
 
+use self::administration::Fate;
 use super::seeds;
 use crate::rng::Seeded;
 
@@ -25,6 +30,8 @@ enum Mutant {
     NoCheckOfBase,
     FloorsNotMerged,
     RestoredKeepsWriter,
+    IgnoresIncarnations,
+    NoHandover,
 }
 
 #[derive(Clone, Default)]
@@ -64,6 +71,8 @@ enum Effect {
 
 struct Event {
     effect: Effect,
+    incarnation: Incarnation,
+    fate: Fate,
     /// The writes that it has overwritten.
     overwritten: BTreeSet<usize>,
 }
@@ -75,6 +84,12 @@ pub(crate) struct Disk {
     known: Known,
     /// The knowledge of the replica whose difference is being merged.
     incoming: Known,
+    /// The incarnation of the data.
+    incarnation: Incarnation,
+    /// The deletions that its node has heard of.
+    deletions: Deletions,
+    /// The writes in the copies that were set aside.
+    aside: BTreeSet<usize>,
 }
 
 impl Disk {
@@ -145,6 +160,8 @@ struct Run {
     sides: [bool; REPLICAS],
     network: Vec<Message>,
     history: Vec<Event>,
+    deletions: Deletions,
+    selections: [Selection; REPLICAS],
 }
 
 fn name(key: usize) -> String {
@@ -162,15 +179,28 @@ impl Run {
         let disks = [(); REPLICAS].map(|()| disk.clone());
         let (writers, sides) = (rng.random(), [false; REPLICAS]);
         let (network, history) = (Vec::new(), Vec::new());
-        Self { rng, mutant, backups: disks.clone(), disks, writers, sides, network, history }
+        Self {
+            rng,
+            mutant,
+            backups: disks.clone(),
+            disks,
+            writers,
+            sides,
+            network,
+            history,
+            deletions: Deletions::default(),
+            selections: [Selection::Current; REPLICAS],
+        }
     }
 
     fn run(mut self) -> Result<(), String> {
+        // Deletions keep histories short, so half of the schedules have no administration.
+        let kinds = if self.rng.random_bool(0.5) { 100 } else { 120 };
         for step in 0..STEPS {
             let (at, other) =
                 (self.rng.random_range(0..REPLICAS), self.rng.random_range(0..REPLICAS));
-            match self.rng.random_range(0..100) {
-                0..25 => self.write(at)?,
+            match self.rng.random_range(0..kinds) {
+                0..25 if self.serves(at) => self.write(at)?,
                 25..42 if self.sides[at] == self.sides[other] => {
                     let messages = self.difference(other, at);
                     self.network.extend(messages);
@@ -182,7 +212,7 @@ impl Run {
                 }
                 93..95 => self.backups[at] = self.disks[at].clone(),
                 95..97 => {
-                    self.disks[at] = self.backups[at].clone();
+                    self.restore(at);
                     if self.mutant != Some(Mutant::RestoredKeepsWriter) {
                         self.writers[at] = self.rng.random();
                     }
@@ -190,6 +220,7 @@ impl Run {
                 97 => self.writers[at] = self.rng.random(),
                 98 => self.sides = self.rng.random(),
                 99 => self.sides = [false; REPLICAS],
+                100.. => self.administer(at),
                 _ => {}
             }
             self.check().map_err(|why| format!("step {step}: {why}"))?;
@@ -219,12 +250,21 @@ impl Run {
         let is_increment = matches!(effect, Effect::Add(_));
         let overwritten = if is_increment { BTreeSet::new() } else { disk.known[key].clone() };
         disk.known[key].insert(index);
-        self.history.push(Event { effect, overwritten });
+        self.history.push(Event {
+            effect,
+            incarnation: disk.incarnation,
+            fate: Fate::Kept,
+            overwritten,
+        });
         Ok(())
     }
 
     /// All parts of what `from` has for `to`.
     fn difference(&mut self, from: usize, to: usize) -> Vec<Message> {
+        if !self.may_send(from, to) {
+            return Vec::new();
+        }
+
         let sender = Replica::open(&self.disks[from].rows).unwrap();
         let base = self.disks[to].head().vector;
         let Ok(mut difference) = sender.offer(self.rng.random(), base) else { return Vec::new() };
@@ -258,15 +298,15 @@ impl Run {
         });
         match self.rng.random_range(0..10) {
             0 => {}
-            1 => self.disks[anywhere].receive(&message),
+            1 => self.receive(anywhere, &message),
             fate => {
-                self.disks[message.to].receive(&message);
+                self.receive(message.to, &message);
                 self.network.extend((fate == 2).then_some(message));
             }
         }
     }
 
-    /// Merges along a chain and back, after which all replicas must be equal.
+    /// Merges along a chain and back, after which all selected replicas must be equal.
     fn heal(&mut self) -> Result<(), String> {
         let settle = |disk: &mut Disk| {
             while disk.head().is_merging {
@@ -274,10 +314,19 @@ impl Run {
             }
         };
         self.disks.iter_mut().for_each(settle);
-        let forth = (1..REPLICAS).map(|to| (to - 1, to));
-        for (from, to) in forth.chain((1..REPLICAS).rev().map(|from| (from, from - 1))) {
+        for at in 0..REPLICAS {
+            self.disks[at].deletions = self.deletions.clone();
+            self.follow_records(at);
+        }
+
+        let (selected, former): (Vec<usize>, Vec<usize>) =
+            (0..REPLICAS).partition(|at| self.selections[*at] == Selection::Current);
+        let handovers = former.iter().map(|from| (*from, selected[0]));
+        let forth = selected.windows(2).map(|pair| (pair[0], pair[1]));
+        let back = selected.windows(2).rev().map(|pair| (pair[1], pair[0]));
+        for (from, to) in handovers.chain(forth).chain(back) {
             for message in self.difference(from, to) {
-                self.disks[to].receive(&message);
+                self.receive(to, &message);
             }
             settle(&mut self.disks[to]);
             self.check().map_err(|why| format!("after the heal: {why}"))?;
@@ -286,13 +335,18 @@ impl Run {
             let Head { vector, checksum, conflicts, .. } = disk.head();
             (vector, checksum, conflicts, disk.values.clone(), disk.known.clone())
         };
-        let is_equal = self.disks.iter().all(|disk| state(disk) == state(&self.disks[0]));
+        self.check_nothing_is_lost(selected[0])?;
+        let is_equal =
+            selected.iter().all(|at| state(&self.disks[*at]) == state(&self.disks[selected[0]]));
         if is_equal { Ok(()) } else { Err("the replicas differ after the heal".into()) }
     }
 
     fn check(&self) -> Result<(), String> {
         for (at, disk) in self.disks.iter().enumerate() {
             for (key, known) in disk.known.iter().enumerate() {
+                if known.iter().any(|index| self.history[*index].incarnation != disk.incarnation) {
+                    return Err(format!("replica {at} has a write of another incarnation"));
+                }
                 let expected = self.expected(known).map(|number| number.to_string());
                 let found = disk.values.get(&name(key)).map(|value| String::from_utf8_lossy(value));
                 if found.as_deref() != expected.as_deref() {
@@ -332,7 +386,14 @@ fn replicas_have_the_values_that_follow_from_the_writes_they_know() {
 #[test]
 fn each_mutant_is_caught() {
     use Mutant::*;
-    for mutant in [NoWholeStateBelowFloor, NoCheckOfBase, FloorsNotMerged, RestoredKeepsWriter] {
+    for mutant in [
+        NoWholeStateBelowFloor,
+        NoCheckOfBase,
+        FloorsNotMerged,
+        RestoredKeepsWriter,
+        IgnoresIncarnations,
+        NoHandover,
+    ] {
         let caught =
             (1..=1_000).find_map(|seed| Some((seed, Run::new(seed, Some(mutant)).run().err()?)));
         let (seed, why) = caught.unwrap_or_else(|| panic!("{mutant:?} survives"));

@@ -141,6 +141,92 @@ async fn a_restored_replica_loses_no_write_and_a_damaged_one_is_repaired() {
     assert_eq!(visit(&b).await, 4);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_backup_is_set_aside_if_its_store_was_deleted_and_declared_again() {
+    let mesh = TestMesh::new().await;
+    let [a, mut b] = Up::start_all(["a", "b"].map(|name| mesh.node(name).http())).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let app = everywhere("counter", "counts", &each_side("2")).write(&mesh, "app.toml").await;
+    a.apply(&app).await.ok();
+    replicas_are(&[&a, &b]).await;
+    assert_eq!([visit(&b).await, visit(&b).await], [1, 2]);
+    let backup = mesh.folder().join("backup");
+    b.verb([OsStr::new("backup"), backup.as_os_str()]).await.ok();
+
+    a.verb(["rm", "counter"]).await.ok();
+    eventually("the store is deleted", PATIENCE, async || {
+        let deleted = a.verb(["store", "rm", COUNTS, "--yes"]).await;
+        holds(deleted.code == Some(0), deleted.stderr)
+    })
+    .await;
+    a.apply(&app).await.ok();
+    replicas_are(&[&a, &b]).await;
+    assert_eq!(visit(&a).await, 1);
+
+    b.kill();
+    std::fs::remove_dir_all(b.data()).unwrap();
+    b.verb([OsStr::new("restore"), backup.as_os_str()]).await.ok();
+    b.restart().await;
+    lists(&b, |row| row["state"] == "fenced" && row["entries"] == 1).await;
+    replicas_are(&[&a, &b]).await;
+    counts(&a, 1).await;
+    counts(&b, 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_away_while_on_changed_hands_over_its_writes() {
+    let mesh = TestMesh::new().await;
+    let nodes = ["office", "till"].map(|name| mesh.node(name).label("role", name).http());
+    let [mut office, mut till] = Up::start_all(nodes).await;
+    meet(&[&office, &till], PATIENCE).await;
+    let all = each_side("\"all\"");
+    let app = everywhere("counter", "counts", &all);
+    office.apply(&app.write(&mesh, "all.toml").await).await.ok();
+    replicas_are(&[&office, &till]).await;
+
+    office.stop(PATIENCE).await;
+    assert_eq!(visit(&till).await, 1);
+    till.stop(PATIENCE).await;
+    office.restart().await;
+    let app = everywhere("counter", "counts", &format!("{all}\non = {{ role = \"office\" }}"));
+    office.apply(&app.write(&mesh, "office.toml").await).await.ok();
+
+    till.restart().await;
+    counts(&office, 1).await;
+    lists(&till, |row| row["state"] == "copy" && row["only_copy"] != true).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_old_manifest_applies_after_a_failed_update_to_each_side() {
+    let mesh = TestMesh::new().await;
+    let a = mesh.node("a").http().start().await;
+    let app = |settings: &str| {
+        everywhere("counter", "counts", settings)
+            .with("to = \"counts\"", "to = \"counts\"\nbuckets = [\"visits\"]")
+            .and("\n[update]\nprobe = \"/peek\"\n")
+    };
+    let old = app("").write(&mesh, "old.toml").await;
+    a.apply(&old).await.ok();
+    assert_eq!(visit(&a).await, 1);
+
+    let bad = app(&each_side("\"all\"")).with("bucket = \"visits\"", "bucket = \"others\"");
+    assert!(a.apply(&bad.write(&mesh, "bad.toml").await).await.refused().contains("rolled back"));
+    for expected in [2, 3] {
+        a.apply(&old).await.ok();
+        assert_eq!(visit(&a).await, expected);
+    }
+}
+
+/// Waits until `wattle store ls` has such a row.
+async fn lists(node: &TestNode, is_wanted: fn(&Value) -> bool) {
+    eventually("the data is listed", PATIENCE, async || {
+        let listed = node.verb(["store", "ls", "--json"]).await.stdout;
+        let rows: Vec<Value> = serde_json::from_str(&listed).unwrap_or_default();
+        holds(rows.iter().any(is_wanted), listed)
+    })
+    .await;
+}
+
 /// The files of at least `size` bytes below `folder`.
 fn large_files(folder: &Path, size: usize) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
