@@ -46,6 +46,9 @@ pub enum BackendError {
     /// Stored data fails its integrity check.
     #[error("{0}")]
     Damaged(Cause),
+    /// A replicated change was made for other data than this, which is sound. Nothing of it was written.
+    #[error("{0}")]
+    Mismatch(Cause),
     /// The response violates the protocol.
     #[error("{0}")]
     Protocol(Cause),
@@ -85,6 +88,7 @@ impl BackendError {
             Self::Rejected(_) => Self::Rejected,
             Self::Full(_) => Self::Full,
             Self::Damaged(_) => Self::Damaged,
+            Self::Mismatch(_) => Self::Mismatch,
             Self::Protocol(_) => Self::Protocol,
             Self::Other(_) => Self::Other,
         }

@@ -3,11 +3,14 @@
 //! The leader executes each request against its data and the effects that it has proposed so far, and proposes the
 //! *effect*: the bytes that change. No reply leaves before all that it has seen is committed. See `docs/decisions/0048`.
 
+mod extent;
 mod tenure;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use wattle_node_storage::state::IsCancelled;
 
+pub use self::extent::Extent;
 pub use self::tenure::{Deposed, Pending, Request, Tenure};
 use crate::backends::Service;
 use crate::error::BackendError;
@@ -62,6 +65,30 @@ pub trait Machine: Send + Sync {
 
     /// Ends the tenure: the service fails from now on, and all effects that were not applied are forgotten.
     fn follow(&self) -> BoxFuture<'_, Result<(), BackendError>>;
+
+    /// Up to [`Extent::MAX_FOUND`] extents that differ from their checksums. It may run beside any other call.
+    fn damaged_extents(
+        &self,
+        _is_cancelled: IsCancelled,
+    ) -> BoxFuture<'_, Result<Vec<Extent>, BackendError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// Up to [`Extent::CHUNK_BYTES`] of another replica's extent, after its first `skipped` bytes. They are empty if this
+    /// replica has other data there, and are not verified. It may run beside any other call.
+    fn read_extent(
+        &self,
+        _extent: Extent,
+        _skipped: u64,
+    ) -> BoxFuture<'_, Result<Vec<u8>, BackendError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// Overwrites an extent durably, if the bytes have the checksum that it should have now. Returns whether they have.
+    /// It may run beside any other call.
+    fn mend(&self, _extent: Extent, _bytes: Vec<u8>) -> BoxFuture<'_, Result<bool, BackendError>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
 
     /// Leaves the data to the embedded backend. It is the last call.
     fn release(&self) {}

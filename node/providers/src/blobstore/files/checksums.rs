@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Once;
 
@@ -104,6 +105,53 @@ impl Hasher {
             }
             Err(error) => Err(error.into()),
         }
+    }
+}
+
+/// The content that a file should have according to its attribute, even if it is damaged.
+pub(super) struct Expected {
+    /// The checksum of the attribute.
+    pub(super) id: u64,
+    /// The ranges of the file with their checksums: the header, and then each group.
+    spans: Vec<(Range<u64>, Checksum)>,
+}
+
+impl Expected {
+    /// Reads the attribute of a file that was just opened; `None` if it has no readable one.
+    pub(super) fn of(mut file: &File) -> Option<Self> {
+        let mut value = [0; FIXED_BYTES + 4 * MAX_CHECKSUMS];
+        let length = fgetxattr(file, ATTRIBUTE, &mut value).ok()?;
+        let value = value.get(..length)?;
+        let (size, checksums) = value.split_first_chunk::<8>()?;
+        let (of_header, of_groups) = checksums.as_chunks::<4>().0.split_first()?;
+        let size = u64::from_le_bytes(*size);
+
+        let mut start = match Header::read(&mut file) {
+            Ok(header) if checksum(&header.encode()) == *of_header => header.size(),
+            _ => file.metadata().ok()?.len().checked_sub(size)?,
+        };
+        let end = start.checked_add(size)?;
+        let mut spans = vec![(0..start, *of_header)];
+        for group in of_groups {
+            let next = end.min(start.saturating_add(parts_per_group(size) as u64 * PART as u64));
+            spans.push((start..next, *group));
+            start = next;
+        }
+        Some(Self { id: xxh3_64(value), spans })
+    }
+
+    pub(super) fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
+        self.spans.iter().map(|(range, _)| range.clone())
+    }
+
+    /// Whether `bytes` are the whole range that begins at `offset`.
+    pub(super) fn accepts(&self, offset: u64, bytes: &[u8]) -> bool {
+        let actual = if offset == 0 {
+            checksum(bytes)
+        } else {
+            checksum(bytes.chunks(PART).map(checksum).collect::<Vec<_>>().as_flattened())
+        };
+        self.spans.contains(&(offset..offset + bytes.len() as u64, actual))
     }
 }
 

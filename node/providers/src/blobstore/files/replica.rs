@@ -12,6 +12,7 @@
 mod data;
 mod effect;
 mod leader;
+mod mend;
 mod pieces;
 mod proposer;
 mod staging;
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use wattle_node_storage::state::IsCancelled;
 
 use self::data::Data;
 use self::effect::Change;
@@ -34,7 +36,7 @@ use super::header::Header;
 use super::joined;
 use crate::backends::Service;
 use crate::error::BackendError;
-use crate::replication::{Machine, Piece, Tenure};
+use crate::replication::{Extent, Machine, Piece, Tenure};
 
 /// The replica in one provider's folder.
 pub(crate) struct Replica {
@@ -73,6 +75,16 @@ impl Replica {
             joined(tokio::task::spawn_blocking(move || work(&mut state.lock()))).await
         })
     }
+
+    /// The same for work on the folder, which does not hold back effects.
+    fn beside<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, BackendError>> {
+        let root = self.root.clone();
+        let work = move || work(&root).map_err(BackendError::other);
+        Box::pin(async move { joined(tokio::task::spawn_blocking(work)).await })
+    }
 }
 
 impl Machine for Replica {
@@ -105,6 +117,25 @@ impl Machine for Replica {
 
     fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>> {
         self.with(move |state| state.reader.read(&cursor, size))
+    }
+
+    fn damaged_extents(
+        &self,
+        is_cancelled: IsCancelled,
+    ) -> BoxFuture<'_, Result<Vec<Extent>, BackendError>> {
+        self.beside(move |root| mend::find_damaged(root, &*is_cancelled))
+    }
+
+    fn read_extent(
+        &self,
+        extent: Extent,
+        skipped: u64,
+    ) -> BoxFuture<'_, Result<Vec<u8>, BackendError>> {
+        self.beside(move |root| mend::read(root, &extent, skipped))
+    }
+
+    fn mend(&self, extent: Extent, bytes: Vec<u8>) -> BoxFuture<'_, Result<bool, BackendError>> {
+        self.beside(move |root| mend::write(root, &extent, &bytes))
     }
 
     fn clear(&self) -> BoxFuture<'_, Result<(), BackendError>> {

@@ -83,7 +83,8 @@ impl PageChecksums {
         Ok(true)
     }
 
-    fn stored(&self, offset: u64) -> io::Result<u64> {
+    /// The checksum of the page at `offset`; 0 if it has none.
+    pub(super) fn stored(&self, offset: u64) -> io::Result<u64> {
         let mut entry = [0; ENTRY_BYTES as usize];
         match self.0.read_exact_at(&mut entry, entry_offset(offset)) {
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(0),

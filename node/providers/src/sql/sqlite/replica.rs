@@ -6,7 +6,9 @@
 mod cursor;
 mod effect;
 mod file;
+mod fit;
 mod lead;
+mod mend;
 mod overlay;
 mod recorder;
 mod service;
@@ -29,7 +31,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use wattle_contracts::provider::SqlRequest;
 use wattle_node_local::data_dir::make_private_folder;
-use wattle_node_storage::state::StoreWrite;
+use wattle_node_storage::state::{IsCancelled, StoreWrite};
 
 use self::cursor::Cursor;
 use self::effect::{Effect, Encoder};
@@ -44,7 +46,7 @@ use super::checksums::PAGE_BYTES;
 use super::{MAX_DATABASES, check, copy};
 use crate::backends::Service;
 use crate::error::BackendError;
-use crate::replication::{Machine, Piece, Tenure};
+use crate::replication::{Extent, Machine, Piece, Tenure};
 use crate::sql::files::FILE;
 
 /// Maximum size of the pages that one transaction writes if it can't stream, in bytes.
@@ -131,6 +133,7 @@ impl SqliteReplica {
                 ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
                     BackendError::Full(error.into())
                 }
+                _ if fit::is_mismatch(&error) => BackendError::Mismatch(error.into()),
                 _ => BackendError::other(error),
             })
         })
@@ -175,6 +178,25 @@ impl Machine for SqliteReplica {
 
     fn read(&self, cursor: Vec<u8>, size: usize) -> BoxFuture<'_, Result<Piece, BackendError>> {
         self.work(move |store| store.read(&cursor, size))
+    }
+
+    fn damaged_extents(
+        &self,
+        is_cancelled: IsCancelled,
+    ) -> BoxFuture<'_, Result<Vec<Extent>, BackendError>> {
+        self.work(move |store| store.damaged_pages(&*is_cancelled))
+    }
+
+    fn read_extent(
+        &self,
+        extent: Extent,
+        skipped: u64,
+    ) -> BoxFuture<'_, Result<Vec<u8>, BackendError>> {
+        self.work(move |store| store.page_for(&extent, skipped))
+    }
+
+    fn mend(&self, extent: Extent, bytes: Vec<u8>) -> BoxFuture<'_, Result<bool, BackendError>> {
+        self.work(move |store| store.mend(&extent, &bytes))
     }
 
     fn clear(&self) -> BoxFuture<'_, Result<(), BackendError>> {

@@ -306,3 +306,41 @@ async fn an_invalid_effect_is_refused_and_changes_nothing() {
     }
     assert_eq!(names_in(folder.path()).unwrap().len(), 0);
 }
+
+#[tokio::test]
+async fn replicas_with_different_damage_in_one_object_mend_each_other() {
+    use std::os::unix::fs::FileExt as _;
+
+    let folder = tempfile::tempdir().unwrap();
+    let one = opened(&folder.path().join("one")).await;
+    let other = opened(&folder.path().join("other")).await;
+    let container = crate::blobstore::files::container::file_name("photos");
+    let mut effect = Vec::new();
+    Change::Create(container.clone(), Header::new("photos")).encode(&mut effect);
+    let part = super::effect::Part {
+        transfer: 1,
+        header: Header::new("a"),
+        offset: 0,
+        data: vec![7; 1000].into(),
+        container: Some(container),
+    };
+    Change::Write(part).encode(&mut effect);
+    for (machine, offset) in [(&one, 3), (&other, 500)] {
+        machine.apply(vec![(1, effect.clone().into())]).await.unwrap();
+        machine.flush().await.unwrap();
+        let path = Container::of(&machine.root, "photos").path("a");
+        let file = std::fs::File::options().write(true).open(path).unwrap();
+        file.write_all_at(b"x", offset).unwrap();
+    }
+
+    for (machine, donor) in [(&one, &other), (&other, &one)] {
+        let extent = machine.damaged_extents(Arc::new(|| false)).await.unwrap().remove(0);
+        let outside = Extent { file: format!("../one/{}", extent.file), ..extent.clone() };
+        donor.read_extent(outside, 0).await.unwrap_err();
+        let damaged = machine.read_extent(extent.clone(), 0).await.unwrap();
+        assert!(!machine.mend(extent.clone(), damaged).await.unwrap());
+        let sound = donor.read_extent(extent.clone(), 0).await.unwrap();
+        assert!(machine.mend(extent, sound).await.unwrap());
+    }
+    assert_eq!(pieces(&one).await, pieces(&other).await);
+}

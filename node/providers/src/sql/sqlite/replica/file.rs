@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::cursor::Cursor;
 use super::effect::{Change, Effect, Encoder, Page};
+use super::fit::OldPages;
 use super::overlay::Overlay;
 use super::staged::Staged;
 use super::step::{Action, Step};
@@ -35,8 +36,8 @@ const SYNC_PAGES: usize = 2048;
 pub(super) struct DatabaseFile {
     pub(super) name: String,
     pub(super) folder: PathBuf,
-    file: File,
-    checksums: PageChecksums,
+    pub(super) file: File,
+    pub(super) checksums: PageChecksums,
     pub(super) state: RwLock<State>,
     /// It is locked before `state`.
     pub(super) staged: Mutex<Staged>,
@@ -157,11 +158,13 @@ impl DatabaseFile {
         Ok((effect.finish(), (end < state.size).then_some(end)))
     }
 
-    /// Writes a committed effect. `InvalidData` if a page turns out differently than on the leader.
+    /// Writes a committed effect. Nothing is written unless it [fits](super::fit).
     pub(super) fn apply(&self, effect: &Effect, is_replay: bool) -> io::Result<()> {
+        let mut old = self.check_fit(&effect.changes, is_replay)?;
+
         self.mark_unflushed()?;
         let state = &mut *self.state.write();
-        self.change(state, effect, is_replay)?;
+        self.change(state, effect, is_replay, &mut old)?;
         state.is_torn = false;
         state.proposed.pop_front();
         Ok(())
@@ -188,8 +191,9 @@ impl DatabaseFile {
             Action::Commit { .. } | Action::Discard => return Ok(()),
         };
 
-        // A damaged part must be found while the database is still whole.
-        staged.each_part(step.transaction, length, |_| {
+        // A part that is damaged or does not fit must be found while the database is still whole.
+        staged.each_part(step.transaction, length, |part| {
+            self.check_fit(&part.changes, is_replay)?;
             on_progress();
             Ok(())
         })?;
@@ -197,7 +201,7 @@ impl DatabaseFile {
         let mut unsynced = 0;
         staged.each_part(step.transaction, length, |part| {
             // Views read between the parts, and keep seeing the pages from before.
-            self.change(&mut self.state.write(), part, is_replay)?;
+            self.change(&mut self.state.write(), part, is_replay, &mut OldPages::default())?;
             unsynced += part.changes.len();
             if unsynced >= SYNC_PAGES {
                 self.file.sync_data()?;
@@ -220,21 +224,19 @@ impl DatabaseFile {
     }
 
     /// Writes a transaction or a part of one, and leaves the file marked as torn.
-    fn change(&self, state: &mut State, effect: &Effect, is_replay: bool) -> io::Result<()> {
+    fn change(
+        &self,
+        state: &mut State,
+        effect: &Effect,
+        is_replay: bool,
+        old: &mut OldPages,
+    ) -> io::Result<()> {
         state.is_replaying |= is_replay;
         state.is_torn = true;
-        // The file shrinks only after the changes have matched it. A leader with other data must not cut it down.
-        let shrinks = effect.size < state.size;
-        if !shrinks {
-            self.resize(state, effect.size)?;
-        }
+        self.resize(state, effect.size)?;
         let runs = effect.changes.chunk_by(|one, next| one.number + 1 == next.number);
         runs.flat_map(|run| run.chunks(MAX_RUN_PAGES))
-            .try_for_each(|run| self.write(state, run))?;
-        if shrinks {
-            self.resize(state, effect.size)?;
-        }
-        Ok(())
+            .try_for_each(|run| self.write(state, run, old))
     }
 
     /// Makes the applied effects durable.
@@ -272,17 +274,17 @@ impl DatabaseFile {
     }
 
     /// Writes the changes of consecutive pages.
-    fn write(&self, state: &mut State, run: &[Change]) -> io::Result<()> {
+    fn write(&self, state: &mut State, run: &[Change], old: &mut OldPages) -> io::Result<()> {
         let mut pages = vec![[0; PAGE_BYTES]; run.len()];
         for (change, page) in run.iter().zip(&mut pages) {
-            if !change.is_whole() || state.overlays.values().any(|view| view.shares(change.number))
+            if old.take(change.number, page) {
+                state.hand_to_views(change.number, page, true);
+            } else if !change.is_whole()
+                || state.overlays.values().any(|view| view.shares(change.number))
             {
                 self.preserve(state, change.number, page)?;
             }
             change.patch(page);
-            if !state.is_replaying && xxh3_64(page) != change.checksum {
-                return Err(ErrorKind::InvalidData.into());
-            }
         }
         let at = run.first().map_or(0, |first| offset(first.number));
         self.file.write_all_at(pages.as_flattened(), at)?;
@@ -309,12 +311,10 @@ impl DatabaseFile {
         Ok(())
     }
 
-    /// Reads a page that is about to change, and gives it to the views that share it. One that can't keep it is closed.
+    /// Reads a page that is about to change, and gives it to the views that share it.
     fn preserve(&self, state: &mut State, number: u32, page: &mut Page) -> io::Result<()> {
         let is_sound = self.read(state, number, page)?;
-        state
-            .overlays
-            .retain(|_, view| !view.shares(number) || view.insert(number, page, is_sound).is_ok());
+        state.hand_to_views(number, page, is_sound);
         Ok(())
     }
 }
@@ -323,6 +323,12 @@ impl State {
     /// Whether the file is a database as it was after some transaction.
     pub(super) fn is_settled(&self) -> bool {
         !self.is_replaying && !self.is_torn
+    }
+
+    /// Gives a page that is about to change to the views that share it. One that can't keep it is closed.
+    fn hand_to_views(&mut self, number: u32, page: &Page, is_sound: bool) {
+        self.overlays
+            .retain(|_, view| !view.shares(number) || view.insert(number, page, is_sound).is_ok());
     }
 }
 

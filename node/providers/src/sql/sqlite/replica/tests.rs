@@ -317,7 +317,7 @@ async fn a_backup_from_the_middle_of_a_transaction_is_completed_by_the_log_unles
 
         restored.open(false).await.unwrap();
         let applied = restored.apply(pair.log[start..].to_vec()).await;
-        assert_eq!(matches!(applied, Err(BackendError::Damaged(_))), is_damaged);
+        assert_eq!(matches!(applied, Err(BackendError::Mismatch(_))), is_damaged);
         assert_eq!(count_rows(&to).unwrap(), if is_damaged { 1 } else { 51 });
     }
 }
@@ -367,7 +367,8 @@ async fn damage_is_reported_and_never_hidden_by_a_change_beside_it() {
     let service = Arc::clone(&pair.service);
     let _write = tokio::spawn(async move { service.run(DEFAULT, execute(INSERT, &[])).await });
     let effects = vec![(1, pair.requests.recv().await.unwrap().effect.unwrap())];
-    assert!(matches!(pair.follower.apply(effects.clone()).await, Err(BackendError::Damaged(_))));
+    pair.follower.apply(effects.clone()).await.unwrap();
+    assert_eq!(damage(&pair.follower.store.folder).unwrap(), 1);
 
     // After a crash, a torn page looks the same, until the replay is complete.
     let root = pair.follower.store.folder.clone();
@@ -480,4 +481,50 @@ async fn a_database_that_shrinks_and_grows_again_before_a_commit_has_no_stale_by
     }
     assert_eq!(damage(&pair.follower.store.folder).unwrap(), 0);
     assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 1);
+}
+
+#[tokio::test]
+async fn a_mismatch_in_a_later_page_keeps_the_earlier_ones_and_the_size() {
+    let pair = Pair::new().await;
+    let file = folder(&pair.follower).join(FILE);
+    let before = fs::read(&file).unwrap();
+    let mut page = [0; PAGE_BYTES];
+    page[0] = 1;
+    let checksum = xxhash_rust::xxh3::xxh3_64(&page);
+    let mut effect = Encoder::new(DEFAULT, 100);
+    effect.add(0, None, &page, checksum);
+    effect.add(2, Some(&[0; PAGE_BYTES]), &page, checksum);
+
+    let applied = pair.follower.apply(vec![(1, effect.finish())]).await;
+    assert!(matches!(applied, Err(BackendError::Mismatch(_))));
+    assert!(fs::read(&file).unwrap() == before);
+}
+
+#[tokio::test]
+async fn a_leader_serves_a_page_that_it_got_from_a_follower() {
+    let mut pair = Pair::new().await;
+    flip_last_byte(&pair.leader);
+    pair.value(COUNT).await.unwrap_err();
+
+    let extent = pair.leader.damaged_extents(never()).await.unwrap().remove(0);
+    assert!(pair.leader.read_extent(extent.clone(), 0).await.unwrap().is_empty());
+    assert!(!pair.leader.mend(extent.clone(), vec![0; PAGE_BYTES]).await.unwrap());
+    let page = pair.follower.read_extent(extent.clone(), 0).await.unwrap();
+    assert!(pair.leader.mend(extent, page).await.unwrap());
+    assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(1)));
+}
+
+#[tokio::test]
+async fn a_damaged_page_that_changes_is_mended_only_with_its_new_content() {
+    let mut pair = Pair::new().await;
+    flip_last_byte(&pair.follower);
+    let old = pair.follower.damaged_extents(never()).await.unwrap().remove(0);
+    let page = pair.leader.read_extent(old.clone(), 0).await.unwrap();
+    pair.execute(INSERT).await.unwrap();
+    assert!(!pair.follower.mend(old, page).await.unwrap());
+
+    let new = pair.follower.damaged_extents(never()).await.unwrap().remove(0);
+    let page = pair.leader.read_extent(new.clone(), 0).await.unwrap();
+    assert!(pair.follower.mend(new, page).await.unwrap());
+    assert_eq!(count_rows(&folder(&pair.follower)).unwrap(), 2);
 }
