@@ -9,6 +9,7 @@ mod publish;
 mod request_error;
 mod sql;
 mod sql_control;
+mod sql_counters;
 mod sql_script;
 mod store_access;
 mod stored_value;
@@ -22,6 +23,7 @@ pub use sql::{
     SqlError, SqlErrorKind, SqlOperation, SqlReply, SqlRequest, SqlRows, SqlStatement, SqlValue,
 };
 pub use sql_control::SqlControl;
+pub use sql_counters::{SqlCounters, SqlSessionCounters};
 pub use sql_script::{ScriptError, ScriptStatement, SqlDialect};
 pub use stored_value::{Counter, CounterError, StoredValue, ValueChange};
 

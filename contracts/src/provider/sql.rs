@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::SqlCounters;
 use crate::call::{CallError, ErrorKind};
 use crate::id::NodeId;
 
@@ -77,6 +78,10 @@ pub enum SqlReply {
     },
     /// The operation failed.
     Failed(SqlError),
+    /// [`Self::Rows`] for a statement that carried counters, which only nodes of 0.4 and later send.
+    CountedRows(SqlRows, Box<SqlCounters>),
+    /// [`Self::Changed`] for such a statement.
+    CountedChanges(u64, SqlCounters),
 }
 
 /// The result of a query.
@@ -173,7 +178,7 @@ impl SqlStatement {
     /// The maximum number of parameters, which is SQLite's highest parameter number.
     pub const MAX_PARAMETERS: usize = 32_766;
     /// Marks a recoverable statement. It is a comment, so a node of version 0.2 runs the statement as any other.
-    const RECOVERABLE: &str = "/* wattle:recoverable */";
+    pub(super) const RECOVERABLE: &str = "/* wattle:recoverable */";
 
     /// Asks the serving node to keep the transaction open if the statement fails, as far as the database does.
     #[must_use]
@@ -198,7 +203,10 @@ impl SqlStatement {
 
     /// The size of the text and the parameters, in bytes.
     pub fn size(&self) -> usize {
-        self.text.len() + self.parameters.iter().map(SqlValue::size).sum::<usize>()
+        // The counters are the node's, and don't count against a component's grant.
+        let marked = self.text.strip_prefix(Self::RECOVERABLE).unwrap_or(&self.text);
+        let counters = marked.len() - SqlCounters::split(marked).1.len();
+        self.text.len() - counters + self.parameters.iter().map(SqlValue::size).sum::<usize>()
     }
 
     fn check(&self) -> Result<(), SqlError> {

@@ -1,6 +1,6 @@
 //! Authorizes and routes the calls of `wattle:sql`, at the calling and at the serving end.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use tokio::sync::Semaphore;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use wattle_contracts::call::{CallError, CallHeader, Encoding, ErrorKind, Source};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{
-    SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest,
+    SqlError, SqlErrorKind, SqlOperation as Op, SqlReply, SqlRequest, SqlSessionCounters,
 };
 use wattle_contracts::record::AccessRequest;
 use wattle_contracts::wire;
@@ -58,6 +58,7 @@ pub(super) fn open(
         source: source.clone(),
         provider: link.to.clone(),
         database: name.to_owned(),
+        counters: Arc::default(),
     }))
 }
 
@@ -70,6 +71,8 @@ pub(super) struct LinkedDatabase {
     /// The provider that the component is linked to.
     provider: ComponentId,
     database: String,
+    /// Shared with its transactions.
+    counters: Arc<SqlSessionCounters>,
 }
 
 impl DatabaseLink for LinkedDatabase {
@@ -103,7 +106,7 @@ impl LinkedDatabase {
         &self,
         router: &CallRouter,
         context: &CallContext,
-        request: SqlRequest,
+        mut request: SqlRequest,
         at: Option<NodeId>,
     ) -> Result<SqlReply, CallError> {
         let (desired, function) = (router.state.desired(), request.function());
@@ -133,19 +136,23 @@ impl LinkedDatabase {
         // A move waits for the open transactions, so their statements go on.
         let (route, _pass) =
             if at.is_some() { (route, None) } else { router.enter(provider, route).await? };
-        match route {
+
+        let is_embedded = matches!(desired.target(provider), Ok(Target::Provider(spec)) if spec.kind.is_stateful());
+        let is_counted = is_embedded && self.counters.attach(&mut request.operation);
+        let reply = match route {
             Route::Local(server) => {
                 let caller = (router.state.id(), &self.source);
-                Ok(router
+                router
                     .execute_sql(&desired, caller, (provider, server), request, context.deadline)
-                    .await)
+                    .await
             }
             Route::Remote(to) => {
                 let request = encode(provider, &request)?;
                 let header = call_header(context, provider, sql, function, Encoding::Message);
-                router.forward_request(to, link, header, request).await
+                router.forward_request(to, link, header, request).await?
             }
-        }
+        };
+        Ok(if is_counted { self.counters.update(reply) } else { reply })
     }
 }
 

@@ -9,7 +9,7 @@ use wattle_contracts::call::CallError;
 use wattle_contracts::id::{ComponentId, ContractId};
 use wattle_contracts::provider::{
     BlobOperation, BlobReply, BlobRequest, KeyValueOperation, KeyValueReply, KeyValueRequest,
-    SqlError, SqlOperation, SqlReply, SqlRequest, SqlStatement,
+    SqlError, SqlOperation, SqlReply, SqlRequest, SqlSessionCounters, SqlStatement,
 };
 use wattle_contracts::wire;
 use wattle_runtime::{
@@ -85,7 +85,7 @@ impl StoreClient {
 
     /// Opens the database `name`. Its link is checked with each request.
     pub(in crate::wasm) fn database(self, name: &str) -> Arc<dyn SqlDatabase> {
-        Arc::new(DatabaseClient { client: self, name: name.to_owned() })
+        Arc::new(DatabaseClient { client: self, name: name.to_owned(), counters: Arc::default() })
     }
 
     /// Performs an operation of `wasi:blobstore`.
@@ -158,15 +158,18 @@ impl KeyValue for StoreClient {
 struct DatabaseClient {
     client: StoreClient,
     name: String,
+    counters: Arc<SqlSessionCounters>,
 }
 
 impl DatabaseClient {
     async fn call(&self, operation: SqlOperation) -> Result<SqlReply, SqlError> {
-        let request = SqlRequest { database: self.name.clone(), operation };
+        let mut request = SqlRequest { database: self.name.clone(), operation };
         request.check()?;
+        let is_counted = self.counters.attach(&mut request.operation);
         let reply = self.client.call(StoreRequest::Sql(request), Vec::new()).await;
         match reply.map_err(SqlError::of_call)?.0 {
             StoreReply::Sql(SqlReply::Failed(error)) => Err(error),
+            StoreReply::Sql(reply) if is_counted => Ok(self.counters.update(reply)),
             StoreReply::Sql(reply) => Ok(reply),
             _ => Err(SqlError::of_call(unexpected_reply())),
         }
@@ -228,7 +231,7 @@ impl Drop for TransactionClient {
         if self.is_over.load(Ordering::Relaxed) {
             return;
         }
-        let DatabaseClient { client, name } = &self.database;
+        let DatabaseClient { client, name, .. } = &self.database;
         let operation = SqlOperation::RollBack(self.id);
         let request = StoreRequest::Sql(SqlRequest { database: name.clone(), operation });
         let call = client.import_call(request, Vec::new());

@@ -91,6 +91,8 @@ struct AuthorizerState {
     has_deferred_keys: AtomicBool,
     /// A write has begun since [`Guarded::take_written`].
     has_written: AtomicBool,
+    /// A trigger or a view that calls `changes()` has been compiled.
+    has_nested_changes: AtomicBool,
     foreign_keys: ForeignKeys,
 }
 
@@ -184,6 +186,11 @@ impl Guarded {
     /// The counters of its current user.
     pub(super) fn counters(&self) -> &Counters {
         &self.counters
+    }
+
+    /// Whether a trigger or a view may call `changes()`.
+    pub(super) fn has_nested_changes(&self) -> bool {
+        self.state.has_nested_changes.load(Ordering::Relaxed)
     }
 
     /// A handle that interrupts the running statement, from any thread.
@@ -287,6 +294,11 @@ impl AuthorizerState {
             return;
         }
         match asked.action {
+            AuthAction::Function { function_name }
+                if asked.accessor.is_some() && function_name.eq_ignore_ascii_case("changes") =>
+            {
+                self.has_nested_changes.store(true, Ordering::Relaxed);
+            }
             AuthAction::Pragma { pragma_name, pragma_value: Some(_) }
                 if pragma_name.eq_ignore_ascii_case("defer_foreign_keys") =>
             {

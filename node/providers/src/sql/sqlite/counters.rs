@@ -1,7 +1,7 @@
 //! `last_insert_rowid()`, `changes()` and `total_changes()` for a connection that callers take in turns.
 //!
-//! A caller has the connection for one statement or transaction. The functions report what has happened since then, and
-//! fail where SQLite's own would return the previous caller's value.
+//! A caller has the connection for one statement or transaction. A component's statement [carries](SqlCounters) the values
+//! from which the functions go on. Without those, they fail where SQLite's own would return the previous caller's value.
 
 #![expect(unsafe_code, reason = "rusqlite can't set the rowid, or safely read it in a function")]
 
@@ -10,12 +10,14 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rusqlite::functions::FunctionFlags;
 use rusqlite::{Connection, Error, ffi};
-use wattle_contracts::provider::SqlDialect;
+use wattle_contracts::provider::{SqlCounters, SqlDialect};
+
+use super::connection::Guarded;
 
 /// The error of a function whose value is not the caller's.
-pub(super) const UNKNOWN: &str = "last_insert_rowid(), changes() and total_changes() work only in \
-     the transaction that has inserted or changed the rows, because callers share connections: run \
-     both statements in one transaction, or use RETURNING";
+pub(super) const UNKNOWN: &str = "the value of last_insert_rowid(), changes() or total_changes() is \
+     unknown: only a component's connection keeps it between transactions, and only on nodes of \
+     Wattle 0.4 or later; run both statements in one transaction, or use RETURNING";
 
 /// The rowid until the caller inserts a row. It is arbitrary, and SQLite never assigns it by itself.
 const NO_ROWID: i64 = i64::MIN + 0x5eed_7a11_0c3b;
@@ -30,9 +32,7 @@ const COUNTED_VERBS: [&str; 5] = ["insert", "update", "delete", "replace", "with
 type Read = fn(&State, &Connection) -> Option<i64>;
 
 const FUNCTIONS: [(&str, Read); 3] = [
-    ("last_insert_rowid", |_, connection| {
-        Some(connection.last_insert_rowid()).filter(|rowid| *rowid != NO_ROWID)
-    }),
+    ("last_insert_rowid", |_, connection| rowid(connection)),
     ("changes", State::changes),
     ("total_changes", State::total_changes),
 ];
@@ -42,9 +42,11 @@ pub(super) struct Counters(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// SQLite's values when the caller got the connection. It has no way to reset them.
+    /// SQLite's values from before the caller's statements. It has no function to set them.
     changes_before: u64,
     total_before: u64,
+    /// The values that the caller's last statement has carried.
+    carried: Option<SqlCounters>,
     is_in_transaction: bool,
     /// A statement of the caller has set `changes()`.
     has_counted: bool,
@@ -96,8 +98,27 @@ impl Counters {
         self.0.lock().is_in_transaction = true;
     }
 
+    /// Goes on from the values that a statement carries.
+    pub(super) fn resume(&self, connection: &Connection, carried: SqlCounters) {
+        set_rowid(connection, carried.rowid.unwrap_or(NO_ROWID));
+        let mut state = self.0.lock();
+        state.carried = Some(carried);
+        state.total_before = connection.total_changes();
+    }
+
+    /// The values that the caller's next statement is to carry.
+    pub(super) fn values(&self, connection: &Connection) -> SqlCounters {
+        let state = self.0.lock();
+        SqlCounters {
+            rowid: rowid(connection),
+            changes: state.changes(connection).map(i64::unsigned_abs),
+            total_changes: state.total_changes(connection).map(i64::unsigned_abs),
+        }
+    }
+
     /// Call this before each statement of the caller.
-    pub(super) fn start_statement(&self, connection: &Connection, text: &str, is_read_only: bool) {
+    pub(super) fn start_statement(&self, guarded: &Guarded, text: &str, is_read_only: bool) {
+        let connection = guarded.of_component();
         let mut state = self.0.lock();
         state.statement = if state.is_in_transaction && text == ADAPTER_QUERY {
             if connection.last_insert_rowid() == NO_ROWID {
@@ -109,6 +130,16 @@ impl Counters {
         } else {
             StatementKind::of_write(text)
         };
+
+        // A trigger's steps set SQLite's own value, which can't be told from one that the previous caller has left.
+        let is_write = matches!(state.statement, StatementKind::Write | StatementKind::AskingWrite);
+        drop(state);
+        if is_write {
+            if guarded.has_nested_changes() && connection.changes() != 0 {
+                _ = guarded.as_node(clear_changes);
+            }
+            self.0.lock().changes_before = connection.changes();
+        }
     }
 
     /// Call this after each statement that has succeeded.
@@ -123,21 +154,28 @@ impl Counters {
 impl State {
     fn changes(&self, connection: &Connection) -> Option<i64> {
         let changes = connection.changes();
-        let is_own = match self.statement {
-            _ if self.has_counted => true,
-            StatementKind::AdapterQuery => return Some(0),
-            // Each step of a trigger sets the value, and adds it to the total.
-            StatementKind::Write => {
-                changes != self.changes_before || changes <= self.own_total(connection)
+        let carried = self.carried.and_then(|carried| carried.changes);
+        let own = match self.statement {
+            _ if self.has_counted => changes,
+            StatementKind::AdapterQuery => carried.unwrap_or(0),
+            StatementKind::Write | StatementKind::AskingWrite if changes != self.changes_before => {
+                changes
             }
-            StatementKind::AskingWrite | StatementKind::Other => false,
+            // Each step of a trigger sets the value, and adds it to the total.
+            StatementKind::Write if changes <= self.own_total(connection) => changes,
+            StatementKind::Write => 0,
+            StatementKind::AskingWrite | StatementKind::Other => carried?,
         };
-        is_own.then_some(changes as i64)
+        Some(own as i64)
     }
 
     fn total_changes(&self, connection: &Connection) -> Option<i64> {
-        let is_known = self.is_in_transaction || self.statement == StatementKind::Write;
-        is_known.then(|| self.own_total(connection) as i64)
+        let earlier = match self.carried {
+            Some(carried) => carried.total_changes?,
+            None if self.is_in_transaction || self.statement == StatementKind::Write => 0,
+            None => return None,
+        };
+        Some(earlier.saturating_add(self.own_total(connection)) as i64)
     }
 
     fn own_total(&self, connection: &Connection) -> u64 {
@@ -165,6 +203,19 @@ impl StatementKind {
 fn is_among(token: &str, words: &[&str]) -> bool {
     let name = token.trim_matches(['"', '`', '[', ']']);
     words.iter().any(|word| name.eq_ignore_ascii_case(word))
+}
+
+/// Sets SQLite's `changes()` to 0, with a write that changes nothing.
+fn clear_changes(connection: &Connection) -> rusqlite::Result<()> {
+    const ANY_TABLE: &str = "SELECT name FROM main.sqlite_schema \
+                             WHERE type = 'table' AND rootpage > 0 AND name NOT GLOB 'sqlite_*'";
+    let table: String = connection.query_row(ANY_TABLE, [], |row| row.get(0))?;
+    connection
+        .execute_batch(&format!("DELETE FROM main.\"{}\" WHERE 0", table.replace('"', "\"\"")))
+}
+
+fn rowid(connection: &Connection) -> Option<i64> {
+    Some(connection.last_insert_rowid()).filter(|rowid| *rowid != NO_ROWID)
 }
 
 fn set_rowid(connection: &Connection, rowid: i64) {

@@ -2,7 +2,9 @@
 
 use rusqlite::types::{Null, ValueRef};
 use rusqlite::{Error, ErrorCode, Statement};
-use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue};
+use wattle_contracts::provider::{
+    SqlCounters, SqlError, SqlErrorKind, SqlReply, SqlStatement, SqlValue,
+};
 
 use super::check::{damaged, is_damage};
 use super::compiled::{Compiled, compile};
@@ -104,7 +106,8 @@ pub(super) fn prepare<'c>(
     statement: &SqlStatement,
 ) -> Result<Compiled<'c>, SqlError> {
     connection.foreign_keys().start_statement();
-    let mut prepared = compile(connection.of_component(), &statement.text)?;
+    let (_, text) = SqlCounters::split(&statement.text);
+    let mut prepared = compile(connection.of_component(), text)?;
     let wrong = |why: String| SqlError::new(SqlErrorKind::Syntax, why);
     let (given, mut last) = (statement.parameters.len(), 0);
     for index in 1..=prepared.parameter_count() {
@@ -153,7 +156,11 @@ fn run_prepared(
     statement: &SqlStatement,
 ) -> Result<SqlReply, SqlError> {
     let counters = connection.counters();
-    counters.start_statement(connection.of_component(), &statement.text, prepared.readonly());
+    let (carried, text) = SqlCounters::split(&statement.text);
+    if let Some(carried) = carried {
+        counters.resume(connection.of_component(), carried);
+    }
+    counters.start_statement(connection, text, prepared.readonly());
     let before = connection.of_component().total_changes();
     let (mut answer, mut columns) = (RowCollector::default(), None);
     let mut rows = prepared.raw_query();
@@ -178,14 +185,20 @@ fn run_prepared(
     let (foreign_keys, connection) = (connection.foreign_keys(), connection.of_component());
     let total_changes = connection.total_changes() - before;
     foreign_keys.finish_statement(connection, total_changes)?;
-    if statement.returns_rows {
-        Ok(answer.into())
+    let reply = if statement.returns_rows {
+        answer.into()
     } else if total_changes == 0 {
         // After a statement that changes no rows, `changes` still has the previous statement's count.
-        Ok(SqlReply::Changed(0))
+        SqlReply::Changed(0)
     } else {
-        Ok(SqlReply::Changed(connection.changes()))
-    }
+        SqlReply::Changed(connection.changes())
+    };
+
+    Ok(match (reply, carried.map(|_| counters.values(connection))) {
+        (SqlReply::Rows(rows), Some(values)) => SqlReply::CountedRows(rows, Box::new(values)),
+        (SqlReply::Changed(count), Some(values)) => SqlReply::CountedChanges(count, values),
+        (reply, _) => reply,
+    })
 }
 
 /// Adds the statement's columns to `answer`, and returns the name of each and whether it is boolean.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use wattle_contracts::provider::SqlValue;
+use wattle_contracts::provider::{SqlOperation, SqlSessionCounters, SqlValue};
 
 use super::*;
 use crate::sql::sqlite::fixture::{databases, execute, query, text, value};
@@ -392,7 +392,44 @@ fn the_last_connection_takes_over_the_lock_of_the_first() {
 }
 
 #[tokio::test]
-async fn the_counters_of_another_caller_are_refused() {
+async fn each_session_has_its_own_counters_on_a_shared_connection() {
+    let folder = tempfile::tempdir().unwrap();
+    let databases = open(folder.path());
+    let one = SqlSessionCounters::default();
+    let other = SqlSessionCounters::default();
+    let ask = "SELECT last_insert_rowid(), changes(), total_changes()";
+    let trigger =
+        "CREATE TRIGGER note AFTER INSERT ON u BEGIN INSERT INTO t VALUES (changes()); END";
+    for (session, text, expected) in [
+        (&one, "CREATE TABLE t (a)", vec![]),
+        (&one, "INSERT INTO t VALUES (0), (0)", vec![]),
+        (&other, ask, vec![0, 0, 0]),
+        (&other, "INSERT INTO t VALUES (0)", vec![]),
+        (&one, "VACUUM", vec![]),
+        (&one, "CREATE TABLE u (a)", vec![]),
+        (&one, ask, vec![2, 2, 2]),
+        (&one, "INSERT INTO u VALUES (last_insert_rowid() + changes()) RETURNING a", vec![4]),
+        (&one, ask, vec![1, 1, 3]),
+        (&other, ask, vec![3, 1, 1]),
+        (&other, trigger, vec![]),
+        (&one, "INSERT INTO t VALUES (0)", vec![]),
+        (&other, "INSERT INTO u VALUES (0), (0), (0)", vec![]),
+        (&other, "SELECT sum(a) FROM t", vec![0]),
+    ] {
+        let mut operation = SqlOperation::Run(query(text, &[]));
+        let is_counted = session.attach(&mut operation);
+        let SqlOperation::Run(statement) = operation else { panic!("another operation") };
+        let reply = databases.run(DEFAULT, statement).await.expect(text);
+        let reply = if is_counted { session.update(reply) } else { reply };
+
+        let SqlReply::Rows(found) = reply else { panic!("{reply:?}") };
+        let expected: Vec<_> = expected.into_iter().map(SqlValue::Integer).collect();
+        assert_eq!(found.rows.concat(), expected, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_statement_without_counters_is_refused_those_of_another_caller() {
     let folder = tempfile::tempdir().unwrap();
     let databases = open(folder.path());
     databases.run(DEFAULT, execute("CREATE TABLE t (a)", &[])).await.unwrap();
