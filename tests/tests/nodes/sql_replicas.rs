@@ -378,3 +378,67 @@ async fn replicas_move_off_their_leader_and_swap_with_their_tiebreaker() {
     place(staying, c, d).await;
     assert_eq!(orders(c).await, 1);
 }
+
+#[tokio::test]
+async fn two_replicas_with_different_damaged_pages_repair_each_other() {
+    use std::os::unix::fs::FileExt as _;
+
+    let mesh = TestMesh::new().await;
+    let nodes = start(&mesh, ["a", "b"]).await;
+    declare(&mesh, &nodes[0], "").await;
+    first_order(&nodes[0]).await;
+    declare(&mesh, &nodes[0], "replicas = 2\nduring_partition = \"majority\"").await;
+    identical(&nodes).await;
+    let receipt = "SELECT hex(receipt) FROM orders";
+    let before = sql(&nodes[0], receipt).await;
+
+    for (node, offset) in nodes.iter().zip([30_000, 70_000]) {
+        let path = folder(node).join("default/data.sqlite");
+        let database = fs::File::options().write(true).open(path).unwrap();
+        database.write_all_at(b"damaged", offset).unwrap();
+    }
+    eventually("the check finds no more damage", PATIENCE, async || {
+        let answer = nodes[0].verb(["store", "check", "shop"]).await;
+        holds(answer.code == Some(0), answer)
+    })
+    .await;
+
+    identical(&nodes).await;
+    for node in &nodes {
+        node.has_logged("repaired damage in shop/orders").await;
+    }
+    assert!(sql(&nodes[1], receipt).await == before);
+}
+
+#[tokio::test]
+async fn an_only_replica_with_a_truncated_database_is_repaired() {
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").start().await;
+    declare(&mesh, &node, "replicas = 1").await;
+    first_order(&node).await;
+    let stamp = folder(&node).join(".replica/stamp");
+    eventually("the files are stamped", PATIENCE, async || holds(stamp.exists(), &stamp)).await;
+    for id in 2..=3 {
+        let before = fs::read(&stamp).unwrap();
+        insert(&node, id).await;
+        flushed(&stamp, &before).await;
+    }
+
+    let path = folder(&node).join("default/data.sqlite");
+    fs::File::options().write(true).open(path).unwrap().set_len(8192).unwrap();
+    node.verb(["store", "repair", STORE, "--yes"]).await.ok();
+    assert!(folder(&node).join(".damaged").exists());
+    first_order(&node).await;
+    assert_eq!(orders(&node).await, 1);
+
+    // The check of a stopped node notices missing files.
+    for id in 2..=3 {
+        let before = fs::read(&stamp).unwrap();
+        insert(&node, id).await;
+        flushed(&stamp, &before).await;
+    }
+    node.stop(PATIENCE).await;
+    fs::remove_dir_all(folder(&node)).unwrap();
+    let answer = node.verb(["store", "check"]).await;
+    assert!(answer.code != Some(0) && format!("{answer:?}").contains("is missing"), "{answer:?}");
+}
