@@ -102,6 +102,17 @@ impl SmallDisk {
         fs::remove_file(self.filler()).expect("a file can be removed");
     }
 
+    /// Makes all writes to an ext4 disk hang, until the result is dropped.
+    pub fn freeze(&self) -> FrozenDisk<'_> {
+        // Otherwise the file system around it would be frozen.
+        let device = |path: &Path| fs::metadata(path).unwrap().dev();
+        assert_ne!(device(&self.folder), device(&self.image()), "the disk is not mounted");
+
+        let frozen = FrozenDisk(self);
+        run(Command::new("fsfreeze").arg("--freeze").arg(&self.folder));
+        frozen
+    }
+
     /// Makes the disk read-only.
     pub fn make_read_only(&self) {
         mount(&["-o", "remount,ro"], &self.folder);
@@ -127,6 +138,20 @@ impl Drop for SmallDisk {
         let done = Command::new("umount").arg("--lazy").arg(&self.folder).status();
         if !done.is_ok_and(|status| status.success()) {
             eprintln!("{} is still mounted", self.folder.display());
+        }
+    }
+}
+
+/// A disk whose writes hang. Declare it after the nodes, so that a panic thaws it first: a hung process can't be killed.
+#[derive(Debug)]
+#[must_use]
+pub struct FrozenDisk<'a>(&'a SmallDisk);
+
+impl Drop for FrozenDisk<'_> {
+    fn drop(&mut self) {
+        let done = Command::new("fsfreeze").arg("--unfreeze").arg(&self.0.folder).status();
+        if !done.is_ok_and(|status| status.success()) {
+            eprintln!("{} is still frozen", self.0.folder.display());
         }
     }
 }

@@ -37,10 +37,11 @@ pub(super) enum StoreVerb {
     /// The store continues with the data that this node has, or starts empty. Use it if the home is gone for good or has
     /// left the site, or if a site has two homes. Other homes keep their data as unused copies.
     Assign(assign::Assign),
-    /// Continue a replicated store that has no quorum, with the data of one replica.
+    /// Continue a replicated store that has no quorum, or switch it to a copy that was set aside.
     ///
     /// Writes that only the missing nodes have are lost. If those nodes return, they are fenced: they set their data
-    /// aside, and get a new copy. Exits with status 0 once the store serves.
+    /// aside, and get a new copy. Exits with status 0 once the store serves. For a store without replicas, it confirms
+    /// the data of a home that was restored from a backup.
     TakeOver(take_over::TakeOver),
     /// List the keys or objects of an each-side store that were written on several sides at once.
     ///

@@ -1,0 +1,248 @@
+//! The copy with which a store continues after take-overs, lost machines and a hung disk.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::timeout;
+use wattle_tests::disk::SmallDisk;
+use wattle_tests::network::{Network, Shape};
+use wattle_tests::node::meet;
+use wattle_tests::requirement::{block_devices, networks, programs};
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, TestNode, Up};
+
+const STORE: &str = "shop/data";
+const TAKE_OVER: [&str; 4] = ["store", "take-over", STORE, "--yes"];
+
+async fn declare(mesh: &TestMesh, node: &TestNode, contract: &str, settings: &str) {
+    let app = format!("app = \"shop\"\n[provider.data]\ncontract = \"{contract}\"\n{settings}\n");
+    node.apply(&mesh.write("app.toml", app)).await.ok();
+}
+
+/// Repeats a command until it succeeds, and returns its output.
+async fn insist(node: &TestNode, words: &[&str]) -> String {
+    eventually(&format!("{words:?} succeeds"), PATIENCE, async || {
+        let answer = node.verb(words).await;
+        if answer.code == Some(0) {
+            Ok(answer.stdout.trim().to_owned())
+        } else {
+            Err(answer.stderr)
+        }
+    })
+    .await
+}
+
+async fn put(node: &TestNode, value: &str) {
+    insist(node, &["kv", "put", STORE, "receipts", value]).await;
+}
+
+async fn get(node: &TestNode) -> String {
+    insist(node, &["kv", "get", STORE, "receipts"]).await
+}
+
+/// Waits until `is_it` holds for the store as `node` lists it, and returns that.
+async fn listed(node: &TestNode, what: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+    eventually(what, PATIENCE, async || {
+        let store = node.api("/v1/stores").await[0].clone();
+        if is_it(&store) { Ok(store) } else { Err(store.to_string()) }
+    })
+    .await
+}
+
+fn is_whole(store: &Value, count: usize) -> bool {
+    let members = store["replication"]["members"].as_array();
+    store["replication"]["complete"] == true
+        && members.is_some_and(|all| all.len() == count && all.iter().all(|one| one["lag"] == 0))
+}
+
+/// Waits until the store has two members, and its only fork is on `holder`. Returns the fork's name.
+async fn fork_on(holder: &TestNode) -> String {
+    let store = listed(holder, "one fork is left", |store| {
+        is_whole(store, 2)
+            && store["forks"][0]["node"] == holder.id()
+            && store["forks"][1].is_null()
+            && store["replication"]["kept"][1].is_null()
+    })
+    .await;
+    store["forks"][0]["kept_as"].as_str().unwrap().to_owned()
+}
+
+async fn lose(mesh: &TestMesh, office: &TestNode, mut node: TestNode) {
+    node.kill();
+    let key = mesh.key().to_str().unwrap();
+    office.verb(["revoke", node.id(), "--key", key, "--abandon-stores"]).await.ok();
+}
+
+#[tokio::test]
+async fn the_later_take_over_serves_and_an_operator_chooses_between_the_histories() {
+    let mesh = TestMesh::new().await;
+    let [mut a, mut b] =
+        Up::start_all(["a", "b"].map(|name| mesh.node(name).args(["--name", name]))).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let settings = "replicas = 2\nduring_partition = \"majority\"";
+    declare(&mesh, &a, "wasi:keyvalue", settings).await;
+    put(&a, "5").await;
+    let first = listed(&a, "both have it", |store| is_whole(store, 2)).await;
+
+    a.kill();
+    insist(&b, &TAKE_OVER).await;
+    put(&b, "6").await;
+    b.kill();
+    // Choices that don't know of each other are ordered by their seconds.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    a.restart().await;
+    insist(&a, &TAKE_OVER).await;
+    put(&a, "1000").await;
+    b.restart().await;
+    let fork = fork_on(&b).await;
+    assert_eq!(get(&b).await, "1000");
+
+    let parts = [
+        "serves, but needs attention",
+        "one serves on a (last write 2",
+        "`shop/data-fenced-1` on b (last write 2",
+        "wattle store rm shop/data-fenced-1",
+        "wattle store take-over shop/data --from shop/data-fenced-1",
+    ];
+    eventually("the status has both histories", PATIENCE, async || {
+        let status = b.verb(["status", "shop"]).await.ok();
+        holds(parts.iter().all(|part| status.contains(part)), status)
+    })
+    .await;
+    declare(&mesh, &a, "wasi:keyvalue", settings).await;
+
+    let question = a.verb(["store", "take-over", STORE, "--from", &fork]).await.refused();
+    assert!(question.contains("is set aside") && question.contains("--yes"), "{question}");
+    a.verb(["store", "take-over", STORE, "--from", &fork, "--yes"]).await.ok();
+    assert_eq!(get(&a).await, "6");
+    let operation = format!("take-over from {fork}");
+    b.written("store-accessed", |entry| entry["operation"] == operation).await;
+
+    let fork = fork_on(&a).await;
+    a.verb(["store", "take-over", STORE, "--from", &fork, "--yes"]).await.ok();
+    assert_eq!(get(&b).await, "1000");
+
+    let fork = fork_on(&b).await;
+    a.verb(["store", "rm", &fork, "--yes"]).await.ok();
+    let last = listed(&a, "the fork has ended", |store| store["forks"] == json!([])).await;
+    assert!(last["id"].is_string() && last["id"] == first["id"], "{last}");
+    assert!(last["epoch"].is_string() && last["epoch"] != first["epoch"], "{last}");
+    assert_eq!(last["replication"]["generation"], 3);
+    assert_eq!(get(&a).await, "1000");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_learner_takes_over_with_its_previous_data_if_the_leader_dies_during_the_copy() {
+    if !networks("a_learner_takes_over_with_its_previous_data_if_the_leader_dies_during_the_copy") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let mut network = Network::new();
+    let here = network.place();
+    let there = network.place();
+    let mut a = mesh.node("a").at(&here).start().await;
+    let b = mesh.node("b").at(&there).discovery(["--no-mdns", "--join", &here.join_address()]);
+    let mut b = b.start().await;
+    meet(&[&a, &b], PATIENCE).await;
+    declare(&mesh, &a, "wattle:sql", "replicas = 2\nduring_partition = \"majority\"").await;
+    let fill = "CREATE TABLE sales AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 4000) \
+                SELECT i, randomblob(1000) AS note FROM n";
+    insist(&a, &["sql", STORE, fill]).await;
+    listed(&a, "both have it", |store| is_whole(store, 2)).await;
+
+    b.kill();
+    insist(&a, &TAKE_OVER).await;
+    there.line().shape(Shape::new(400, 1, 0));
+    b.restart().await;
+    b.has_logged("shop/data-previous-1").await;
+    a.kill();
+
+    listed(&b, "the copy is offered", |it| it["replication"]["kept"][0]["temporary"] == true).await;
+    let answer = b.verb(TAKE_OVER).await;
+    assert!(answer.stderr.contains("with the copy `shop/data-previous-1`"), "{answer:?}");
+    answer.ok();
+    let rows = insist(&b, &["sql", STORE, "--csv", "SELECT count(*) FROM sales"]).await;
+    assert_eq!(rows.lines().last(), Some("4000"));
+}
+
+#[tokio::test]
+async fn a_rebuilt_ship_fences_its_old_tiebreaker() {
+    let mesh = TestMesh::new().await;
+    let till = |name| mesh.node(name).label("ship", "one").label("role", "till");
+    let [mut office, old] =
+        Up::start_all([mesh.node("office").label("role", "office"), till("old")]).await;
+    meet(&[&office, &old], PATIENCE).await;
+    let settings = "on = { role = \"till\" }\nper = \"ship\"\nreplicas = 2\ntiebreaker = { role = \"office\" }";
+    declare(&mesh, &office, "wasi:keyvalue", settings).await;
+    put(&old, "2").await;
+    listed(&office, "the tiebreaker has it", |store| is_whole(store, 2)).await;
+
+    lose(&mesh, &office, old).await;
+    let new = till("new").start().await;
+    listed(&new, "it knows the store", |store| store["replication"]["members"][0].is_object())
+        .await;
+    office.kill();
+    insist(&new, &["store", "assign", STORE, "--to", new.id(), "--yes"]).await;
+    put(&new, "9").await;
+
+    office.restart().await;
+    let fork = fork_on(&office).await;
+    assert_eq!(get(&new).await, "9");
+    let rows: Vec<Value> = new.verb(["store", "ls", "--site", "ship=one", "--json"]).await.json();
+    let fenced: Vec<_> = rows.iter().filter(|row| row["state"] == "fenced").collect();
+    assert!(matches!(fenced[..], [row] if row["node"] == office.id()), "{rows:#?}");
+    new.verb(["store", "rm", &fork, "--site", "ship=one", "--yes"]).await.ok();
+    listed(&new, "the fork has ended", |store| store["forks"] == json!([])).await;
+}
+
+#[tokio::test]
+async fn a_store_whose_nodes_are_all_lost_starts_empty_only_on_a_named_node() {
+    let mesh = TestMesh::new().await;
+    let old = mesh.node("old").start().await;
+    declare(&mesh, &old, "wasi:keyvalue", "replicas = 1\nduring_partition = \"majority\"").await;
+    put(&old, "5").await;
+    let new = mesh.node("new").start().await;
+    listed(&new, "it knows the store", |store| is_whole(store, 1)).await;
+
+    lose(&mesh, &new, old).await;
+    listed(&new, "it names the way out", |store| {
+        store["problem"].as_str().is_some_and(|why| why.ends_with("take-over shop/data --to NODE"))
+    })
+    .await;
+    new.verb(TAKE_OVER).await.refused();
+    let question = new.verb(["store", "take-over", STORE, "--to", new.id()]).await.refused();
+    assert!(question.contains("EMPTY"), "{question}");
+    new.verb(["store", "take-over", STORE, "--to", new.id(), "--yes"]).await.ok();
+    put(&new, "1").await;
+}
+
+#[tokio::test]
+async fn a_leader_whose_disk_hangs_gives_up_the_lead() {
+    let test = "a_leader_whose_disk_hangs_gives_up_the_lead";
+    if !block_devices(test) || !programs(test, &["fsfreeze"]) {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let disks = ["a", "b", "c"]
+        .map(|name| (name, SmallDisk::ext4(&mesh.folder().join(format!("disk-{name}")), 128)));
+    let nodes = disks.each_ref().map(|(name, disk)| mesh.node(name).data(disk.folder().join(name)));
+    let nodes = Up::start_all(nodes).await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    declare(&mesh, &nodes[0], "wattle:sql", "replicas = 3").await;
+    insist(&nodes[0], &["sql", STORE, "CREATE TABLE sales (i)"]).await;
+    let store = listed(&nodes[0], "all have it", |store| is_whole(store, 3)).await;
+    let leader = nodes.iter().position(|it| store["replication"]["leader"] == it.id()).unwrap();
+    let other = &nodes[(leader + 1) % 3];
+
+    let frozen = disks[leader].1.freeze();
+    eventually("the others write", 2 * PATIENCE, async || {
+        let write = other.verb(["sql", STORE, "INSERT INTO sales VALUES (1)"]);
+        // A request to the hung node may never end.
+        let answer = timeout(Duration::from_secs(8), write).await;
+        holds(answer.as_ref().is_ok_and(|answer| answer.code == Some(0)), answer)
+    })
+    .await;
+
+    drop(frozen);
+    listed(other, "the former leader has caught up", |store| is_whole(store, 3)).await;
+}
