@@ -146,7 +146,16 @@ impl EachSideHost {
 
     /// Whether this node's data of `store` is a replica, also if no app declares it.
     pub fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
-        Ok(MergingStore::new(self.keyvalue.clone(), store.clone()).tables().head()?.is_some())
+        Ok(self.instance_of_data(store)?.is_some())
+    }
+
+    /// The instance that such data belongs to.
+    pub(crate) fn instance_of_data(
+        &self,
+        store: &ComponentId,
+    ) -> anyhow::Result<Option<StoreInstance>> {
+        let head = MergingStore::new(self.keyvalue.clone(), store.clone()).tables().head()?;
+        Ok(head.map(|head| StoreInstance { store: store.clone(), site: head.site }))
     }
 
     /// Whether this node's unused replica of `store` has writes that no serving replica has confirmed; `None` without one.

@@ -3,7 +3,6 @@
 //! The operator has not seen the data that a deletion finds here, so it is set aside. Every step may be repeated, and the
 //! store stays held until the last one is on disk.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,7 +130,9 @@ impl StoreAdmin {
         }
 
         let each_side = self.providers.each_side();
-        for instance in self.merging_instances(&deletion) {
+        let named = || StoreInstance { store: store.clone(), site: deletion.site.clone() };
+        let instance = each_side.instance_of_data(store)?.unwrap_or_else(named);
+        if self.is_ended_by(&deletion, &instance) {
             each_side.end_deleted(&instance, replicas.asides()).await?;
         }
 
@@ -145,14 +146,6 @@ impl StoreAdmin {
 
     fn is_ended_by(&self, deletion: &StoreDeletion, instance: &StoreInstance) -> bool {
         deletion.ends(instance, self.state.data_incarnation(instance))
-    }
-
-    /// The deleted instances of which this node may have an `each-side` replica.
-    fn merging_instances(&self, deletion: &StoreDeletion) -> BTreeSet<StoreInstance> {
-        let named = StoreInstance { store: deletion.store.clone(), site: deletion.site.clone() };
-        let running =
-            self.providers.each_side().statuses().into_iter().map(|(instance, _)| instance);
-        running.chain([named]).filter(|instance| self.is_ended_by(deletion, instance)).collect()
     }
 
     async fn end_unreplicated(&self, deletion: &StoreDeletion) -> Result<()> {

@@ -19,7 +19,10 @@ impl EachSideHost {
     pub async fn end_deleted(&self, instance: &StoreInstance, asides: &Asides) -> Result<()> {
         let id = &instance.store;
         let mut tasks = self.tasks.lock().await;
-        if self.replica(id).is_some_and(|replica| replica.instance == *instance) {
+        if self
+            .replica(id)
+            .is_some_and(|replica| replica.instance == *instance || replica.is_deleted())
+        {
             self.close(id, tasks.remove(id)).await;
         }
         drop(tasks);
