@@ -317,7 +317,7 @@ async fn a_backup_from_the_middle_of_a_transaction_is_completed_by_the_log_unles
 
         restored.open(false).await.unwrap();
         let applied = restored.apply(pair.log[start..].to_vec()).await;
-        assert_eq!(matches!(applied, Err(BackendError::Mismatch(_))), is_damaged);
+        assert_eq!(matches!(applied, Err(BackendError::Damaged(_))), is_damaged);
         assert_eq!(count_rows(&to).unwrap(), if is_damaged { 1 } else { 51 });
     }
 }
@@ -395,7 +395,7 @@ async fn an_effect_that_does_not_match_a_database_leaves_it_whole() {
     of_empty_leader.add(0, Some(&[0; PAGE_BYTES]), &first_page, checksum);
 
     let applied = pair.follower.apply(vec![(1, of_empty_leader.finish())]).await;
-    assert!(matches!(applied, Err(BackendError::Damaged(_))));
+    assert!(matches!(applied, Err(BackendError::Mismatch(_))));
     assert!(fs::read(&file).unwrap() == before);
 }
 
