@@ -38,6 +38,15 @@ pub struct HttpAnswer {
     pub text: String,
 }
 
+/// A response whose connection ended between its head and the end of its body.
+#[derive(Debug)]
+pub struct TruncatedResponse {
+    /// The status code.
+    pub status: u16,
+    /// The error of reading the body.
+    pub cause: hyper::Error,
+}
+
 /// A request body that the test sends in chunks.
 #[derive(Debug)]
 pub struct Pieces(mpsc::Receiver<Bytes>);
@@ -65,6 +74,16 @@ impl HttpConnection {
 
     /// Sends a request without a body, and reads the whole response.
     pub async fn request(&mut self, method: &str, host: &str, path: &str) -> HttpAnswer {
+        self.try_request(method, host, path).await.expect("the body is whole")
+    }
+
+    /// Like [`Self::request`], where the response may be truncated. The connection is closed then.
+    pub async fn try_request(
+        &mut self,
+        method: &str,
+        host: &str,
+        path: &str,
+    ) -> Result<HttpAnswer, TruncatedResponse> {
         let (body, pieces) = Pieces::new();
         drop(body);
         let response = self.send(method, host, path, pieces).await;
@@ -72,8 +91,8 @@ impl HttpConnection {
         let error = response.headers().get("wattle-error");
         let error = error.map(|kind| kind.to_str().expect("a kind is text").to_owned());
         let body = within("the body", PATIENCE, response.into_body().collect()).await;
-        let body = body.expect("the body is whole").to_bytes();
-        HttpAnswer { status, error, text: String::from_utf8_lossy(&body).into_owned() }
+        let body = body.map_err(|cause| TruncatedResponse { status, cause })?.to_bytes();
+        Ok(HttpAnswer { status, error, text: String::from_utf8_lossy(&body).into_owned() })
     }
 
     /// Sends a request, and returns the response with its body still streaming.

@@ -160,6 +160,9 @@ const STORM: Duration = Duration::from_secs(60);
 /// Duration of a total outage in the middle of it, which exceeds the idle timeout.
 const CALM: Duration = Duration::from_secs(8);
 
+/// Number of clients, each with one request at a time.
+const CLIENTS: u64 = 8;
+
 /// The outcomes of the requests during the packet loss.
 #[derive(Debug, Default)]
 struct Tally {
@@ -168,6 +171,8 @@ struct Tally {
     failed: Vec<String>,
     /// Number of failed requests that may have been executed anyway.
     in_doubt: u64,
+    /// Number of requests that were executed, and whose response ended after its head.
+    truncated: u64,
     slowest: Duration,
 }
 
@@ -176,9 +181,21 @@ async fn count_on(http: std::net::SocketAddr, until: Instant) -> Tally {
     let mut connection = HttpConnection::open(http).await;
     while Instant::now() < until {
         let begun = Instant::now();
-        let answer = connection.get("localhost", "/").await;
+        let answer = connection.try_request("GET", "localhost", "/").await;
         tally.sent += 1;
         tally.slowest = tally.slowest.max(begun.elapsed());
+
+        let answer = match answer {
+            Ok(answer) => answer,
+            // The outage can begin between a response's head and its body. The gateway has sent the status by
+            // then, so it can only close the connection.
+            Err(truncated) => {
+                assert_eq!(truncated.status, 200, "{truncated:?}");
+                tally.truncated += 1;
+                connection = HttpConnection::open(http).await;
+                continue;
+            }
+        };
         match answer.error {
             None => tally.counted.push(answer.number()),
             Some(kind) => {
@@ -209,7 +226,7 @@ async fn with_a_third_of_all_packets_lost_every_call_ends_in_time_and_none_runs_
 
     network.lose(300);
     let until = Instant::now() + STORM;
-    let clients = (0..8).map(|_| tokio::spawn(count_on(http, until)));
+    let clients = (0..CLIENTS).map(|_| tokio::spawn(count_on(http, until)));
     let clients: Vec<_> = clients.collect();
     tokio::time::sleep((STORM - CALM) / 2).await;
     network.cut_off(&far_wire);
@@ -222,6 +239,7 @@ async fn with_a_third_of_all_packets_lost_every_call_ends_in_time_and_none_runs_
         all.counted.extend(one.counted);
         all.failed.extend(one.failed);
         all.in_doubt += one.in_doubt;
+        all.truncated += one.truncated;
         all.slowest = all.slowest.max(one.slowest);
     }
     network.heal();
@@ -242,12 +260,13 @@ async fn with_a_third_of_all_packets_lost_every_call_ends_in_time_and_none_runs_
     let kinds = |kind: &str| all.failed.iter().filter(|failed| *failed == kind).count();
     println!(
         "{} sent: {answered} answered, {} deadline, {} unreachable, {} overloaded, {} of them may \
-         have run; the slowest took {:?}; the callee counted {last}",
+         have run; {} truncated; the slowest took {:?}; the callee counted {last}",
         all.sent,
         kinds("deadline"),
         kinds("unreachable"),
         kinds("overloaded"),
         all.in_doubt,
+        all.truncated,
         all.slowest
     );
     assert!(answered > 10, "the storm lets something through");
@@ -256,12 +275,14 @@ async fn with_a_third_of_all_packets_lost_every_call_ends_in_time_and_none_runs_
     assert!(all.slowest < DEADLINE + Duration::from_secs(15), "{:?}", all.slowest);
     let typed = ["deadline", "unreachable", "overloaded"];
     assert!(all.failed.iter().all(|kind| typed.contains(&kind.as_str())), "{:?}", all.failed);
+    assert!(all.truncated <= CLIENTS, "more responses were truncated than one outage explains");
     // Each response has a distinct number. Any further counts come from calls whose responses were lost.
     all.counted.sort_unstable();
     let distinct = all.counted.windows(2).all(|pair| pair[0] < pair[1]);
     assert!(distinct, "two calls were one");
-    let most = answered + all.in_doubt;
-    assert!((answered..=most).contains(&last), "{last} runs of at most {most} calls");
+    let least = answered + all.truncated;
+    let most = least + all.in_doubt;
+    assert!((least..=most).contains(&last), "{last} runs of {least} to {most} calls");
 }
 
 /// Three nodes, each behind a wire of its own; the second and the third carry `desk=yes`.
