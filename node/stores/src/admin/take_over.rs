@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
-use wattle_mesh_core::stores::declaration;
+use wattle_mesh_core::stores::{StoreHold, declaration};
 use wattle_node_api::{ContinueWith, NODE_IS_REVOKED, ReplicaSet};
 
 use super::StoreAdmin;
@@ -44,7 +44,7 @@ impl StoreAdmin {
             Some(ContinueWith::Anew) => self.start_anew(instance).await?,
             Some(ContinueWith::Restored { is_dry_run }) => {
                 let is_held = if is_dry_run {
-                    self.state.hold(instance).is_some()
+                    self.state.hold_of(&instance.store) == Some(StoreHold::Restored)
                 } else {
                     self.state.confirm_restored(&instance.store)?
                 };

@@ -77,7 +77,7 @@ impl ReplicaHost {
         let message = if locator.search.borrow().has_seen_replica() {
             format!(
                 "`{store}` has no leader, since no majority of its replicas is reachable; see `wattle store ls`, and if \
-                 the others are lost for good: wattle store take-over {store}"
+                 the others are lost for good, the `wattle store take-over` command that it names"
             )
         } else {
             let homeless = self.state.published().why_homeless(store);
