@@ -356,6 +356,7 @@ async fn start_mesh(
     config.host_directory =
         if options.dev { HostDirectory::Off } else { options.host_directory.clone() };
     config.data = Some(data_dir.root().to_path_buf());
+    config.is_restored = node.state.holds().read(DataLedger::awaits_records);
     config.work = Some(node.executor.work());
     config.audit = node.audit.clone();
     let service = Arc::new(NodeService { dispatcher: Arc::downgrade(&node.dispatcher) });
