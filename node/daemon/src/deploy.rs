@@ -15,6 +15,7 @@ mod publishers;
 mod release_gate;
 mod replicated_stores;
 mod secrets;
+mod store_deletion;
 mod store_move;
 mod stores;
 mod unserved;

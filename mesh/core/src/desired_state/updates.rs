@@ -139,6 +139,17 @@ pub(super) fn other_versions<'a>(
 }
 
 impl DesiredState {
+    /// Whether any version of its app that is in force, or is about to be, declares `store` as an embedded store.
+    pub fn declares_store(&self, store: &ComponentId) -> bool {
+        let update = self.update(&store.app);
+        let others = update.map(AppUpdate::other_versions).unwrap_or_default();
+        let coming =
+            update.filter(|it| !matches!(it.outcome, Outcome::WentBack(_))).map(|it| &it.declared);
+        let mut versions = self.unlocalized(&store.app).into_iter().chain(coming).chain(&others);
+        versions
+            .any(|app| app.providers.get(&store.name).is_some_and(|spec| spec.kind.is_stateful()))
+    }
+
     /// The update of an app, if it has two versions.
     pub fn update(&self, app: &AppName) -> Option<&AppUpdate> {
         self.updates.get(app).map(Arc::as_ref)

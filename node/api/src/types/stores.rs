@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
-use wattle_contracts::record::{Record, RecordBody, StoreInstance, StoreSite};
+use wattle_contracts::record::{Record, RecordBody, StoreDeletion, StoreInstance, StoreSite};
 use wattle_node_local::store_report::{Damage, StoreSize};
 
 use crate::{Base64Wire, KeptCopyInfo, ReplicaSet, StoreIdentity, StoreState};
@@ -252,6 +252,35 @@ pub enum AssignStatus {
     /// The node has changed nothing.
     Failed {
         /// The error message.
+        why: String,
+    },
+}
+
+/// A request about the record that keeps a store deleted: `POST /v1/stores/APP/STORE/deletion`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RecordDeletion {
+    /// The site; `None` for all of them.
+    pub site: Option<StoreSite>,
+    /// Whether to write nothing.
+    pub is_dry_run: bool,
+}
+
+/// The response to [`RecordDeletion`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "kebab-case")]
+pub enum DeletionPlan {
+    /// The deletion can be recorded.
+    Ready {
+        /// The content of its record.
+        deletion: StoreDeletion,
+        /// Whether an app has declared the store, and no deletion was recorded after that app's last change.
+        is_due: bool,
+    },
+    /// A version of the app that is in force declares the store.
+    Declared,
+    /// The mesh can't have the record.
+    Unsupported {
+        /// The reason.
         why: String,
     },
 }

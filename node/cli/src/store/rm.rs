@@ -2,13 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, IsTerminal as _};
+use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use futures::TryStreamExt as _;
+use http::Method;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_node_api::{DeleteStatus, DeleteStore, Names, NodesReply, StoreState};
+use wattle_contracts::record::StoreDeletion;
+use wattle_node_api::signing::Asked;
+use wattle_node_api::{
+    Client, ClientError, DeleteStatus, DeleteStore, DeletionPlan, Names, NodesReply,
+    RecordDeletion, StoreState, last_write_text,
+};
 
 use super::ls::{Row, stored, stored_in};
 use super::sites::StoreScope;
@@ -17,6 +25,10 @@ use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
 use crate::questions::Asker;
 use crate::site::SiteArgs;
+
+/// The time that the removal of a store from its app gets to reach the other nodes, and the interval of checks for that.
+const REMOVAL_TIME: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args)]
 pub(crate) struct Rm {
@@ -37,47 +49,101 @@ pub(crate) struct Rm {
 
 impl Rm {
     pub(super) async fn run(self) -> Result<()> {
-        let nodes: NodesReply = self.node.client()?.get("/v1/nodes").await?;
-        let mut scope = StoreScope::new(&self.site, &self.node.client()?, &nodes).await?;
-        if scope.site.is_some() {
-            // A tiebreaker keeps its copies outside the site.
-            scope.add_replicated(&self.node.client()?, Some(&self.store.app)).await?;
-        }
-        let (rows, names) = (self.find(&scope, &nodes).await?, nodes.names());
-        let is_declared = rows
-            .iter()
-            .any(|row| !matches!(row.state, StoreState::Undeclared | StoreState::Fenced));
+        let client = self.node.client()?;
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let scope = StoreScope::new(&self.site, &client, &nodes).await?;
+        let plan = self.plan(&client, &scope).await?;
+        let rows = self.select(&scope, &nodes, &plan).await?;
+
+        // Without any data, the record may be all that an earlier attempt has left to do.
+        let is_due = matches!(plan, DeletionPlan::Ready { is_due: true, .. });
+        let is_store = |row: &Row| row.state == StoreState::Undeclared || row.store != self.store;
+        let ends_store =
+            !self.copies && !self.is_kept_copy(&rows) && (is_due || rows.iter().any(is_store));
         ensure!(
-            !is_declared || self.copies,
+            ends_store || !rows.is_empty(),
+            "no node that can be reached has data of `{}` to delete",
+            self.store
+        );
+        self.confirm(&rows, &nodes.names())?;
+
+        let deleted = self.delete(&rows, &nodes).await?;
+        let unrecorded = "the reachable data is deleted, but the deletion is not recorded, so a returning node or \
+                          backup can bring the data back; to record it, repeat this command";
+        let is_recorded = ends_store && self.record(&client, &scope).await.context(unrecorded)?;
+        if self.node.json {
+            print_json(
+                &json!({ "store": self.store, "deleted_on": deleted, "recorded": is_recorded }),
+            )
+        } else if is_recorded && rows.is_empty() {
+            print(&format!("recorded the deletion of {}\n", self.store))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The data to delete. Fails if an app declares the store, or if its name is ambiguous.
+    async fn select(
+        &self,
+        scope: &StoreScope,
+        nodes: &NodesReply,
+        plan: &DeletionPlan,
+    ) -> Result<Vec<Row>> {
+        let is_unused =
+            |row: &Row| matches!(row.state, StoreState::Undeclared | StoreState::Fenced);
+        let is_removed = !matches!(plan, DeletionPlan::Declared);
+        let until = Instant::now() + REMOVAL_TIME;
+        let (mut rows, failed) = loop {
+            let (rows, failed) = self.find(scope, nodes).await?;
+            if self.copies || !is_removed || rows.iter().all(is_unused) || Instant::now() >= until {
+                break (rows, failed);
+            }
+            sleep(POLL_INTERVAL).await;
+        };
+        name_left_out(scope, nodes, &failed);
+        ensure!(
+            self.copies || (is_removed && rows.iter().all(is_unused)),
             "an app declares `{0}`: take it out of the app first, or remove the app (wattle rm \
              {1}); to delete copies on nodes other than its home, use --copies",
             self.store,
             self.store.app
         );
-        let rows: Vec<Row> = rows
-            .into_iter()
-            .filter(|row| {
-                matches!(row.state, StoreState::Undeclared | StoreState::Fenced | StoreState::Copy)
-            })
-            .collect();
+        rows.retain(|row| is_unused(row) || row.state == StoreState::Copy);
+
+        // Each node numbers its copies by itself.
+        let sites: BTreeSet<_> = rows.iter().filter_map(|row| row.site.as_ref()).collect();
         ensure!(
-            !rows.is_empty(),
-            "no node that can be reached has data of `{}` to delete",
+            sites.len() <= 1 || !self.is_kept_copy(&rows),
+            "{} sites have different data under the name `{}`, so nothing was deleted: choose one with --cell or \
+             --site; see: wattle store ls",
+            sites.len(),
             self.store
         );
-        self.confirm(&rows, &names)?;
-        let (asker, request) =
-            (Asker::new(&self.node, &nodes)?, DeleteStore { copies: self.copies });
+        Ok(rows)
+    }
+
+    /// Whether the command names data that was set aside.
+    fn is_kept_copy(&self, rows: &[Row]) -> bool {
+        rows.iter().any(|row| row.store == self.store && row.state == StoreState::Fenced)
+    }
+
+    /// Whether `row` is data of the store, or a copy that has only waited for its replacement.
+    fn covers(&self, row: &Row) -> bool {
+        let is_previous = row.kept.as_ref().is_some_and(|copy| copy.of.store == self.store)
+            && row.store.name.as_str().rsplit('-').nth(1) == Some("previous");
+        row.store == self.store || (is_previous && !self.copies)
+    }
+
+    /// Deletes the data, and returns its nodes.
+    async fn delete(&self, rows: &[Row], nodes: &NodesReply) -> Result<Vec<NodeId>> {
+        let asker = Asker::new(&self.node, nodes)?;
+        let request = DeleteStore { copies: self.copies };
+        let names = nodes.names();
         let mut deleted = Vec::new();
-        for row in &rows {
-            let lines = asker
-                .ask::<DeleteStatus, _>(
-                    row.node,
-                    row.kept_as.as_ref().unwrap_or(&self.store),
-                    "delete-store",
-                    &request,
-                )
-                .await?;
+        for row in rows {
+            let name = row.kept_as.as_ref().unwrap_or(&row.store);
+            let lines =
+                asker.ask::<DeleteStatus, _>(row.node, name, "delete-store", &request).await?;
             match lines.try_collect::<Vec<_>>().await?.pop() {
                 Some(DeleteStatus::Deleted { .. }) => deleted.push(row.node),
                 Some(DeleteStatus::Failed { why }) => {
@@ -86,27 +152,75 @@ impl Rm {
                 None => bail!("node {} stopped responding", names.short(row.node)),
             }
             if !self.node.json {
-                print(&format!("deleted {} on {}\n", self.store, names.short(row.node)))?;
+                print(&format!(
+                    "deleted {} on {}{}\n",
+                    row.store,
+                    names.short(row.node),
+                    origin(row)
+                ))?;
             }
         }
-        if self.node.json {
-            print_json(&json!({ "store": self.store, "deleted_on": deleted }))
-        } else {
-            Ok(())
+        Ok(deleted)
+    }
+
+    async fn plan(&self, client: &Client, scope: &StoreScope) -> Result<DeletionPlan> {
+        let request = RecordDeletion { site: scope.site.clone(), is_dry_run: true };
+        match client.post(&self.path(), &request).await {
+            Err(ClientError::TooOld { version }) => {
+                Ok(DeletionPlan::Unsupported { why: format!("the node runs Wattle {version}") })
+            }
+            plan => Ok(plan?),
         }
     }
 
-    /// The data of the store within `scope`. Fails unless all its replicas can be deleted.
-    async fn find(&self, scope: &StoreScope, nodes: &NodesReply) -> Result<Vec<Row>> {
+    /// Records the deletion. Returns false, and says why, if the mesh can't have such a record.
+    async fn record(&self, client: &Client, scope: &StoreScope) -> Result<bool> {
+        let mut plan = self.plan(client, scope).await?;
+        if let DeletionPlan::Ready { deletion, .. } = &plan {
+            // The node only chooses the number.
+            let site = scope.site.clone();
+            let wanted = StoreDeletion {
+                store: self.store.clone(),
+                site: site.clone(),
+                next: deletion.next,
+            };
+            let asked = Asked::records([wanted.to_record()]);
+            let request = RecordDeletion { site, is_dry_run: false };
+            plan = client.declare(Method::POST, &self.path(), &request, &asked).await?;
+        }
+
+        match plan {
+            DeletionPlan::Ready { .. } => Ok(true),
+            DeletionPlan::Declared => bail!("`{}` was declared again meanwhile", self.store),
+            DeletionPlan::Unsupported { why } => {
+                eprintln!(
+                    "note: the deletion is not recorded, so a returning node or backup can bring the data back: {}",
+                    shown(&why)
+                );
+                Ok(false)
+            }
+        }
+    }
+
+    fn path(&self) -> String {
+        format!("/v1/stores/{}/deletion", self.store)
+    }
+
+    /// The data of the store within `scope`, and the nodes that did not respond. Fails unless all its replicas can be deleted.
+    async fn find(
+        &self,
+        scope: &StoreScope,
+        nodes: &NodesReply,
+    ) -> Result<(Vec<Row>, Vec<(NodeId, String)>)> {
         let (app, names) = (Some(&self.store.app), nodes.names());
         let (mut rows, mut failed) = stored_in(scope, &self.node, nodes, app).await?;
-        rows.retain(|row| row.store == self.store);
+        rows.retain(|row| self.covers(row));
         let others: BTreeSet<NodeId> =
             rows.iter().flat_map(|row| &row.other_replicas).copied().collect();
         // A site's tiebreaker is outside the site.
         let is_outside = |node| others.contains(&node) && !scope.has_node(node);
         let (mut outside, unanswered) = stored(&self.node, nodes, app, is_outside).await?;
-        outside.retain(|row| row.store == self.store && scope.has_data(row.site.as_ref(), None));
+        outside.retain(|row| self.covers(row) && scope.has_data(row.site.as_ref(), None));
         rows.extend(outside);
         failed.extend(unanswered);
         let is_away =
@@ -119,17 +233,7 @@ impl Rm {
             self.store,
             shown(&names.all(&away))
         );
-        name_unanswered(&failed, &names);
-        let absent = nodes.nodes.iter().map(|node| node.id);
-        let absent: Vec<NodeId> =
-            absent.filter(|node| scope.has_node(*node) && !is_there(nodes, *node)).collect();
-        if !absent.is_empty() {
-            eprintln!(
-                "left out: any data on {}, which can't be reached",
-                shown(&names.all(&absent))
-            );
-        }
-        Ok(rows)
+        Ok((rows, failed))
     }
 
     /// Prompts for confirmation on a terminal; otherwise `--yes` is required.
@@ -156,10 +260,19 @@ impl Rm {
                 } else {
                     ""
                 };
-                format!("{entries} entries ({size}){site} on node {}{only}", names.short(row.node))
+                format!(
+                    "{entries} entries ({size}){site} on node {}{}{only}",
+                    names.short(row.node),
+                    origin(row)
+                )
             })
             .collect();
-        let what = format!("this deletes `{}` permanently: {}", self.store, what.join(", "));
+        let what = if what.is_empty() {
+            "its data on nodes that can't be reached".into()
+        } else {
+            what.join(", ")
+        };
+        let what = format!("this deletes `{}` permanently: {what}", self.store);
         ensure!(std::io::stdin().is_terminal(), "{what}; confirm with --yes");
         eprint!("{what}. Continue? [y/N] ");
         let mut answer = String::new();
@@ -168,5 +281,24 @@ impl Rm {
             bail!("nothing was deleted");
         }
         Ok(())
+    }
+}
+
+/// Tells apart the copies that were set aside.
+fn origin(row: &Row) -> String {
+    let Some(copy) = &row.kept else { return String::new() };
+    let epoch = copy.log.map(|(epoch, ..)| format!(", epoch {epoch}")).unwrap_or_default();
+    shown(&format!(" (set aside from {}{epoch}, {})", copy.of, last_write_text(copy.last_write)))
+}
+
+/// Names the nodes within `scope` whose data is not deleted now.
+fn name_left_out(scope: &StoreScope, nodes: &NodesReply, failed: &[(NodeId, String)]) {
+    let names = nodes.names();
+    name_unanswered(failed, &names);
+    let absent = nodes.nodes.iter().map(|node| node.id);
+    let absent: Vec<NodeId> =
+        absent.filter(|node| scope.has_node(*node) && !is_there(nodes, *node)).collect();
+    if !absent.is_empty() {
+        eprintln!("left out: any data on {}, which can't be reached", shown(&names.all(&absent)));
     }
 }

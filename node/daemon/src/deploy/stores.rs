@@ -22,6 +22,9 @@ use super::{ApplyError, Deployer};
 /// The reason why a declaration or removal would cut an app off from its data.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StoreChangeError {
+    /// A declaration has come between the draft of a deletion and its signature.
+    #[error("`{store}` was declared again meanwhile")]
+    DeclaredAgain { store: ComponentId },
     /// The store of a removed app is on an unreachable node.
     #[error(
         "the data of store `{store}` is on node {home}, which is unreachable: start that node, or continue with an empty \

@@ -1,7 +1,7 @@
 //! Writing records for an operator. When these functions return, the records are durable and in effect on this node.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use wattle_contracts::record::{AppVersion, Record, RecordBody, RecordKey, Upgrade};
+use wattle_contracts::record::{AppVersion, Record, RecordBody, RecordKey, StoreDeletion, Upgrade};
 use wattle_mesh_core::declare::Preconditions;
 use wattle_mesh_net::{Mesh, PutError};
 use wattle_node_api::Draft;
@@ -46,8 +46,15 @@ impl Deployer {
         if Upgrade::is_key(&record.key) {
             self.check_members("`wattle upgrade` needs").await?;
         }
-        let is_declaration = preconditions.is_some() || matches!(record.key, RecordKey::App(_));
+        // With preconditions, a deletion is part of a declaration that replaces the store.
+        let deletion = StoreDeletion::of(&record.key).filter(|_| preconditions.is_none());
+        let is_declaration = deletion.is_some()
+            || preconditions.is_some()
+            || matches!(record.key, RecordKey::App(_));
         let _one_by_one = if is_declaration { Some(self.declaring.lock().await) } else { None };
+        if let Some(deletion) = deletion {
+            self.check_deletion(deletion)?;
+        }
         if let Some(preconditions) = &preconditions {
             let routes = record.app().map(|app| app.http.as_slice()).unwrap_or_default();
             self.check_preconditions(preconditions, routes).await?;

@@ -146,7 +146,12 @@ impl StoreAdmin {
         stores.extend(copies.filter(|copy| wanted(&copy.instance.store)).map(|copy| StoreInfo {
             store: copy.instance.store.clone(),
             site: copy.instance.site.clone(),
-            state: self.state_of_copy(&desired, &copy),
+            state: match self.state_of_copy(&desired, &copy) {
+                StoreState::Undeclared if copy.instance.store.name.as_str().contains(FENCED) => {
+                    StoreState::Fenced
+                }
+                state => state,
+            },
             kept_as: Some(copy.name.clone()),
             switched_to: None,
             damaged: false,

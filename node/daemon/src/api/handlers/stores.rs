@@ -10,12 +10,12 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, IdError};
-use wattle_node_api::{DeclaredStore, PlanCopy, PlanMove, StoresQuery};
+use wattle_node_api::{DeclaredStore, PlanCopy, PlanMove, RecordDeletion, StoresQuery};
 use wattle_node_base::change_error::ChangeError;
 use wattle_node_stores::admin::StoreAdmin;
 
-use super::failure;
 use super::links::change_failure;
+use super::{apply_failure, failure};
 use crate::api::caller::Caller;
 use crate::deploy::Deployer;
 
@@ -51,6 +51,19 @@ pub(super) async fn plan_copy(
         Err(refused) => return *refused,
     };
     answer(stores.plan_copy(&store, &request).await)
+}
+
+pub(super) async fn record_deletion(
+    State(deployer): State<Arc<Deployer>>,
+    path: Path<(String, String)>,
+    request: Result<Json<RecordDeletion>, JsonRejection>,
+) -> Response {
+    let (store, request) = match asked(path, request) {
+        Ok(asked) => asked,
+        Err(refused) => return *refused,
+    };
+    let plan = deployer.record_deletion(&store, &request).await;
+    plan.map_or_else(|error| apply_failure(&error), |plan| Json(plan).into_response())
 }
 
 /// Extracts the store from the path, and the request from the body.
