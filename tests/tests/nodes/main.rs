@@ -73,6 +73,7 @@ mod migrations;
 mod nat;
 mod neighbours;
 mod networks;
+mod old_backups;
 mod orphans;
 mod outgoing_http;
 mod parity;

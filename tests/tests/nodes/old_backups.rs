@@ -1,0 +1,113 @@
+//! Stores that were moved or deleted after the backup from which their node is restored.
+
+use std::ffi::OsStr;
+use std::path::Path;
+
+use serde_json::Value;
+use wattle_tests::node::meet;
+use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, TestNode, Up};
+
+fn store(name: &str, settings: &str) -> String {
+    format!("[provider.{name}]\ncontract = \"wasi:keyvalue\"\n{settings}\n")
+}
+
+async fn restore(node: &mut TestNode, backup: &Path) {
+    node.kill();
+    std::fs::remove_dir_all(node.data()).unwrap();
+    node.verb([OsStr::new("restore"), backup.as_os_str()]).await.ok();
+    node.restart().await;
+}
+
+async fn put(node: &TestNode, store: &str, key: &str) {
+    eventually(&format!("{store} takes `{key}`"), PATIENCE, async || {
+        let answer = node.verb(["kv", "put", store, key, "1"]).await;
+        holds(answer.code == Some(0), answer)
+    })
+    .await;
+}
+
+/// The keys in the first listing that succeeds.
+async fn keys(node: &TestNode, store: &str) -> String {
+    eventually(&format!("{store} serves"), PATIENCE, async || {
+        let answer = node.verb(["kv", "ls", store]).await;
+        if answer.code == Some(0) { Ok(answer.stdout) } else { Err(answer.stderr) }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_restored_home_serves_only_after_it_has_caught_up_or_on_an_operators_word() {
+    let mesh = TestMesh::new().await;
+    let [mut a, mut b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let names = ["moved", "urgent", "quiet"];
+    let stores = names.map(|name| store(name, "on = { name = \"a\" }")).concat();
+    a.apply(&mesh.write("app.toml", format!("app = \"shop\"\n{stores}"))).await.ok();
+    for name in names {
+        put(&a, &format!("shop/{name}"), "first").await;
+    }
+    let backup = mesh.folder().join("backup");
+    a.verb([OsStr::new("backup"), backup.as_os_str()]).await.ok();
+
+    let anywhere = names.map(|name| store(name, "")).concat();
+    a.apply(&mesh.write("app.toml", format!("app = \"shop\"\n{anywhere}"))).await.ok();
+    a.verb(["store", "mv", "shop/moved", "--to", b.id()]).await.ok();
+    put(&b, "shop/moved", "second").await;
+
+    b.kill();
+    restore(&mut a, &backup).await;
+    a.verb(["store", "take-over", "shop/urgent", "--yes"]).await.ok();
+    a.kill();
+    a.restart().await;
+    assert_eq!(keys(&a, "shop/urgent").await, "first\n");
+    let refused = a.verb(["kv", "ls", "shop/moved"]).await.refused();
+    assert!(refused.contains("restored from a backup"), "{refused}");
+
+    b.restart().await;
+    assert_eq!(keys(&a, "shop/moved").await, "first\nsecond\n");
+    assert_eq!(keys(&a, "shop/quiet").await, "first\n");
+}
+
+#[tokio::test]
+async fn a_deleted_store_is_set_aside_when_it_returns_with_the_backup_of_a_node() {
+    let mesh = TestMesh::new().await;
+    let [mut a, b, c] = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
+    meet(&[&a, &b, &c], PATIENCE).await;
+    let declared =
+        [store("plain", "on = { name = \"a\" }"), store("group", "replicas = 3")].concat();
+    let app = mesh.write("app.toml", format!("app = \"shop\"\n{declared}"));
+    let stores = ["shop/plain", "shop/group"];
+    let lists = async |node: &TestNode, store: &str| {
+        eventually(&format!("the node has a key in {store}"), PATIENCE, async || {
+            let rows: Vec<Value> = node.verb(["store", "ls", "--json"]).await.json();
+            let is_it = |row: &Value| {
+                row["store"] == store && row["node"] == node.id() && row["entries"] == 1
+            };
+            holds(rows.iter().any(is_it), rows)
+        })
+        .await;
+    };
+    b.apply(&app).await.ok();
+    for store in stores {
+        put(&a, store, "old").await;
+        lists(&a, store).await;
+    }
+    let backup = mesh.folder().join("backup");
+    a.verb([OsStr::new("backup"), backup.as_os_str()]).await.ok();
+
+    b.verb(["rm", "shop"]).await.ok();
+    for store in stores {
+        let outcome: Value = b.verb(["store", "rm", store, "--yes", "--json"]).await.json();
+        assert_eq!(outcome["recorded"], true, "{outcome}");
+    }
+    b.apply(&app).await.ok();
+    put(&b, "shop/group", "new").await;
+
+    restore(&mut a, &backup).await;
+    assert_eq!(keys(&a, "shop/plain").await, "");
+    assert_eq!(keys(&a, "shop/group").await, "new\n");
+    for store in stores {
+        lists(&a, &format!("{store}-fenced-1")).await;
+    }
+}
