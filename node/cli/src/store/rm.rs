@@ -51,7 +51,11 @@ impl Rm {
     pub(super) async fn run(self) -> Result<()> {
         let client = self.node.client()?;
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        let scope = StoreScope::new(&self.site, &client, &nodes).await?;
+        let mut scope = StoreScope::new(&self.site, &client, &nodes).await?;
+        if scope.site.is_some() {
+            // A tiebreaker keeps its copies outside the site.
+            scope.add_replicated(&client, Some(&self.store.app)).await?;
+        }
         let plan = self.plan(&client, &scope).await?;
         let rows = self.select(&scope, &nodes, &plan).await?;
 
@@ -71,6 +75,14 @@ impl Rm {
         let unrecorded = "the reachable data is deleted, but the deletion is not recorded, so a returning node or \
                           backup can bring the data back; to record it, repeat this command";
         let is_recorded = ends_store && self.record(&client, &scope).await.context(unrecorded)?;
+        if let Some(site) = scope.site.as_ref().filter(|_| is_recorded)
+            && rows.iter().any(|row| row.site != scope.site)
+        {
+            eprintln!(
+                "note: the record covers only a store with per = \"{}\"; for any other, repeat this command without a site",
+                shown(&site.label)
+            );
+        }
         if self.node.json {
             print_json(
                 &json!({ "store": self.store, "deleted_on": deleted, "recorded": is_recorded }),
