@@ -102,6 +102,7 @@ mod site_updates;
 mod sockets;
 mod sql_adapters;
 mod sql_replicas;
+mod store_administration;
 mod store_backups;
 mod store_forks;
 mod store_transfers;

@@ -59,7 +59,7 @@ enum Task {
     Sdk,
     /// Run seeded sequences of updates, backups and faults on whole nodes; needs root
     Combine(combine::Options),
-    /// Run 200 random faults on replicated stores under load, and check the histories; needs root
+    /// Run 200 random faults and 100 schedules of administration on replicated stores; needs root
     Faults(faults::Options),
     /// Run seeded schedules of faults on whole nodes and in the simulator, and compare; needs root
     Parity(parity::Options),
