@@ -2,11 +2,15 @@
 
 use std::ffi::OsStr;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::Value;
+use wattle_tests::clock::{Clock, HOUR};
+use wattle_tests::disk::SmallDisk;
 use wattle_tests::http::{get, served};
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
+use wattle_tests::requirement::mounts;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::wire::Wires;
 use wattle_tests::{TestMesh, TestNode, Up};
@@ -215,6 +219,79 @@ async fn the_old_manifest_applies_after_a_failed_update_to_each_side() {
         a.apply(&old).await.ok();
         assert_eq!(visit(&a).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_lone_replica_whose_clock_is_ahead_expires_no_key_on_the_others() {
+    if !Clock::is_available("a_lone_replica_whose_clock_is_ahead_expires_no_key_on_the_others") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let clock = Clock::new(mesh.folder(), "shop");
+    let [mut office, shop] =
+        Up::start_all([mesh.node("office"), mesh.node("shop").clock(&clock)]).await;
+    declare_without_component(&mesh, &[&office, &shop]).await;
+    kv(&office, "put", &["voucher", "valid", "--ttl", "1h"]).await;
+    reads(&shop, "voucher", "valid").await;
+
+    office.kill();
+    eventually("the shop is alone", PATIENCE, async || {
+        let nodes = shop.nodes().await;
+        holds(nodes.status(office.id()) == "unreachable", nodes)
+    })
+    .await;
+    clock.set_offset(2 * HOUR);
+    shop.verb_on(&clock, ["kv", "put", COUNTS, "tea", "1"]).await.ok();
+    // The write wakes the replica. Nothing shows that it has decided against a deletion.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    clock.set_offset(0);
+
+    office.restart().await;
+    reads(&office, "tea", "1").await;
+    reads(&office, "voucher", "valid").await;
+}
+
+#[tokio::test]
+async fn a_till_gets_changes_whichever_neighbour_has_a_full_disk() {
+    if !mounts("a_till_gets_changes_whichever_neighbour_has_a_full_disk") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let disks = ["disk-a", "disk-b"].map(|name| SmallDisk::new(&mesh, name, 100 << 10));
+    let till = |name: &str, disk: &SmallDisk| {
+        mesh.node(name).label("cell", "north").data(disk.folder().join(name))
+    };
+    let office = mesh.node("office").label("cell", "hq").start().await;
+    let [a, b] = Up::start_all([till("a", &disks[0]), till("b", &disks[1])]).await;
+    declare_without_component(&mesh, &[&office, &a, &b]).await;
+
+    for (full, sound, price) in [(&disks[0], &b, "200"), (&disks[1], &a, "300")] {
+        full.fill_but(2 << 10);
+        // A node measures its free space at intervals.
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        kv(&office, "put", &["tea", price]).await;
+        reads(sound, "tea", price).await;
+
+        full.empty();
+        replicas_are(&[&office, &a, &b]).await;
+    }
+}
+
+/// Declares only the store, and waits for its replicas on all `nodes`.
+async fn declare_without_component(mesh: &TestMesh, nodes: &[&TestNode]) {
+    let settings = each_side("\"all\"");
+    let app =
+        format!("app = \"counter\"\n[provider.counts]\ncontract = \"wasi:keyvalue\"\n{settings}");
+    nodes[0].apply(&mesh.write("app.toml", app)).await.ok();
+    replicas_are(nodes).await;
+}
+
+async fn reads(node: &TestNode, key: &str, value: &str) {
+    eventually(&format!("{} reads {key} as {value}", node.name()), 2 * PATIENCE, async || {
+        let answer = node.verb(["kv", "get", COUNTS, key]).await;
+        holds(answer.stdout.trim() == value, answer)
+    })
+    .await;
 }
 
 /// Waits until `wattle store ls` has such a row.

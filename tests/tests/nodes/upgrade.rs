@@ -113,3 +113,22 @@ async fn a_trial_survives_one_power_cut_and_is_rolled_back_after_the_second() {
     node.verb(["upgrade".as_ref(), "cancel".as_ref(), "--key".as_ref(), mesh.key()]).await.ok();
     assert!(node.verb(["upgrade", "status"]).await.ok().starts_with("no upgrade is declared"));
 }
+
+#[tokio::test]
+async fn a_store_that_serves_without_its_tiebreaker_holds_up_no_upgrade() {
+    let mesh = TestMesh::new().await;
+    let [a, b] = Up::start_all([mesh.node("a"), mesh.node("b")]).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let app = "app = \"shop\"\n[provider.data]\ncontract = \"wasi:keyvalue\"\nreplicas = 2\ntiebreaker = { role = \"office\" }";
+    a.apply(&mesh.write("app.toml", app)).await.ok();
+    eventually("a replica announces the warning", PATIENCE, async || {
+        let failing = a.api("/v1/apps").await["apps"][0]["providers"][0]["failing"].take();
+        holds(failing.to_string().contains("tiebreaker"), failing)
+    })
+    .await;
+
+    let good = good_release(&mesh, "9.0.0").await;
+    let (code, said) = upgrade(&a, &good, mesh.key(), "--healthy-after 1").await;
+    assert_eq!(code, Some(0), "{said}");
+    shows(&b, &["9.0.0 done", "9.0.0 done"]).await;
+}
