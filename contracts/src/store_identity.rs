@@ -77,6 +77,11 @@ impl Epoch {
         self.choice() > 0
     }
 
+    /// Whether enough choices can follow it. No clock leads to another one, only a false record.
+    pub fn has_room(self) -> bool {
+        self.choice() < MAX_CHOICE / 4 * 3
+    }
+
     /// The next epoch of a store that continues by itself. It outranks no later choice of an operator.
     pub fn continued(self) -> Self {
         Self(self.0.saturating_add(1))

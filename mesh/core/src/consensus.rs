@@ -20,6 +20,7 @@ mod receive;
 mod saved;
 mod succession;
 mod tenure;
+mod timeline;
 mod timing;
 mod verify;
 mod watchdog;
@@ -42,6 +43,7 @@ pub use self::placement::{KnownNode, Placement};
 pub use self::receipts::{Recalled, Receipts, RequestTag};
 pub use self::saved::{DiskWrite, Meta, Saved, Standing};
 pub use self::succession::{Choice, TakeOverError};
+pub use self::timeline::Timeline;
 pub use self::work::{Work, Worked};
 use crate::time::Time;
 
@@ -118,7 +120,7 @@ impl Replica {
         }
         let mut random = SmallRng::seed_from_u64(seed);
         let raft = log::start(&meta, entries)?;
-        Ok(Self {
+        let mut replica = Self {
             node,
             membership: meta.base.membership.clone(),
             committed: meta.base.position.index,
@@ -138,7 +140,10 @@ impl Replica {
             random,
             meta,
             raft,
-        })
+        };
+        replica.retrace();
+        replica.skip_terms();
+        Ok(replica)
     }
 
     /// Does the work that is due, and returns the actions. Call it after inputs, and at [`Self::next_deadline`].
@@ -149,6 +154,7 @@ impl Replica {
             self.begin_confirmation();
             self.process_ready(now);
             self.advance_tenure(now);
+            self.share_timeline();
             self.advance_members(now);
             self.advance_verification(now);
             self.process_ready(now);

@@ -123,13 +123,18 @@ impl Asides {
         copied.map(|()| copy)
     }
 
-    /// Deletes a copy that is no longer needed, unless an app has declared it.
-    pub(crate) async fn delete(&self, name: &ComponentId, judged: &KeptCopy) -> Result<()> {
+    /// Replaces the note that was `judged`, unless an app has declared the copy. One that is noted as partial is deleted.
+    pub(crate) async fn replace_note(
+        &self,
+        name: &ComponentId,
+        judged: &KeptCopy,
+        next: KeptCopy,
+    ) -> Result<()> {
         let _turn = self.turn.lock().await;
         if self.all().get(name) != Some(judged) || judged.was_declared || self.is_declared(name) {
             return Ok(());
         }
-        self.note(name, Some(KeptCopy { is_partial: true, ..judged.clone() })).await?;
+        self.note(name, Some(next)).await?;
         self.tidy_in_turn().await
     }
 

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::{Lineage, Position, ReplicaState, ReplicaStatus};
 use wattle_contracts::id::NodeId;
 
+use super::Timeline;
+
 /// The maximum number of take-overs that are retraced.
 const MAX_ANCESTORS: usize = 64;
 
@@ -19,10 +21,12 @@ pub struct Aside {
     pub replica: u64,
     /// The last entry that it includes.
     pub last: Position,
-    /// A position at or after its last write.
+    /// The entry of its last write, or a later one.
     pub newest_write: Position,
     /// The lineage that has fenced it.
     pub successor: Option<Lineage>,
+    /// Whether the store has turned out to lack that entry, whatever the lineages say.
+    pub is_refuted: bool,
     /// Whether it is complete, and has no known damage.
     pub is_whole: bool,
 }
@@ -37,7 +41,7 @@ impl Aside {
 
     /// Whether `current` has all acknowledged writes of this data. `known` are any other lineages of the store.
     pub fn is_part_of(&self, current: Lineage, known: &[Lineage]) -> bool {
-        let Some(own) = self.lineage else { return false };
+        let Some(own) = self.lineage.filter(|_| !self.is_refuted) else { return false };
         let mut lineage = current;
         for _ in 0..MAX_ANCESTORS {
             if lineage.id == own.id {
@@ -60,6 +64,11 @@ impl Aside {
         let all = known.iter().chain(&self.successor).chain(&self.lineage).copied();
         let current = all.reduce(|best, next| if next.fences(&best) { next } else { best });
         self.lineage.is_some() && current.is_some_and(|current| !self.is_part_of(current, known))
+    }
+
+    /// Whether the `timeline` of the store's leader lacks its last write. It is the last check before a deletion.
+    pub fn is_refuted_by(&self, timeline: &Timeline) -> bool {
+        timeline.contradicts(self.newest_write)
     }
 
     /// Whether the data can be deleted, because the replica on its own node has all of it again.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use wattle_contracts::consensus::{Base, Body, Position, RaftKind};
 use wattle_contracts::id::NodeId;
 
-use super::{Meta, Replica, Standing, convert};
+use super::{Meta, Replica, Standing, Timeline, convert};
 use crate::time::Time;
 
 /// The size of a piece, in bytes. It doubles while pieces arrive quickly, so that a long round trip matters little.
@@ -42,6 +42,8 @@ pub(super) struct Copier {
     pub(super) pieces: VecDeque<(Bytes, Option<Vec<u8>>)>,
     /// The cursor after the last piece that is written and not flushed.
     pub(super) written: Option<Option<Vec<u8>>>,
+    /// Whether it has sent the last piece of a copy since it last shared its timeline.
+    pub(super) owes_timeline: bool,
     fetch: Option<Fetch>,
     next_offer: Time,
 }
@@ -245,7 +247,10 @@ impl Replica {
                 self.process_ready(now);
                 let (standing, commit, applied) = (Standing::Member, index, index);
                 let meta = Meta { standing, commit, applied, base, ..self.meta.clone() };
-                self.restart(Meta { last_effect: index, ..meta }, Vec::new());
+                self.restart(
+                    Meta { last_effect: index, timeline: Timeline::default(), ..meta },
+                    Vec::new(),
+                );
                 self.save();
                 leader.into_iter().for_each(|leader| self.acknowledge(leader, index));
             }

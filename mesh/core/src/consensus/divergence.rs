@@ -34,7 +34,9 @@ impl Replica {
         match position.index {
             _ if self.meta.standing != Standing::Member || position.term == 0 => false,
             index if index > log.committed => false,
-            index if index < base.index => position.term > base.term,
+            index if index < base.index => {
+                position.term > base.term || self.meta.timeline.contradicts(position)
+            }
             index => !log.match_term(index, position.term),
         }
     }

@@ -1,5 +1,7 @@
 //! The changes of a replica's [`Standing`] within a lineage and at its end: joining, detaching and leaving.
 
+use std::time::Duration;
+
 use rand::Rng as _;
 use wattle_contracts::consensus::{
     Base, Body, Entry, EntryKind, Lineage, Member, Position, RaftKind, RaftMessage,
@@ -8,6 +10,9 @@ use wattle_contracts::id::NodeId;
 
 use super::{Aside, Meta, Replica, Standing, convert, log};
 use crate::time::Time;
+
+/// The minimum interval of probes of one node. Its response may cause the next one.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Replica {
     /// Reports that the data is damaged. The replica gives up its vote, and gets a new copy. The only voter keeps its data.
@@ -50,10 +55,23 @@ impl Replica {
     }
 
     /// Tells the replica on `node` this one's lineage. A leader calls it for nodes that have a replica and are no members.
-    pub fn probe(&mut self, node: NodeId) {
-        if self.tenure.is_serving() && self.membership.on(node).is_none() {
-            self.send((node, 0), Body::Removed(self.membership.index));
+    pub fn probe(&mut self, now: Time, node: NodeId) {
+        if self.membership.on(node).is_none() {
+            self.turn_away(now, (node, 0));
         }
+    }
+
+    /// Tells a replica that it is no member, once a majority has confirmed that this one leads.
+    pub(super) fn turn_away(&mut self, now: Time, to: (NodeId, u64)) {
+        self.members.probed.retain(|_, at| now.since(*at) < PROBE_INTERVAL);
+        if !self.tenure.is_serving() || self.members.probed.contains_key(&to.0) {
+            return;
+        }
+        if !self.has_quorum(now) {
+            return self.wake(now);
+        }
+        self.members.probed.insert(to.0, now);
+        self.send(to, Body::Removed(self.membership.index));
     }
 
     /// The newest members in the log. A replica whose data can't be opened has not read the changes there.
@@ -134,7 +152,7 @@ impl Replica {
         leader: (NodeId, u64),
         (lineage, is_tiebreaker): (Lineage, bool),
     ) {
-        if !self.is_active() || self.meta.standing == Standing::Joining {
+        if !matches!(self.meta.standing, Standing::Member | Standing::Copying { .. }) {
             self.timing.note_leader(now);
         }
         match self.meta.standing {
@@ -163,16 +181,20 @@ impl Replica {
     }
 
     /// The serving leader `from` has no member with the id `to`, or none on this node, at the membership `index`.
-    pub(super) fn handle_removed(&mut self, from: u64, to: u64, index: u64) {
+    pub(super) fn handle_removed(&mut self, now: Time, from: u64, to: u64, index: u64) {
         let known = match &self.meta.standing {
             Standing::Detached { .. } => return self.leave(),
             Standing::Member => self.membership.index,
             Standing::Copying { base, .. } => base.membership.index,
             _ => return,
         };
-        // Its own membership lists it, so only a later one that doesn't has removed it.
-        if index <= known || (to != 0 && to != self.meta.id) {
+        if to != 0 && to != self.meta.id {
             return;
+        }
+        // Its own membership lists it, so only a later one that doesn't has removed it. But if it finds no leader while
+        // another one serves, that one has come from a disk image.
+        if index <= known && !self.is_orphaned(now) {
+            return self.wake(now);
         }
 
         if self.meta.standing == Standing::Member {
@@ -202,6 +224,7 @@ impl Replica {
             replica: self.meta.id,
             last,
             newest_write: self.newest_write(),
+            is_refuted: false,
             successor: self.meta.fenced_by,
             is_whole: last.index >= self.meta.whole_from,
         }
@@ -263,6 +286,7 @@ impl Replica {
         (self.membership, self.committed) =
             (meta.base.membership.clone(), meta.base.position.index);
         (self.raft, self.meta, self.floor) = (raft, meta, 0);
+        self.retrace();
         self.disk.readies.clear();
         self.interrupt();
         self.data.rewind(self.meta.applied, self.log().last().index);
@@ -283,7 +307,9 @@ impl Replica {
 
     fn newest_write(&self) -> Position {
         let newest = self.log().after(0).rfind(|one| convert::kind(one) == EntryKind::Effect);
-        let compacted = Position { term: self.log().base().term, index: self.meta.last_effect };
+        let index = self.meta.last_effect;
+        let term = self.meta.timeline.term_at(index);
+        let compacted = term.map_or(self.log().base(), |term| Position { term, index });
         newest.map_or(compacted, convert::position)
     }
 }

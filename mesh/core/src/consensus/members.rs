@@ -1,6 +1,6 @@
 //! Executes the leader's [plan](super::planner) for the members.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raft::eraftpb::ConfChangeV2;
@@ -38,6 +38,8 @@ pub(super) struct Members {
     pub(super) predecessor: u64,
     /// The node to which an operator moves this leader's replica.
     target: Option<NodeId>,
+    /// The nodes that were told lately that they are no members.
+    pub(super) probed: BTreeMap<NodeId, Time>,
     invitation: Option<Invitation>,
     ignoring: Vec<NodeId>,
     /// The time of the last change of members, or at which this replica began to lead.

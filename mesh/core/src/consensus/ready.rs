@@ -42,6 +42,7 @@ impl Replica {
                 early.drain(..).for_each(|message| self.send_raft(self.disk.barrier, &message));
             }
             self.raft.mut_store().append(ready.entries());
+            ready.entries().iter().for_each(|entry| self.meta.timeline.note(entry));
             if ready.must_sync() {
                 self.write(ready.entries());
             }

@@ -27,7 +27,7 @@ impl Replica {
             Body::Invite { is_tiebreaker } => {
                 return self.handle_invite(now, sender, (lineage, is_tiebreaker));
             }
-            Body::Removed(index) => return self.handle_removed(from, to, index),
+            Body::Removed(index) => return self.handle_removed(now, from, to, index),
             _ => {}
         }
         let is_gone = !self.meta.standing.owns_data()
@@ -61,9 +61,7 @@ impl Replica {
             Some(_) if body == Body::Ping && self.is_leader() && !self.is_suspended(from) => {
                 return self.wake(now);
             }
-            None if self.tenure.is_serving() && body != Body::Lost && from != 0 => {
-                self.send(sender, Body::Removed(self.membership.index));
-            }
+            None if body != Body::Lost && from != 0 => self.turn_away(now, sender),
             _ => {}
         }
         if from != 0 && from != self.meta.id && to != 0 && !self.is_suspended(from) {

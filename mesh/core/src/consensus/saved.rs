@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use wattle_contracts::consensus::{Base, Entry, Lineage};
 
+use super::Timeline;
+
 /// All that a replica has on disk, apart from the data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Saved {
@@ -39,6 +41,9 @@ pub struct Meta {
     pub last_effect: u64,
     /// The start of the log.
     pub base: Base,
+    /// The terms of the log. Wattle 0.3 has no such field, so a driver saves it separately.
+    #[serde(skip)]
+    pub timeline: Timeline,
 }
 
 /// The place of a replica in its life cycle.

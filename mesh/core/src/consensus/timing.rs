@@ -104,6 +104,17 @@ impl Replica {
         id == self.meta.id || self.silence(now, id) < SILENCE
     }
 
+    /// Whether most voters have responded lately.
+    pub(super) fn has_quorum(&self, now: Time) -> bool {
+        let responsive = self.membership.voters().filter(|one| self.is_responsive(now, one.id));
+        2 * responsive.count() > self.membership.voters().count()
+    }
+
+    /// Whether it has long been awake without a leader.
+    pub(super) fn is_orphaned(&self, now: Time) -> bool {
+        !self.timing.is_asleep && now.since(self.timing.last_led) > PATIENCE
+    }
+
     /// The time since the last message of the member `id`.
     pub(super) fn silence(&self, now: Time, id: u64) -> Duration {
         self.heard.get(&id).map_or(Duration::MAX, |(_, at)| now.since(*at))
@@ -202,9 +213,7 @@ impl Replica {
         }
         self.timing.leading_since.get_or_insert(now);
         self.timing.note_leader(now);
-        let responsive = self.membership.voters().filter(|one| self.is_responsive(now, one.id));
-        let has_quorum = 2 * responsive.count() > self.membership.voters().count();
-        if self.has_listened(now) && !has_quorum {
+        if self.has_listened(now) && !self.has_quorum(now) {
             return self.step_down();
         }
         // Raft's own check of the quorum would come after one lease, which is too early on a slow line.

@@ -95,6 +95,11 @@ impl Replica {
         }
     }
 
+    /// Reports that the work in progress has advanced. One small effect may write a whole streamed transaction.
+    pub fn note_progress(&mut self, now: Time) {
+        self.watchdog.work = self.watchdog.work.map(|due| due.max(now.plus(TIMEOUT)));
+    }
+
     /// Passes the leadership on if a write is overdue, and the other voters can do without this one.
     pub(super) fn watch_disk(&mut self, now: Time) {
         let is_stalled = self.watchdog.due() <= now;

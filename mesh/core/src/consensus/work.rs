@@ -283,6 +283,7 @@ impl Replica {
             (Job::Flush, Worked::Flushed(first_left)) => self.handle_flushed(now, first_left),
             (Job::Read(PieceRequest { from, index, cursor, .. }), Worked::Piece(effect, next)) => {
                 let newest = self.newest_in_data();
+                self.copy.owes_timeline |= next.is_none();
                 self.copy.reported.retain(|id, _| self.membership.get(*id).is_some());
                 self.copy.reported.insert(from.1, newest);
                 self.send(from, Body::Piece { index, cursor, effect, next, newest });

@@ -95,6 +95,7 @@ impl StoreFacts<'_> {
     ) -> Option<Lineage> {
         let later = self.histories.lineages().filter(|(node, lineage)| {
             lineage.epoch().is_chosen()
+                && lineage.epoch().has_room()
                 && lineage.epoch().incarnation() == self.histories.incarnation()
                 && lineage.fences(own)
                 && self.trusts(writer(*node))

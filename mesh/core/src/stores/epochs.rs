@@ -85,7 +85,8 @@ impl<'a> Histories<'a> {
     /// The greatest recorded epoch, which a new one must outrank.
     pub fn floor(self) -> Epoch {
         let epochs = self.events().filter_map(|(_, kind)| Some(lineage_of(kind)?.epoch()));
-        let epochs = epochs.filter(|epoch| epoch.incarnation() <= self.incarnation);
+        let epochs =
+            epochs.filter(|epoch| epoch.incarnation() <= self.incarnation && epoch.has_room());
         epochs.fold(Epoch::first(self.incarnation), Epoch::max)
     }
 

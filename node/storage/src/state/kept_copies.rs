@@ -29,7 +29,7 @@ pub struct KeptCopy {
     pub aside: Aside,
     /// The time of its last write, by this node's clock.
     pub last_write: Option<UnixMillis>,
-    /// Whether its values are still being copied.
+    /// Whether it is being copied or deleted.
     pub is_partial: bool,
     /// Whether an app has declared it, and so may have written to it.
     pub was_declared: bool,

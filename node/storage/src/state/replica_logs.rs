@@ -10,7 +10,7 @@ use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
-use wattle_mesh_core::consensus::{DiskWrite, Meta, Saved, Standing};
+use wattle_mesh_core::consensus::{DiskWrite, Meta, Saved, Standing, Timeline};
 
 use super::{DamagedPage, Database, Stamp};
 
@@ -67,6 +67,8 @@ pub struct LogNotes {
     pub stamp: Option<Arc<Stamp>>,
     /// The time of the last write, if that has changed.
     pub last_write: Option<UnixMillis>,
+    /// The timeline, if that has changed.
+    pub timeline: Option<Timeline>,
 }
 
 /// A handle on the logs; cheap to clone.
@@ -124,7 +126,10 @@ impl ReplicaLogs {
                 table => table?,
             };
             let Some(head) = table.get(&*head_key(&storage))? else { return Ok(Saved::default()) };
-            let Head::V1 { meta, last, .. } = wire::decode(head.value())?;
+            let Head::V1 { mut meta, last, .. } = wire::decode(head.value())?;
+            let timeline = table.get(&*timeline_key(&storage))?;
+            meta.timeline =
+                timeline.and_then(|row| wire::decode(row.value()).ok()).unwrap_or_default();
             let base = meta.base.position.index;
             let read = super::catch_damage(|| {
                 let (first, end) = (entry_key(&storage, base + 1), entry_key(&storage, last + 1));
@@ -253,6 +258,9 @@ fn write(
     if let Some(time) = notes.last_write {
         table.insert(&*time_key(&storage), wire::encode(&time)?.as_slice())?;
     }
+    if let Some(timeline) = &notes.timeline {
+        table.insert(&*timeline_key(&storage), wire::encode(timeline)?.as_slice())?;
+    }
     if let Some(meta) = newest {
         let progress = Progress::of(&meta);
         if before.as_ref() != Some(&progress) {
@@ -277,6 +285,10 @@ fn head_key(storage: &str) -> String {
 
 fn time_key(storage: &str) -> String {
     format!("{storage}\0t")
+}
+
+fn timeline_key(storage: &str) -> String {
+    format!("{storage}\0u")
 }
 
 fn stamp_key(storage: &str) -> String {
@@ -318,7 +330,7 @@ mod tests {
             Stamp::write(&folder.path().join("providers/shop/a"), None, Vec::new()).unwrap();
         let write = change(1, 1, 2..=9);
         let mut meta = write.meta.clone();
-        let notes = LogNotes { stamp: Some(Arc::new(stamp.clone())), last_write: None };
+        let notes = LogNotes { stamp: Some(Arc::new(stamp.clone())), ..LogNotes::default() };
         logs.write(own.clone(), vec![write], notes, None).await.unwrap();
         assert_eq!(logs.stamp(&own.storage, &meta).unwrap(), Some(stamp));
 

@@ -102,12 +102,18 @@ impl ReplicaHost {
         let floor = self.epochs().of(instance, desired.deletions()).floor();
         let choice = Choice { wall: WallClock::default().now(), floor };
         let (done, outcome) = oneshot::channel();
+        group.with(|shared| shared.resume_error = None);
         group.send(Command::Begin(source, choice, done)).await;
         let lineage = outcome.await.context("the replica is restarting: try again")??;
 
         let mut until = Instant::now() + BEGIN_TIMEOUT;
         while group.with(|shared| shared.led_lineage) != Some(lineage) {
             sleep(CHECK_INTERVAL).await;
+            if let Some(why) = group.with(|shared| shared.resume_error.take()) {
+                bail!(
+                    "the copy can't be put in place: {why}; all data is kept, see: wattle store ls"
+                );
+            }
             let status = group.with(|shared| shared.status.clone());
             let problem = status.as_ref().and_then(|status| status.problem.clone());
             let is_resuming = group.with(|shared| shared.resumed.is_some());
@@ -116,7 +122,7 @@ impl ReplicaHost {
             }
             if Instant::now() >= until || group.stop.is_cancelled() {
                 let why = problem.unwrap_or_else(|| "see the node's log".into());
-                bail!("{instance} has not continued on this node: {why}");
+                bail!("{instance} has not continued on this node yet, and may still do so: {why}");
             }
         }
         let recorded = self.record(instance, StoreEventKind::Begun(lineage)).await;

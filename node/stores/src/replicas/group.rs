@@ -9,7 +9,7 @@ use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::consensus::{Aside, Choice, Placement, Standing, TakeOverError};
+use wattle_mesh_core::consensus::{Aside, Choice, Placement, Standing, TakeOverError, Timeline};
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::replication::{Machine, Tenure};
 use wattle_node_storage::state::{ReplicaName, Stamp, StampMismatch};
@@ -73,12 +73,15 @@ pub(super) struct Group {
 pub(super) struct Shared {
     pub(super) owns_data: bool,
     pub(super) standing: Standing,
+    pub(super) timeline: Timeline,
     /// The last lineage that it has led, and has on disk.
     pub(super) led_lineage: Option<Lineage>,
     /// The time at which its log last got a write, to the second.
     pub(super) last_write: Option<UnixMillis>,
     /// The name of the data that it is returning to.
     pub(super) resumed: Option<ComponentId>,
+    /// The reason why that has failed, until the operator is told.
+    pub(super) resume_error: Option<String>,
     pub(super) status: Option<ReplicaStatus>,
     pub(super) serving: Option<(Service, Tenure)>,
     /// Whether it has served since its files were last checked. An idle store is not checked.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::consensus::Lineage;
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{StoreEpochs, StoreEvent, StoreEventKind, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::stores::{EpochDirectory, Histories, declaration, next_record};
@@ -172,25 +172,44 @@ impl ReplicaHost {
             let known = self.known_lineages(&copy.instance, histories);
             let replicas = spec.replication.as_ref().map_or(1, |it| it.replicas as usize);
             let own = self.group(&copy.instance).and_then(|it| it.with(|it| it.status.clone()));
-            let is_replaced = match own {
-                Some(own) => copy.aside.is_replaced_by(&own, &known),
-                None => may_ask && self.is_replaced_elsewhere(&copy, replicas, &known).await?,
+            let leader = match own {
+                Some(own) => own.leader.filter(|_| copy.aside.is_replaced_by(&own, &known)),
+                None if may_ask => self.replacing_leader(&copy, replicas, &known).await?,
+                None => None,
             };
-            if is_replaced {
-                self.asides.delete(&name, &copy).await?;
-                tracing::info!("deleted `{name}`, since {} has all its data", copy.instance);
-            }
-            waits |= !is_replaced;
+            waits |= match leader {
+                Some(leader) => self.settle(&name, copy, leader).await.is_err(),
+                None => true,
+            };
         }
         Ok(waits)
     }
 
-    async fn is_replaced_elsewhere(
+    /// Deletes a replaced copy, unless the store's `leader` turns out to lack its last write.
+    async fn settle(&self, name: &ComponentId, copy: KeptCopy, leader: NodeId) -> Result<()> {
+        let instance = &copy.instance;
+        let holdings =
+            self.holdings_of(self.state.mesh_started()?.present(leader), instance).await?;
+        let mut next = copy.clone();
+        if holdings.and_then(|it| it.timeline).is_some_and(|it| copy.aside.is_refuted_by(&it)) {
+            tracing::warn!(
+                "keeping `{name}`, since {instance} lacks its last write; see: wattle store ls"
+            );
+            next.aside.is_refuted = true;
+        } else {
+            tracing::info!("deleting `{name}`, since {instance} has all its data");
+            next.is_partial = true;
+        }
+        self.asides.replace_note(name, &copy, next).await
+    }
+
+    /// The leader of the store, if that has its `replicas` without this node, and so replaces `copy`.
+    async fn replacing_leader(
         &self,
         copy: &KeptCopy,
         replicas: usize,
         known: &[Lineage],
-    ) -> Result<bool> {
+    ) -> Result<Option<NodeId>> {
         let mesh = self.state.mesh_started()?;
         let me = mesh.first(self.state.id());
         let nodes: Vec<_> = announcers(&mesh.view(), &copy.instance).map(|node| node.id).collect();
@@ -198,10 +217,10 @@ impl ReplicaHost {
             if let Ok(Some(status)) = self.status_of(node, &copy.instance).await
                 && copy.aside.is_replaced_elsewhere(me, &status, replicas, known)
             {
-                return Ok(true);
+                return Ok(Some(node));
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     fn known_lineages(&self, instance: &StoreInstance, histories: Histories<'_>) -> Vec<Lineage> {

@@ -7,6 +7,7 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::store_identity::StoreId;
+use wattle_mesh_core::consensus::Timeline;
 use wattle_mesh_core::stores::declaration;
 use wattle_node_api::{KeptCopyInfo, StoreFork, StoreIdentity};
 use wattle_node_storage::state::KeptCopy;
@@ -27,6 +28,8 @@ pub(crate) struct Holdings {
     pub(crate) last_write: Option<u64>,
     /// The newest copies with which the store could continue.
     pub(crate) kept: Vec<KeptCopyInfo>,
+    /// The terms of its replica's log.
+    pub(super) timeline: Option<Timeline>,
 }
 
 impl ReplicaHost {
@@ -84,7 +87,8 @@ impl ReplicaHost {
         kept.truncate(MAX_COPIES);
 
         let last_write = self.group(instance).and_then(|group| group.with(|it| it.last_write));
-        Holdings { last_write: last_write.map(|at| at.0), kept }
+        let timeline = self.group(instance).map(|group| group.with(|it| it.timeline.clone()));
+        Holdings { last_write: last_write.map(|at| at.0), kept, timeline }
     }
 
     fn forks_of(&self, instance: &StoreInstance) -> Vec<StoreFork> {

@@ -14,7 +14,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use wattle_contracts::consensus::{EntryKind, Lineage, ReplicaStatus};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::consensus::{Choice, DiskWrite, Output, Replica, TakeOverError, Work};
+use wattle_mesh_core::consensus::{
+    Choice, DiskWrite, Output, Replica, TakeOverError, Timeline, Work,
+};
 use wattle_mesh_core::drain::handover_patience;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::WallClock;
@@ -68,6 +70,11 @@ struct Task<'a> {
     next_ticket: u64,
     /// The time of the last write that the log has.
     noted_write: Option<UnixMillis>,
+    /// The timeline and the last index that it has.
+    noted_timeline: Timeline,
+    noted_index: u64,
+    /// The last known [`Machine::progress`].
+    progress: u64,
 }
 
 /// The state of a tenure. Dropping it fails its requests, and then lets waiting ones see that.
@@ -116,6 +123,9 @@ impl<'a> Task<'a> {
             leading: None,
             next_ticket: 0,
             noted_write: None,
+            noted_timeline: Timeline::default(),
+            noted_index: 0,
+            progress: 0,
         }
     }
 
@@ -156,6 +166,10 @@ impl<'a> Task<'a> {
                 let Some(request) = request else { break };
                 self.handle_request(&mut replica, request);
             }
+            let progress = self.machine.as_ref().map_or(0, |machine| machine.progress());
+            if std::mem::replace(&mut self.progress, progress) != progress {
+                replica.note_progress(now());
+            }
             let outputs = replica.poll(now());
             self.publish(&replica);
             outputs.into_iter().for_each(|output| self.execute(output));
@@ -175,6 +189,7 @@ impl<'a> Task<'a> {
         };
         let (saved, stamp, last_write) = spawn_blocking(load).await??;
         self.noted_write = last_write;
+        self.noted_index = saved.meta.base.position.index + saved.entries.len() as u64;
         self.group.with(|shared| {
             shared.stamp = stamp.map(Arc::new);
             shared.last_write = last_write;
@@ -198,7 +213,7 @@ impl<'a> Task<'a> {
         let now = self.host.state.now();
         match command {
             Command::Message(from, message) => replica.handle_message(now, from, message),
-            Command::Probe(node) => replica.probe(node),
+            Command::Probe(node) => replica.probe(now, node),
             Command::Found(epoch) => replica.found(now, WallClock::default().now(), epoch),
             Command::Succeeded(lineage) => replica.handle_lineage(lineage),
             Command::Doubt => replica.doubt(now),
@@ -326,23 +341,36 @@ impl<'a> Task<'a> {
         }
         let (writes, name) = (std::mem::take(&mut self.unwritten), self.group.name.clone());
         let entries = writes.iter().flat_map(|write| &write.entries);
-        let has_write = entries.clone().any(|entry| entry.kind == EntryKind::Effect);
         let bytes: usize = entries.map(|entry| entry.data.len()).sum();
         // A leader's service has checked the room.
         let room = (bytes >= LARGE_WRITE && !is_leader).then_some(bytes as u64);
         let logs = &self.host.logs;
-        let notes = self.group.with(|shared| {
+        let notes = self.notes_for(&writes);
+        self.writing =
+            Some(Box::pin(
+                async move { logs.write(name, writes, notes, room).await.map(|()| number) },
+            ));
+    }
+
+    /// The notes that change with `writes`.
+    fn notes_for(&mut self, writes: &[DiskWrite]) -> LogNotes {
+        // A take-over writes its entries again.
+        let mut entries = writes.iter().flat_map(|write| &write.entries);
+        let has_write =
+            entries.any(|it| it.kind == EntryKind::Effect && it.position.index > self.noted_index);
+        let Some(newest) = writes.last() else { return LogNotes::default() };
+        self.noted_index = newest.last;
+        let noted = std::mem::replace(&mut self.noted_timeline, newest.meta.timeline.clone());
+        let timeline = (noted != self.noted_timeline).then(|| self.noted_timeline.clone());
+
+        self.group.with(|shared| {
             if has_write {
                 shared.last_write = Some(UnixMillis(WallClock::default().now().0 / 1000 * 1000));
             }
             let noted = std::mem::replace(&mut self.noted_write, shared.last_write);
             let last_write = shared.last_write.filter(|time| Some(*time) != noted);
-            LogNotes { stamp: shared.stamp.clone(), last_write }
-        });
-        self.writing =
-            Some(Box::pin(
-                async move { logs.write(name, writes, notes, room).await.map(|()| number) },
-            ));
+            LogNotes { stamp: shared.stamp.clone(), last_write, timeline }
+        })
     }
 
     fn publish(&mut self, replica: &Replica) {
@@ -363,6 +391,7 @@ impl<'a> Task<'a> {
             let before = std::mem::replace(&mut shared.status, status);
             shared.owns_data = owns_data;
             shared.standing.clone_from(standing);
+            shared.timeline.clone_from(&replica.meta().timeline);
             shared.resumed.take_if(|_| !replica.is_resuming());
             let still_led =
                 shared.led_lineage.filter(|it| owns_data && *it == replica.meta().lineage);

@@ -123,7 +123,9 @@ impl ReplicaHost {
                 return Ok(Worked::Checksum(u64::from_be_bytes(sum), next));
             }
             Work::SetAside(aside) => self.set_aside(group, &*machine, *aside).await?,
-            Work::Restore => self.restore(group, &*machine).await?,
+            Work::Restore => self.restore(group, &*machine).await.inspect_err(|error| {
+                group.with(|shared| shared.resume_error = Some(error.to_string()));
+            })?,
             Work::Clear => {
                 machine.clear().await?;
                 group.with(|shared| shared.is_damaged = false);

@@ -81,7 +81,7 @@ impl Machine {
             self.with_replica(&instance, cx, |replica, now| {
                 successor.into_iter().for_each(|lineage| replica.handle_lineage(lineage));
                 replica.set_placement(now, placement);
-                announcers.into_iter().for_each(|node| replica.probe(node));
+                announcers.into_iter().for_each(|node| replica.probe(now, node));
             });
         }
     }
@@ -99,7 +99,7 @@ impl Machine {
             let earlier = || earlier_declarations(instance, |key| self.record_of(key));
             if facts.admit(self.as_sender(from, status.as_ref()), &message, earlier).is_err() {
                 // It may be a former member that has not heard of its removal.
-                return self.with_replica(instance, cx, |replica, _| replica.probe(from));
+                return self.with_replica(instance, cx, |replica, now| replica.probe(now, from));
             }
             let is_invited = matches!(message.body, Body::Invite { .. });
             if is_invited && self.is_stopping() && !facts.standing.owns_data() {
