@@ -1,12 +1,15 @@
 //! The replicas of one store in `majority` mode: [`wattle_mesh_core::consensus`] with a model of its driver, its data and
 //! its clients, under the faults that a seed draws.
 
+mod administration;
 mod clients;
 mod data;
 mod faults;
 mod history;
+mod ledger;
 mod node;
 mod operator;
+mod records;
 mod recovery;
 
 use std::collections::BTreeMap;
@@ -21,13 +24,14 @@ use wattle_mesh_core::time::Time;
 use self::clients::Client;
 use self::faults::Conditions;
 use self::history::History;
+use self::ledger::Ledger;
 use self::node::{Input, Node};
 use self::operator::Operator;
 use crate::queue::Queue;
 use crate::rng::Seeded;
 use crate::trace::micros;
 
-/// The number of nodes. The first is the store's home, and the last two may be tiebreakers.
+/// The number of nodes. At first, node 0 is the store's home, and the last two may be tiebreakers.
 const NODES: usize = 8;
 const FIRST_TIEBREAKER: usize = 6;
 
@@ -60,6 +64,27 @@ enum Mutant {
     SkipSetAside,
     /// A replica whose folder is gone continues with an empty one.
     OpenLostFolder,
+    /// A replica deletes data that the leader has too, before it has its new copy.
+    DeleteBeforeCopy,
+    /// Of two take-overs, the earlier one outranks the later.
+    EarlierTakeOverWins,
+    /// A restored home founds the store again.
+    FoundDespiteRecords,
+    /// The invitations of a leader that `on` no longer selects are ignored.
+    DropInvitations,
+    /// A node that was away keeps its replica of a deleted store.
+    IgnoreDeletion,
+    /// A leader is not told that its callers wait.
+    IgnoreHang,
+}
+
+/// The kind of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Schedule {
+    /// Faults, and losses that the store can mostly bear. It must then recover by itself.
+    Faults,
+    /// Faults, commands and losses at any moment. An operator follows Wattle's advice afterwards.
+    Administration,
 }
 
 /// The result of a run.
@@ -112,6 +137,8 @@ struct World {
     conditions: Conditions,
     operator: Operator,
     history: History,
+    ledger: Ledger,
+    schedule: Schedule,
     /// The time of the last message or write.
     last_activity: Time,
     events: u64,
@@ -120,7 +147,7 @@ struct World {
 }
 
 /// Runs the schedule of `seed`.
-fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
+fn run(schedule: Schedule, seed: u64, mutant: Option<Mutant>) -> Outcome {
     let mut rng = Seeded::new(seed);
     let mut world = World {
         now: Time::ZERO,
@@ -129,8 +156,10 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Outcome {
         nodes: (0..NODES).map(Node::new).collect(),
         clients: Vec::new(),
         conditions: Conditions::draw(&mut rng),
-        operator: Operator::draw(&mut rng, seed),
+        operator: Operator::draw(&mut rng),
         history: History::default(),
+        ledger: Ledger::default(),
+        schedule,
         last_activity: Time::ZERO,
         events: 0,
         trace: DefaultHasher::new(),
@@ -172,7 +201,10 @@ impl World {
                 Event::Attempt { client, turn } => self.attempt(client, turn)?,
                 Event::Start(node) => self.start(node)?,
                 Event::Fault { recurs } => self.inject(recurs)?,
-                Event::Heal(partition) => self.conditions.heal(partition),
+                Event::Heal(partition) => {
+                    self.conditions.heal(partition);
+                    self.spread_news();
+                }
                 Event::Input { .. } | Event::Arrive { .. } => {}
             }
         }
@@ -211,15 +243,29 @@ impl World {
             self.nodes.iter().enumerate().filter_map(|(number, node)| {
                 Some(format!("  node {number}: {}\n", node.describe()?))
             });
-        format!("  {:?}\n  {:?}\n{}", self.operator, self.counts, nodes.collect::<String>())
+        format!(
+            "  {}\n  {:?}\n{}",
+            self.operator.describe(),
+            self.counts,
+            nodes.collect::<String>()
+        )
     }
 }
 
 #[test]
 fn a_store_stays_linearizable_and_recovers_from_any_faults() {
+    explore(Schedule::Faults);
+}
+
+#[test]
+fn no_administration_loses_an_acknowledged_write_or_leaves_a_store_stuck() {
+    explore(Schedule::Administration);
+}
+
+fn explore(schedule: Schedule) {
     let mut counts = BTreeMap::<&str, u64>::new();
     for seed in super::seeds(60) {
-        let outcome = run(seed, None);
+        let outcome = run(schedule, seed, None);
         if let Some(why) = outcome.violation {
             panic!("seed {seed}: {why}Repeat it with: cargo xtask stores --seeds {seed}");
         }
@@ -236,13 +282,13 @@ fn a_store_recovers_from_rare_sequences() {
         (19_511, "a replica is fenced while it joins"),
         (21_192, "the founder fails to save its lineage"),
     ] {
-        assert_eq!(run(seed, None).violation, None, "{sequence}");
+        assert_eq!(run(Schedule::Faults, seed, None).violation, None, "{sequence}");
     }
 }
 
 #[test]
 fn a_seed_gives_the_same_run_on_another_thread() {
-    let outcomes = || [1, 2, 3].map(|seed| run(seed, None));
+    let outcomes = || [1, 2, 3].map(|seed| run(Schedule::Administration, seed, None));
     let here = outcomes();
     assert_eq!(here, std::thread::spawn(outcomes).join().unwrap());
     assert_ne!(here[0].trace, here[1].trace);
@@ -251,23 +297,30 @@ fn a_seed_gives_the_same_run_on_another_thread() {
 #[test]
 fn each_mutant_is_caught() {
     use Mutant::*;
+    use Schedule::*;
     // The search begins at a seed that has caught it, and goes on if a change has given that another schedule.
-    for (mutant, first) in [
-        (AcknowledgeBeforeSync, 2),
-        (ReplyBeforeCommit, 2),
-        (ReadUnconfirmed, 8),
-        (RestoredKeepsVote, 26),
-        (RetryWithoutReceipt, 2),
-        (SkipFlush, 1),
-        (CopyOverOldData, 5),
-        (ConstantChecksum, 6),
-        (SkipSetAside, 27),
-        (OpenLostFolder, 81),
+    for (mutant, schedule, first) in [
+        (AcknowledgeBeforeSync, Faults, 1),
+        (ReplyBeforeCommit, Faults, 1),
+        (ReadUnconfirmed, Faults, 1),
+        (RestoredKeepsVote, Faults, 1),
+        (RetryWithoutReceipt, Faults, 1),
+        (SkipFlush, Faults, 1),
+        (CopyOverOldData, Faults, 1),
+        (ConstantChecksum, Faults, 1),
+        (SkipSetAside, Faults, 1),
+        (OpenLostFolder, Administration, 1),
+        (DeleteBeforeCopy, Administration, 1),
+        (EarlierTakeOverWins, Administration, 1),
+        (FoundDespiteRecords, Administration, 1),
+        (DropInvitations, Administration, 1),
+        (IgnoreDeletion, Administration, 1),
+        (IgnoreHang, Administration, 1),
     ] {
-        let violation = |seed| Some((seed, run(seed, Some(mutant)).violation?));
+        let violation = |seed| Some((seed, run(schedule, seed, Some(mutant)).violation?));
         let caught = (first..first + 3000).find_map(violation);
         let (seed, why) = caught.unwrap_or_else(|| panic!("{mutant:?} survives"));
-        assert_eq!(run(seed, None).violation, None);
+        assert_eq!(run(schedule, seed, None).violation, None);
         println!("{mutant:?}: seed {seed}: {}", why.lines().next().unwrap());
     }
 }

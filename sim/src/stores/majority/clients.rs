@@ -151,6 +151,10 @@ impl World {
         let open = process.service.as_mut().and_then(|service| service.tickets.remove(&ticket));
         let Some((request, list)) = open else { return Ok(()) };
         let lineage = process.replica.meta().lineage.id;
+        if request.is_write {
+            let store = process.replica.meta().lineage.epoch().incarnation();
+            self.ledger.acknowledged.insert(request.id, store);
+        }
         self.history.check_reply((lineage, request.key), &request.floor, list)?;
         self.count(if request.is_write { "writes" } else { "reads" });
         if !self.rng.random_ratio(1, 25) {

@@ -7,7 +7,7 @@ use rand::Rng as _;
 use wattle_contracts::consensus::Message;
 
 use super::node::Input;
-use super::{Checked, Event, FIRST_TIEBREAKER, Mutant, NODES, World};
+use super::{Checked, Event, FIRST_TIEBREAKER, NODES, Schedule, World, administration};
 use crate::rng::Seeded;
 
 /// The latency of a slow line in each direction.
@@ -90,8 +90,10 @@ impl World {
                 && (node.is_serving() || !wants_leader)
         });
         let victim = self.pick(&victims.collect::<Vec<_>>()).unwrap_or(0);
+        let is_administered = self.schedule == Schedule::Administration;
+        let count = if is_administered { administration::KINDS } else { 16 };
         let kinds: Vec<u32> =
-            (0..16).filter(|kind| self.conditions.kinds >> kind & 1 == 1).collect();
+            (0..count).filter(|kind| self.conditions.kinds >> kind & 1 == 1).collect();
         let time = self.up_to(FAULT_MILLIS);
         let (alone, some) = (1 << victim, self.rng.random::<u8>());
         let name = match self.pick(&kinds).unwrap_or(0) {
@@ -118,6 +120,11 @@ impl World {
             7 => {
                 self.handle(victim, Input::Stop)?;
                 "graceful stops"
+            }
+            kind if is_administered => {
+                let Some(name) = self.administer(kind, victim, time) else { return Ok(()) };
+                (0..NODES).try_for_each(|node| self.handle(node, Input::Poll))?;
+                name
             }
             kind => match self.operate(kind, victim, time)? {
                 Some(name) => name,
@@ -146,15 +153,5 @@ impl World {
         let number = self.rng.random();
         self.conditions.partitions.insert(number, (from, to));
         self.after(time, Event::Heal(number));
-    }
-
-    pub(super) fn restore(&mut self, number: usize, downtime: Duration) {
-        self.end(number, 0, downtime);
-        let keeps_vote = self.is_broken(Mutant::RestoredKeepsVote);
-        let node = &mut self.nodes[number];
-        (node.saved, node.data) = node.backup.clone();
-        if !keeps_vote {
-            node.saved.meta.mark_restored();
-        }
     }
 }

@@ -18,6 +18,8 @@ pub(super) struct History {
     applied: BTreeMap<(u64, u64), u64>,
     /// The data that fenced replicas have set aside.
     pub(super) set_aside: Vec<Values>,
+    /// Whether a disk has gone back in time unnoticed. Raft then promises no order, and only the ledger is checked.
+    has_image: bool,
 }
 
 /// The length that a list had for the clients when a request began, by epoch.
@@ -30,6 +32,14 @@ impl History {
         self.epochs.entry(lineage.id).or_insert(parent.unwrap_or(lineage.id));
     }
 
+    pub(super) fn note_image(&mut self) {
+        self.has_image = true;
+    }
+
+    pub(super) fn has_image(&self) -> bool {
+        self.has_image
+    }
+
     pub(super) fn epoch(&self, lineage: u64) -> u64 {
         self.epochs.get(&lineage).copied().unwrap_or(lineage)
     }
@@ -40,7 +50,8 @@ impl History {
     }
 
     pub(super) fn check_applied(&mut self, lineage: u64, index: u64, checksum: u64) -> Checked {
-        if *self.applied.entry((lineage, index)).or_insert(checksum) != checksum {
+        if *self.applied.entry((lineage, index)).or_insert(checksum) != checksum && !self.has_image
+        {
             return Err(format!("two replicas have applied different effects at index {index}"));
         }
         Ok(())
@@ -53,6 +64,9 @@ impl History {
         floor: &Floor,
         list: List,
     ) -> Checked {
+        if self.has_image {
+            return Ok(());
+        }
         let epoch = self.epoch(lineage);
         let seen = self.seen.entry((epoch, key)).or_default();
         if list.iter().collect::<BTreeSet<_>>().len() < list.len() {

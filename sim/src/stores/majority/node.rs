@@ -6,15 +6,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::Rng as _;
 use wattle_contracts::consensus::{EntryKind, Message};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::record::ProviderSpec;
 use wattle_contracts::wire;
 use wattle_mesh_core::consensus::{
-    DiskWrite, Output, Receipts, Replica, Saved, Standing, Work, Worked,
+    Aside, DiskWrite, Meta, Output, Receipts, Replica, Saved, Standing, Work, Worked,
 };
 use wattle_mesh_core::time::Time;
 
 use super::clients::{Request, Service};
-use super::data::{Data, Effect, List, checksum};
+use super::data::{Data, Effect, List, Values, checksum};
+use super::ledger::writes_in;
+use super::operator::{ROLE, first_labels};
+use super::records::Records;
 use super::{Checked, Event, Mutant, World};
 
 pub(super) struct Node {
@@ -23,12 +27,28 @@ pub(super) struct Node {
     pub(super) life: u64,
     pub(super) saved: Saved,
     pub(super) data: Data,
-    pub(super) backup: (Saved, Data),
+    pub(super) labels: Labels,
+    pub(super) records: Records,
+    /// The data that it has set aside.
+    pub(super) kept: Vec<(Aside, Values)>,
+    pub(super) backup: Backup,
     pub(super) process: Option<Process>,
     pub(super) paused_until: Time,
     pub(super) full_until: Time,
+    pub(super) hung_until: Time,
+    /// Whether its own group has removed its replica, so that it need not keep the data.
+    is_dismissed: bool,
     /// Whether it may not start.
     pub(super) is_off: bool,
+}
+
+/// A copy of a node's disk.
+#[derive(Clone, Default)]
+pub(super) struct Backup {
+    pub(super) saved: Saved,
+    pub(super) data: Data,
+    pub(super) records: Records,
+    pub(super) kept: Vec<(Aside, Values)>,
 }
 
 pub(super) struct Process {
@@ -38,7 +58,11 @@ pub(super) struct Process {
     /// The index of the last applied entry that the driver knows of.
     pub(super) applied: u64,
     /// The declaration that it has read last.
-    pub(super) shape: (u32, bool),
+    pub(super) spec: Option<ProviderSpec>,
+    /// The copy to which it returns.
+    pub(super) resumed: Option<Aside>,
+    /// The index of the membership for which it has a placement.
+    placed: u64,
     /// The writes that are not synced, and the time at which the last one will be.
     pub(super) unsynced: VecDeque<DiskWrite>,
     synced_at: Time,
@@ -49,7 +73,9 @@ pub(super) struct Process {
 pub(super) enum Input {
     Message(usize, Box<Message>),
     Request(Request),
+    /// A caller waits for the store.
     Wake,
+    Poll,
     Deadline,
     Synced(u64),
     Worked(Work),
@@ -74,10 +100,15 @@ impl Node {
             life: 0,
             saved: Saved::default(),
             data: if number == 0 { Data::initial() } else { Data::default() },
-            backup: Default::default(),
+            labels: first_labels(number),
+            records: Records::default(),
+            kept: Vec::new(),
+            backup: Backup::default(),
+            hung_until: Time::ZERO,
             process: None,
             paused_until: Time::ZERO,
             full_until: Time::ZERO,
+            is_dismissed: false,
             is_off: false,
         }
     }
@@ -101,8 +132,9 @@ impl Node {
             let (state, last, commit) = (status.state, status.last, status.commit);
             Some(format!("{state:?}, leader {leader:?} of {members:?}, {last:?}, commit {commit}"))
         })?;
-        let (standing, generation, term) = (&meta.standing, meta.lineage.generation, meta.term);
-        Some(format!("{status}; saved {standing:?}, generation {generation}, term {term}"))
+        let Meta { standing, lineage, term, .. } = meta;
+        let role = &self.labels[ROLE];
+        Some(format!("{role}, {status}; saved {standing:?}, {:?}, term {term}", lineage.epoch()))
     }
 }
 
@@ -120,7 +152,9 @@ impl World {
             service: None,
             receipts: Receipts::default(),
             applied: 0,
-            shape: self.operator.shape,
+            spec: self.operator.spec(),
+            resumed: None,
+            placed: 0,
             unsynced: VecDeque::new(),
             synced_at: self.now,
             deadline: Time::NEVER,
@@ -149,11 +183,17 @@ impl World {
         }
         let Some(process) = &mut node.process else { return Ok(()) };
         match input {
-            Input::Message(from, message) => {
-                process.replica.handle_message(now, id_of(from), *message);
+            Input::Message(from, message) => self.receive(number, from, *message),
+            input @ (Input::Synced(_) | Input::Worked(_)) if now < node.hung_until => {
+                let until = node.hung_until;
+                self.input_at(until, number, input);
             }
+            // It hangs before it has proposed anything.
+            Input::Request(_) if now < node.hung_until => {}
             Input::Request(request) => self.serve(number, request)?,
-            Input::Wake => process.replica.wake(now),
+            Input::Wake if self.mutant == Some(Mutant::IgnoreHang) => process.replica.wake(now),
+            Input::Wake => process.replica.doubt(now),
+            Input::Poll => {}
             Input::Deadline if now < process.deadline => return Ok(()),
             Input::Deadline => process.deadline = Time::NEVER,
             Input::Synced(_) if now < node.full_until => {
@@ -171,8 +211,8 @@ impl World {
                 self.with_replica(number, |replica| replica.handle_worked(now, result));
             }
             Input::Reconcile => {
-                process.shape = self.operator.shape;
-                self.reconcile(number)?;
+                process.spec = self.operator.spec();
+                self.reconcile(number);
             }
             Input::Stop => {
                 process.is_stopping = true;
@@ -207,6 +247,8 @@ impl World {
                 let (deadline, is_leader) =
                     (process.replica.next_deadline(), process.replica.is_leader());
                 let exits = process.is_stopping && !is_leader;
+                let members = process.replica.membership().index;
+                let has_new_members = std::mem::replace(&mut process.placed, members) != members;
                 if deadline < process.deadline {
                     process.deadline = deadline;
                     self.input_at(deadline.max(now), number, Input::Deadline);
@@ -214,6 +256,10 @@ impl World {
                 if exits {
                     self.input_at(now.plus(Duration::from_millis(10)), number, Input::Exit);
                 }
+                if has_new_members {
+                    self.plan_reconciliation(number);
+                }
+                self.record_lineage(number);
                 break;
             }
             outputs.into_iter().try_for_each(|output| self.perform(number, output))?;
@@ -232,6 +278,8 @@ impl World {
                 process.synced_at = process.synced_at.max(at);
                 let changes_members =
                     write.entries.iter().any(|it| matches!(it.kind, EntryKind::Members(_)));
+                node.is_dismissed |= write.meta.fenced_by.is_none()
+                    && write.meta.standing == Standing::Leaving { sets_aside: false };
                 process.unsynced.push_back(*write);
                 if self.mutant == Some(Mutant::AcknowledgeBeforeSync) {
                     process.replica.handle_written(write_number);
@@ -273,6 +321,9 @@ impl World {
                 if mutant != Some(Mutant::CopyOverOldData) || data.is_damaged {
                     *data = Data::default();
                 }
+                if std::mem::take(&mut node.is_dismissed) {
+                    self.write_off();
+                }
             }
             Work::Open { .. } if data.is_missing && mutant == Some(Mutant::OpenLostFolder) => {
                 *data = Data::default();
@@ -281,7 +332,7 @@ impl World {
                 return Ok(Worked::Missing("missing".into()));
             }
             _ if data.is_damaged => return Ok(Worked::Damaged("damaged".into())),
-            Work::Apply(_) | Work::Flush | Work::SetAside if is_full => {
+            Work::Apply(_) | Work::Flush | Work::SetAside(_) | Work::Restore if is_full => {
                 return Ok(Worked::Failed("the disk is full".into()));
             }
             Work::Open { is_new: true } => data.flushed.clone_from(&data.values),
@@ -309,10 +360,34 @@ impl World {
                 let is_constant = mutant == Some(Mutant::ConstantChecksum);
                 return Ok(Worked::Checksum(if is_constant { 0 } else { checksum(&piece) }, next));
             }
-            Work::SetAside if mutant == Some(Mutant::SkipSetAside) => {}
-            Work::SetAside => self.history.set_aside.push(data.values.clone()),
+            Work::SetAside(aside) => self.set_aside(number, *aside),
+            Work::Restore => {
+                let chosen = node.process.as_ref().and_then(|process| process.resumed);
+                let Some((_, values)) = node.kept.iter().find(|(it, _)| Some(*it) == chosen) else {
+                    return Ok(Worked::Failed("the copy is gone".into()));
+                };
+                data.values.clone_from(values);
+                data.flushed.clone_from(values);
+            }
         }
         Ok(Worked::Done)
+    }
+
+    fn set_aside(&mut self, number: usize, aside: Aside) {
+        let node = &mut self.nodes[number];
+        let is_skipped = match self.mutant {
+            Some(Mutant::SkipSetAside) => true,
+            Some(Mutant::DeleteBeforeCopy) => !aside.is_fork(&[]),
+            _ => false,
+        };
+        if is_skipped {
+            self.ledger.owed.entry(number).or_default().extend(writes_in(&node.data.values));
+        } else if !node.data.values.is_empty() && !node.kept.iter().any(|(it, _)| it.covers(&aside))
+        {
+            node.kept.push((aside, node.data.values.clone()));
+            self.history.set_aside.extend(aside.is_fork(&[]).then(|| node.data.values.clone()));
+            self.count("copies set aside");
+        }
     }
 
     fn apply(&mut self, number: usize, index: u64, bytes: &Bytes) -> Checked {

@@ -8,17 +8,16 @@ use wattle_contracts::id::Labels;
 use wattle_contracts::record::{
     ProviderKind, ProviderSpec, Replication, ReplicationMode, StoreInstance,
 };
-use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::consensus::{KnownNode, Placement, Replica, Standing};
+use wattle_contracts::store_identity::Incarnation;
+use wattle_mesh_core::consensus::{Replica, Standing};
 
 use super::data::Data;
-use super::node::{Input, Node, id_of, number_of};
-use super::{Checked, FIRST_TIEBREAKER, NODES, World};
+use super::node::{Backup, Input, Node, number_of};
+use super::{FIRST_TIEBREAKER, Mutant, NODES, World};
 use crate::rng::Seeded;
-use crate::trace::micros;
 
-/// The declarations: the number of replicas, and whether there is a tiebreaker. 0 is an unreplicated store.
-const SHAPES: [(u32, bool); 9] = [
+/// The declarations: the number of replicas, and whether there is a tiebreaker. 0 is a declaration of Wattle 0.3 without `replicas`.
+pub(super) const SHAPES: [(u32, bool); 9] = [
     (3, false),
     (3, false),
     (2, true),
@@ -30,11 +29,30 @@ const SHAPES: [(u32, bool); 9] = [
     (0, false),
 ];
 
-const MAX_REVOKED: usize = 2;
+/// The nodes' label, its value on tiebreakers, and the values that `on` may select.
+pub(super) const ROLE: &str = "role";
+const OFFICE: &str = "office";
+pub(super) const SELECTIONS: [&[&str]; 3] = [&["till", "kiosk"], &["till"], &["kiosk"]];
 
-#[derive(Debug)]
+pub(super) const MAX_REVOKED: usize = 2;
+
+/// The labels that a node has at first.
+pub(super) fn first_labels(number: usize) -> Labels {
+    let role = if number >= FIRST_TIEBREAKER { OFFICE } else { SELECTIONS[0][number % 2] };
+    Labels::from([(ROLE.into(), role.into())])
+}
+
 pub(super) struct Operator {
+    pub(super) instance: StoreInstance,
+    pub(super) is_declared: bool,
     pub(super) shape: (u32, bool),
+    pub(super) on: &'static [&'static str],
+    /// The earlier declarations.
+    pub(super) earlier: Vec<ProviderSpec>,
+    /// The home of each incarnation.
+    pub(super) homes: Vec<usize>,
+    /// A node whose clock is decades off.
+    pub(super) wrong_clock: Option<usize>,
     pub(super) revoked: Vec<usize>,
     /// Whether replicas are lost also while the store recovers from the last change. The store may then need a
     /// take-over, but must still lose nothing without one.
@@ -48,16 +66,58 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    pub(super) fn draw(rng: &mut Seeded, seed: u64) -> Self {
+    pub(super) fn draw(rng: &mut Seeded) -> Self {
         Self {
             shape: SHAPES[rng.random_range(0..SHAPES.len() - 1)],
             revoked: Vec::new(),
             is_reckless: rng.random_ratio(1, 4),
             is_settled: false,
             has_loss: false,
-            // Not drawn, so that the seeds of known rare sequences keep their schedules.
-            loses_folders: seed % 4 == 1,
+            loses_folders: rng.random_ratio(1, 4),
+            instance: StoreInstance { store: "shop/stock".parse().unwrap(), site: None },
+            is_declared: true,
+            on: SELECTIONS[0],
+            earlier: Vec::new(),
+            homes: vec![0],
+            wrong_clock: rng.random_ratio(1, 4).then(|| rng.random_range(0..NODES)),
         }
+    }
+
+    pub(super) fn declare(&mut self, shape: (u32, bool), on: &'static [&'static str]) {
+        self.is_declared = true;
+        self.earlier.extend(self.spec());
+        self.shape = shape;
+        self.on = on;
+    }
+
+    pub(super) fn spec(&self) -> Option<ProviderSpec> {
+        let selector = |roles| serde_json::from_value(serde_json::json!({ ROLE: roles })).unwrap();
+        let (replicas, has_tiebreaker) = self.shape;
+        let tiebreaker = has_tiebreaker.then(|| selector([OFFICE].as_slice()));
+        let replication = Replication {
+            replicas,
+            mode: ReplicationMode::Majority,
+            spread: None,
+            tiebreaker,
+            is_implied: false,
+        };
+        self.is_declared.then(|| ProviderSpec {
+            on: selector(self.on),
+            replication: (replicas > 0).then(|| Box::new(replication)),
+            ..ProviderSpec::new(ProviderKind::KeyValue)
+        })
+    }
+
+    /// The incarnation of the store that is declared now.
+    pub(super) fn incarnation(&self) -> Incarnation {
+        Incarnation(self.homes.len() as u16 - 1)
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let Self { shape, on, homes, revoked, is_reckless, .. } = self;
+        format!(
+            "{shape:?} on {on:?}, homes {homes:?}, revoked {revoked:?}, reckless: {is_reckless}"
+        )
     }
 }
 
@@ -77,17 +137,14 @@ impl World {
         let copies = self.wanted(false) + self.wanted(true);
         let node = &mut self.nodes[victim];
         let name = match kind {
-            8 if node.saved.meta.standing != Standing::Dissolved
-                && !node.data.has_flipped_bit() =>
-            {
-                node.backup = (node.saved.clone(), node.data.clone());
-                node.backup.1.flushed.clone_from(&node.data.values);
+            8 if !node.data.has_flipped_bit() => {
+                self.back_up(victim);
                 return Ok(Some("backups"));
             }
             9 | 10 if is_reckless || !has_loss => {
                 let has_home = !self.operator.revoked.contains(&0);
-                self.operator.shape =
-                    self.pick(&SHAPES[..8 + usize::from(has_home)]).unwrap_or_default();
+                let shape = self.pick(&SHAPES[..8 + usize::from(has_home)]).unwrap_or_default();
+                self.operator.declare(shape, self.operator.on);
                 self.operator.is_settled = false;
                 self.spread_news();
                 return Ok(Some("changes of the number of replicas"));
@@ -97,15 +154,11 @@ impl World {
                 "restored backups"
             }
             12 if may_lose && self.operator.revoked.len() < MAX_REVOKED && replicas > 0 => {
-                node.is_off = true;
-                self.end(victim, 0, time);
-                self.operator.revoked.push(victim);
+                self.revoke(victim);
                 "revoked nodes"
             }
             13 if may_lose && self.operator.loses_folders => {
-                self.end(victim, 0, time / 4);
-                self.nodes[victim].data =
-                    Data { is_damaged: true, is_missing: true, ..Data::default() };
+                self.lose_folder(victim, time / 4);
                 "lost folders"
             }
             13 if may_lose => {
@@ -128,80 +181,78 @@ impl World {
         self.poll(victim).map(|()| Some(name))
     }
 
-    pub(super) fn take_over(&mut self, node: usize) -> bool {
-        let (now, wall) = (self.now, UnixMillis(micros(self.now) / 1000));
-        let take_over = |it: &mut Replica| it.take_over(now, wall).map(|()| it.meta().lineage).ok();
-        let lineage = self.with_replica(node, take_over).flatten();
-        lineage.inspect(|lineage| self.history.note_lineage(*lineage, true)).is_some()
+    pub(super) fn back_up(&mut self, number: usize) {
+        let node = &mut self.nodes[number];
+        node.backup = Backup {
+            saved: node.saved.clone(),
+            data: Data { flushed: node.data.values.clone(), ..node.data.clone() },
+            records: node.records.clone(),
+            kept: node.kept.clone(),
+        };
+    }
+
+    /// Puts a node's backup in place without telling the node.
+    pub(super) fn restore_image(&mut self, number: usize, downtime: Duration) {
+        self.end(number, 0, downtime);
+        let node = &mut self.nodes[number];
+        let backup = node.backup.clone();
+        node.saved = backup.saved;
+        node.data = backup.data;
+        node.records = backup.records;
+        node.kept = backup.kept;
+    }
+
+    pub(super) fn restore(&mut self, number: usize, downtime: Duration) {
+        self.restore_image(number, downtime);
+        self.nodes[number].records.is_held = true;
+        if !self.is_broken(Mutant::RestoredKeepsVote) {
+            self.nodes[number].saved.meta.mark_restored();
+        }
+    }
+
+    pub(super) fn lose_folder(&mut self, number: usize, downtime: Duration) {
+        self.end(number, 0, downtime);
+        self.nodes[number].data = Data { is_damaged: true, is_missing: true, ..Data::default() };
+    }
+
+    pub(super) fn revoke(&mut self, number: usize) {
+        self.nodes[number].is_off = true;
+        self.nodes[number].backup = Backup::default();
+        self.restore_image(number, Duration::ZERO);
+        self.operator.revoked.push(number);
     }
 
     /// Lets each node notice a change, in its own time.
     pub(super) fn spread_news(&mut self) {
-        for node in 0..NODES {
-            let at = self.now.plus(self.up_to(1000));
-            self.input_at(at, node, Input::Reconcile);
-        }
+        (0..NODES).for_each(|node| self.plan_reconciliation(node));
     }
 
-    /// Does for the replica on a node what the daemon does after each change of the mesh.
-    pub(super) fn reconcile(&mut self, number: usize) -> Checked {
-        let (now, placement) = (self.now, self.placement(number)?);
-        let has_replica = |node: &usize| {
-            !self.nodes[*node].is_off && self.nodes[*node].saved.meta.standing.owns_data()
-        };
-        let holders: Vec<usize> = (0..NODES).filter(has_replica).collect();
-        let may_found = number == 0 && self.operator.shape.0 > 0;
-        let has_flip = self.nodes.iter().any(|node| node.data.has_flipped_bit());
-        let verifies = has_flip || (self.conditions.kinds != 0 && self.rng.random_ratio(1, 20));
-        let is_first = !self.counts.contains_key("tenures");
-        self.with_replica(number, |replica| {
-            replica.set_placement(now, Some(placement));
-            if may_found && (is_first || replica.meta().standing == Standing::Dissolved) {
-                replica.found(now, UnixMillis(micros(now) / 1000));
-            }
-            holders.iter().for_each(|node| replica.probe(id_of(*node)));
-            if verifies && replica.is_leader() {
-                replica.verify(now);
-            }
-        });
-        Ok(())
+    pub(super) fn plan_reconciliation(&mut self, node: usize) {
+        let at = self.now.plus(self.up_to(1000));
+        self.input_at(at, node, Input::Reconcile);
     }
 
-    fn placement(&self, viewer: usize) -> Result<Placement, String> {
-        let role = |role: &str| Labels::from([("role".into(), role.into())]);
-        let labels = [role("till"), role("office")];
-        let (replicas, has_tiebreaker) = self.operator.shape;
-        let tiebreaker = has_tiebreaker.then(|| labels[1].clone().into());
-        let replication =
-            Replication { replicas, mode: ReplicationMode::Majority, spread: None, tiebreaker };
-        let spec = ProviderSpec {
-            on: labels[0].clone().into(),
-            replication: (replicas > 0).then(|| Box::new(replication)),
-            ..ProviderSpec::new(ProviderKind::KeyValue)
-        };
-        let known = self.nodes.iter().enumerate().map(|(number, node)| KnownNode {
-            id: node.id,
-            labels: &labels[usize::from(number >= FIRST_TIEBREAKER)],
-            is_alive: node.process.is_some() || number == viewer,
-        });
-        let store = "shop/stock".parse().map_err(|why| format!("{why}"))?;
-        let revoked = self.operator.revoked.iter().copied().map(id_of).collect();
-        let instance = StoreInstance { store, site: None };
-        Ok(Placement::new(&instance, (&spec, Some(id_of(0))), known, revoked))
+    /// Whether a node has the labels of a tiebreaker, or those of another replica.
+    pub(super) fn fits(&self, node: usize, is_tiebreaker: bool) -> bool {
+        let role = self.nodes[node].labels[ROLE].as_str();
+        !self.operator.revoked.contains(&node)
+            && if is_tiebreaker { role == OFFICE } else { self.operator.on.contains(&role) }
     }
 
     /// The number of tiebreakers, or of other replicas, that the store should have.
-    fn wanted(&self, is_tiebreaker: bool) -> usize {
+    pub(super) fn wanted(&self, is_tiebreaker: bool) -> usize {
         let (replicas, has_tiebreaker) = self.operator.shape;
-        let nodes = (0..NODES).filter(|node| (*node >= FIRST_TIEBREAKER) == is_tiebreaker);
-        let nodes = nodes.filter(|node| !self.operator.revoked.contains(node)).count();
+        let nodes = (0..NODES).filter(|node| self.fits(*node, is_tiebreaker)).count();
         nodes.min(if is_tiebreaker { has_tiebreaker.into() } else { replicas as usize })
     }
 
     pub(super) fn note_convergence(&mut self) {
         let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
-        if processes.all(|it| it.shape == self.operator.shape) && self.settled_members().is_some() {
-            (self.operator.is_settled, self.operator.has_loss) = (true, false);
+        let spec = self.operator.spec();
+        if processes.all(|it| it.spec == spec) && self.settled_members().is_some() {
+            self.operator.is_settled = true;
+            self.operator.has_loss = false;
+            self.ledger.owed.clear();
         }
     }
 
@@ -227,7 +278,7 @@ impl World {
                     == (!member.is_tiebreaker || self.wanted(false).is_multiple_of(2))
         };
         let count = |kind| membership.members.iter().filter(|it| it.is_tiebreaker == kind).count();
-        let is_placed = |it: &Member| it.is_tiebreaker == (number_of(it.node) >= FIRST_TIEBREAKER);
+        let is_placed = |it: &Member| self.fits(number_of(it.node), it.is_tiebreaker);
         let is_declared = [false, true].iter().all(|kind| count(*kind) == self.wanted(*kind))
             && membership.members.iter().all(is_placed);
         (is_declared && self.nodes.iter().enumerate().all(is_settled))

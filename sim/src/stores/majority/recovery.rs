@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use rand::Rng as _;
-use wattle_mesh_core::consensus::Standing;
+use wattle_mesh_core::consensus::{Replica, Standing};
 use wattle_mesh_core::time::Time;
 
 use super::data::COLD;
-use super::node::{Node, number_of};
-use super::{Checked, NODES, World};
+use super::node::{Input, Node, number_of};
+use super::operator::ROLE;
+use super::{Checked, NODES, Schedule, World};
 
 /// The time that each stage of the recovery may take.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -18,6 +19,14 @@ const STEP: Duration = Duration::from_secs(2);
 
 /// The time without messages and writes from which a store counts as silent.
 const SILENCE: Duration = Duration::from_secs(40);
+
+/// The time in which a leader whose disk hangs is replaced.
+const HANG_LIMIT: Duration = Duration::from_secs(10);
+
+/// The maximum number of commands with which the operator brings the store back.
+const MAX_REMEDIES: usize = 4;
+
+const FOUNDED_ANEW: &str = "stores that have lost all copies";
 
 impl World {
     /// Whether the faults end early, so that the recovery begins with a voter that is copying the data.
@@ -32,9 +41,15 @@ impl World {
         (self.conditions.kinds, self.conditions.loss) = (0, 0);
         self.conditions.partitions.clear();
         self.conditions.pause_millis = 2000;
-        self.operator.shape.0 = self.operator.shape.0.max(1);
+        self.operator
+            .declare((self.wanted(false).max(1) as u32, self.wanted(true) > 0), self.operator.on);
+        // The operator repeats a deletion whose record was destroyed before it had spread.
+        let incarnation = self.operator.incarnation();
+        self.nodes.iter_mut().for_each(|node| node.records.incarnation = incarnation);
         self.nodes.iter_mut().for_each(|node| node.full_until = Time::ZERO);
-        self.serve_with_a_majority()?;
+        if self.schedule == Schedule::Faults {
+            self.serve_with_a_majority()?;
+        }
         (0..NODES).try_for_each(|node| self.start(node))?;
         // Repairs must not depend on requests.
         if self.rng.random() {
@@ -44,21 +59,15 @@ impl World {
             world.spread_news();
             world.settled_members().is_some()
         };
-        if !self.wait(is_settled)? {
-            if !self.operator.is_reckless {
-                return Err("the store does not get its replicas back".into());
-            }
-            if !self.take_over_for_good()? {
-                self.count("stores that have lost all replicas");
-                return Ok(());
-            }
-            if !self.wait(is_settled)? {
-                return Err("the store does not recover after a take-over".into());
-            }
+        let mut remedies = 0..MAX_REMEDIES;
+        while !self.wait(is_settled)? {
+            let remedy = remedies.next().and_then(|_| self.follow_advice());
+            self.count(remedy.ok_or("the store does not get its replicas back")?);
         }
         self.start_clients();
         self.await_write("after the faults")?;
         self.clients.clear();
+        self.outlast_a_hung_disk()?;
         if !self.wait(|world| world.now.since(world.last_activity) >= SILENCE)? {
             return Err("the idle store is not silent".into());
         }
@@ -86,20 +95,80 @@ impl World {
         Ok(())
     }
 
-    /// Takes over on a sound replica of the newest generation, if one is left.
-    fn take_over_for_good(&mut self) -> Result<bool, String> {
-        let known = |number: &usize| {
-            let meta = &self.nodes[*number].saved.meta;
-            meta.fenced_by.unwrap_or(meta.lineage).generation
+    /// Requires that another replica leads soon after the leader's disk has begun to hang, if there are three voters.
+    fn outlast_a_hung_disk(&mut self) -> Checked {
+        self.wait(|world| world.now.since(world.last_activity) >= STEP)?;
+        let voters = self.settled_members().into_iter().flatten().filter(|it| it.is_voter).count();
+        let leader = (0..NODES).find(|node| self.nodes[*node].is_serving());
+        let Some(leader) = leader.filter(|_| voters >= 3 && self.rng.random_ratio(1, 4)) else {
+            return Ok(());
         };
-        let mut nodes: Vec<usize> = (0..NODES).filter(|node| !self.nodes[*node].is_off).collect();
-        let newest = nodes.iter().map(known).max();
-        nodes.retain(|node| Some(known(node)) == newest && !self.nodes[*node].data.is_damaged);
-        let Some(node) = nodes.into_iter().find(|node| self.take_over(*node)) else {
-            return Ok(false);
+
+        self.nodes[leader].hung_until = self.now.plus(HANG_LIMIT);
+        while self.nodes[leader].is_serving() {
+            if self.now >= self.nodes[leader].hung_until {
+                return Err("a leader whose disk hangs keeps the lead".into());
+            }
+            self.handle(leader, Input::Wake)?;
+            self.run_for(Duration::from_millis(500))?;
+        }
+        Ok(())
+    }
+
+    /// Does what Wattle advises for a store that does not settle, and returns its name; `None` if no command may be needed.
+    fn follow_advice(&mut self) -> Option<&'static str> {
+        let sound = (0..NODES).filter(|node| !self.nodes[*node].data.is_damaged);
+        let leaders =
+            sound.filter_map(|it| Some((self.nodes[it].replica()?.led_lineage()?.epoch(), it)));
+        if let Some((_, leader)) = leaders.max() {
+            // The other nodes refuse a leader that was relabelled, or that took over while `on` changed.
+            let is_relabelled =
+                self.counts.contains_key("swaps of labels") || !self.ledger.choices.is_empty();
+            (is_relabelled && !self.fits(leader, false)).then_some(())?;
+            self.nodes[leader].labels.insert(ROLE.into(), self.operator.on[0].into());
+            let shape = (self.wanted(false) as u32, self.wanted(true) > 0);
+            self.operator.declare(shape, self.operator.on);
+            return Some("leaders that got their labels back");
+        }
+
+        let may_stop = match self.schedule {
+            Schedule::Faults => self.operator.is_reckless,
+            Schedule::Administration => {
+                self.ledger.has_loss || self.counts.contains_key("returns to a copy")
+            }
         };
-        self.count("take-overs");
-        self.poll(node).map(|()| true)
+        may_stop.then_some(())?;
+        self.take_over_for_good()
+    }
+
+    /// Continues with the newest sound replica, or else the newest copy that was set aside, or else without data.
+    fn take_over_for_good(&mut self) -> Option<&'static str> {
+        let mut nodes: Vec<usize> = (0..NODES).collect();
+        nodes.sort_by_key(|node| {
+            let status = self.nodes[*node].replica().and_then(Replica::status);
+            status.map(|status| (status.lineage.epoch(), status.last))
+        });
+        if nodes.iter().rev().any(|it| !self.nodes[*it].data.is_damaged && self.take_over(*it)) {
+            return Some("take-overs");
+        }
+
+        let mut copies = Vec::new();
+        for (number, node) in self.nodes.iter().enumerate() {
+            let ranks = node.kept.iter().map(|(it, _)| (it.lineage.map(|it| it.epoch()), it.last));
+            copies.extend(ranks.enumerate().map(|(copy, rank)| (rank, number, copy)));
+        }
+        copies.sort();
+        if copies.into_iter().rev().any(|(_, node, copy)| self.resume(node, copy)) {
+            return Some("returns to a copy");
+        }
+
+        let now = self.now;
+        let found = |replica: &mut Replica, choice| replica.found_anew(now, choice);
+        let node = (0..NODES).find(|node| self.fits(*node, false))?;
+        if self.choose(node, found) {
+            return Some(FOUNDED_ANEW);
+        }
+        self.with_replica(node, Replica::leave).map(|()| "useless replicas that made way")
     }
 
     fn await_write(&mut self, when: &str) -> Checked {
@@ -128,7 +197,16 @@ impl World {
         if let Some(other) = nodes.find(|node| node.data.flushed != *values) {
             return Err(format!("the replicas differ: {values:?} and {:?}", other.data.flushed));
         }
-        if !values.contains_key(&COLD) {
+        if self.schedule == Schedule::Administration {
+            return self.check_ledger(first.saved.meta.lineage, values);
+        }
+        // A reckless operator may have destroyed all copies, or chosen an empty one.
+        let mut kept = self.nodes.iter().flat_map(|node| &node.kept);
+        let is_given_up = self.operator.is_reckless
+            && !self.ledger.choices.is_empty()
+            && (self.counts.contains_key(FOUNDED_ANEW)
+                || kept.any(|(_, it)| it.contains_key(&COLD)));
+        if !values.contains_key(&COLD) && !is_given_up {
             return Err("the data from before the replicas is lost".into());
         }
         self.history.check_kept(first.saved.meta.lineage.id, values, !self.operator.is_reckless)
