@@ -5,6 +5,7 @@
 #![allow(clippy::indexing_slicing, reason = "tests")]
 
 mod cells;
+mod consensus;
 mod hole_punching;
 mod links;
 mod membership;

@@ -1,0 +1,169 @@
+//! The decision of three replicas about an effect that does not fit the data of all.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use wattle_contracts::consensus::ReplicaState;
+use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::record::{
+    ProviderKind, ProviderSpec, Replication, ReplicationMode, StoreInstance,
+};
+use wattle_contracts::store_identity::Epoch;
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::consensus::{
+    Aside, Choice, KnownNode, Output, Placement, Replica, Saved, TakeOverError, Work, Worked,
+};
+use wattle_mesh_core::time::Time;
+
+const CHOICE: Choice = Choice { wall: UnixMillis(1000), floor: Epoch(0) };
+
+/// A replica whose data is one byte, or 0 for none. An effect has the byte before and after it.
+struct Node {
+    id: NodeId,
+    replica: Replica,
+    value: u8,
+    kept: Vec<(Aside, u8)>,
+}
+
+impl Node {
+    fn work(&mut self, work: Work) -> Worked {
+        match work {
+            Work::Apply(effects) => {
+                for (_, effect) in effects {
+                    if !effect.contains(&self.value) {
+                        return Worked::Mismatch("the effect is for other data".into());
+                    }
+                    self.value = effect[1];
+                }
+            }
+            Work::Flush => return Worked::Flushed(None),
+            Work::Read(..) => return Worked::Piece(vec![0, self.value].into(), None),
+            Work::Checksum(..) => return Worked::Checksum(self.value.into(), None),
+            Work::SetAside(aside) if self.value != 0 => self.kept.push((*aside, self.value)),
+            Work::Clear => self.value = 0,
+            _ => {}
+        }
+        Worked::Done
+    }
+}
+
+struct Group {
+    now: Time,
+    nodes: [Node; 3],
+}
+
+impl Group {
+    /// Three voters with the value 1, of which the first leads.
+    fn new() -> Self {
+        let now = Time::ZERO;
+        let ids = [1, 2, 3].map(|number| NodeId::from_bytes([number; 32]));
+        let mut nodes = ids.map(|id| {
+            let seed = u64::from(id.as_bytes()[0]);
+            let mut replica = Replica::new(now, id, Saved::default(), seed).unwrap();
+            replica.set_placement(now, Some(placement(&ids)));
+            Node { id, replica, value: 0, kept: Vec::new() }
+        });
+        nodes[0].value = 1;
+        nodes[0].replica.found(now, UnixMillis(0), Epoch(0));
+
+        let mut group = Self { now, nodes };
+        group.run_for_a_minute();
+        group.assert_whole(0, 1);
+        group
+    }
+
+    /// Lets the first node change the value from 1 to 2.
+    fn write(&mut self) {
+        self.nodes[0].replica.propose(self.now, 1, Bytes::from_static(&[1, 2]));
+        self.run_for_a_minute();
+    }
+
+    fn run_for_a_minute(&mut self) {
+        for _ in 0..6000 {
+            self.now = self.now.plus(Duration::from_millis(10));
+            (0..3).for_each(|number| self.poll(number));
+        }
+    }
+
+    fn poll(&mut self, number: usize) {
+        let from = self.nodes[number].id;
+        for output in self.nodes[number].replica.poll(self.now) {
+            let node = &mut self.nodes[number];
+            match output {
+                Output::Send(to, message) => {
+                    let to = self.nodes.iter_mut().find(|node| node.id == to).unwrap();
+                    to.replica.handle_message(self.now, from, message);
+                }
+                Output::Write(write) => node.replica.handle_written(write.number),
+                Output::Work(work) => {
+                    let result = node.work(work);
+                    node.replica.handle_worked(self.now, result);
+                }
+                Output::Drain => node.replica.handle_drained(),
+                Output::Done(_) | Output::Deposed => {}
+            }
+        }
+    }
+
+    fn values(&self) -> [u8; 3] {
+        self.nodes.each_ref().map(|node| node.value)
+    }
+
+    /// The values that a node has set aside, and keeps until an operator decides.
+    fn forks(&self, number: usize) -> Vec<u8> {
+        let node = &self.nodes[number];
+        let known = [node.replica.meta().lineage];
+        node.kept.iter().filter(|(aside, _)| aside.is_fork(&known)).map(|(_, it)| *it).collect()
+    }
+
+    #[track_caller]
+    fn assert_whole(&self, leader: usize, value: u8) {
+        let replica = &self.nodes[leader].replica;
+        assert_eq!(replica.status().unwrap().state, ReplicaState::Leader);
+        assert_eq!(replica.membership().voters().count(), 3);
+        assert_eq!(self.values(), [value; 3]);
+    }
+}
+
+fn placement(nodes: &[NodeId]) -> Placement {
+    let replication = Replication {
+        replicas: 3,
+        mode: ReplicationMode::Majority,
+        spread: None,
+        tiebreaker: None,
+        is_implied: false,
+    };
+    let replication = Some(Box::new(replication));
+    let spec = ProviderSpec { replication, ..ProviderSpec::new(ProviderKind::KeyValue) };
+    let instance = StoreInstance { store: "shop/data".parse().unwrap(), site: None };
+    let labels = Labels::new();
+    let known = nodes.iter().map(|id| KnownNode { id: *id, labels: &labels, is_alive: true });
+    Placement::new(&instance, (&spec, None), known, nodes, |_| false)
+}
+
+#[test]
+fn one_objector_is_replaced_and_its_data_is_kept() {
+    let mut group = Group::new();
+    group.nodes[2].value = 7;
+    group.write();
+
+    group.assert_whole(0, 2);
+    assert_eq!(group.forks(2), [7]);
+    assert!(group.nodes[..2].iter().all(|node| node.kept.is_empty()));
+}
+
+#[test]
+fn two_objectors_of_three_depose_the_leader_and_one_of_them_can_take_over() {
+    let mut group = Group::new();
+    group.nodes[1].value = 7;
+    group.nodes[2].value = 7;
+    group.write();
+    assert!(group.nodes.iter().all(|node| !node.replica.is_leader()));
+    assert_eq!(group.values(), [2, 7, 7]);
+
+    assert_eq!(group.nodes[0].replica.take_over(group.now, CHOICE), Err(TakeOverError::NoData));
+    group.nodes[1].replica.take_over(group.now, CHOICE).unwrap();
+    group.run_for_a_minute();
+    group.assert_whole(1, 7);
+    assert_eq!(group.forks(0), [2]);
+}
