@@ -37,6 +37,11 @@ pub trait Store: Send + Sync {
     /// Executes `request`.
     fn handle(&self, request: KeyValueRequest) -> BoxFuture<'_, KeyValueReply>;
 
+    /// Like [`Self::handle`], but a replica that has ceased to lead returns the request, so that it can go to the next leader.
+    fn offer(&self, request: KeyValueRequest) -> BoxFuture<'_, StoreOutcome> {
+        Box::pin(async move { StoreOutcome::Reply(self.handle(request).await) })
+    }
+
     /// Executes a request that its caller may send again. Only a store in `majority` mode remembers requests.
     fn handle_once(
         &self,

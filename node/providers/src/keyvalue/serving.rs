@@ -183,6 +183,12 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
                 match self.try_handle(&store, backend, request).await {
                     Ok(reply) => return Ok(reply),
                     Err((StoreAway::Switched(to), again)) => (store, request) = (to, again),
+                    // After this reply, the command line looks for the next leader.
+                    Err((StoreAway::Moving, _))
+                        if !matches!(self.access(&store, backend), ReplicaAccess::Unreplicated) =>
+                    {
+                        return Ok(KeyValueReply::Failed(Reason::NotLeading.to_string()));
+                    }
                     Err((away, _)) => return Err(not_served(&store, &away)),
                 }
             }
@@ -203,7 +209,10 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
                     EmbeddedStore::new(tables, store).try_handle(request).await
                 }
                 ReplicaAccess::Here(Service::KeyValue(replica)) => {
-                    Ok(replica.handle(request).await)
+                    match replica.offer(request).await {
+                        StoreOutcome::Reply(reply) => Ok(reply),
+                        StoreOutcome::Moved(request) => Err((StoreAway::Moving, request)),
+                    }
                 }
                 ReplicaAccess::Here(_) | ReplicaAccess::Elsewhere => {
                     Err((StoreAway::Moving, request))

@@ -16,7 +16,7 @@ use wattle_node_storage::state::{Change, KeyOf, StoreReadError, note_damage};
 
 use super::{Data, Effect, State};
 use crate::error::BackendError;
-use crate::keyvalue::{Attempt, AttemptOutcome, EmbeddedStore, KeyPage, Store};
+use crate::keyvalue::{Attempt, AttemptOutcome, EmbeddedStore, KeyPage, Store, StoreOutcome};
 use crate::replication::{Deposed, Pending, Tenure};
 
 /// The interval at which expired keys are deleted. They are invisible before that.
@@ -210,13 +210,20 @@ async fn sweep(leader: Weak<Leader>, tenure: Tenure) {
 impl Store for Leader {
     fn handle(&self, request: KeyValueRequest) -> BoxFuture<'_, KeyValueReply> {
         Box::pin(async move {
-            match self.execute(request, None).await {
-                AttemptOutcome::Reply(reply, _) => reply,
-                AttemptOutcome::NotServed(_) => {
-                    KeyValueReply::Failed(Reason::NotLeading.to_string())
-                }
-                _ => KeyValueReply::Failed(format!("{}: {Deposed}", ErrorKind::Unreachable)),
+            match self.offer(request).await {
+                StoreOutcome::Reply(reply) => reply,
+                StoreOutcome::Moved(_) => KeyValueReply::Failed(Reason::NotLeading.to_string()),
             }
+        })
+    }
+
+    fn offer(&self, request: KeyValueRequest) -> BoxFuture<'_, StoreOutcome> {
+        Box::pin(async move {
+            StoreOutcome::Reply(match self.execute(request, None).await {
+                AttemptOutcome::Reply(reply, _) => reply,
+                AttemptOutcome::NotServed(request) => return StoreOutcome::Moved(request),
+                _ => KeyValueReply::Failed(format!("{}: {Deposed}", ErrorKind::Unreachable)),
+            })
         })
     }
 

@@ -7,7 +7,7 @@ use wattle_mesh_core::consensus::RequestTag;
 use wattle_node_storage::state::Database;
 
 use super::*;
-use crate::keyvalue::{Attempt, AttemptOutcome, Store};
+use crate::keyvalue::{Attempt, AttemptOutcome, Store, StoreOutcome};
 use crate::replication::Request;
 
 struct Fixture {
@@ -53,6 +53,20 @@ async fn commit<T>(
         done.send(()).unwrap();
         effect
     })
+}
+
+#[tokio::test]
+async fn a_former_leader_returns_a_request_unless_it_may_have_executed_it() {
+    let fixture = Fixture::new();
+    let machine = fixture.replica("a/one").await;
+    let (store, log) = lead(&*machine, 1).await;
+    let add = || request(Op::Increment("n".into(), 5));
+
+    let mut begun = store.offer(add());
+    assert!((&mut begun).now_or_never().is_none());
+    drop(log);
+    assert!(matches!(begun.await, StoreOutcome::Reply(KeyValueReply::Failed(_))));
+    assert!(matches!(store.offer(add()).await, StoreOutcome::Moved(_)));
 }
 
 #[tokio::test]
