@@ -42,7 +42,26 @@ impl StoreAdmin {
         per: Option<&str>,
         selectors: &[LabelSelector],
     ) -> FoundReplicas {
-        let sites = self.possible_members(store, per, selectors);
+        let found = self.replicas_at(self.possible_members(store, per, selectors)).await;
+        if per.is_none() || !found.members.is_empty() {
+            return found;
+        }
+
+        // A tiebreaker, or a node with new labels, has the data of another site than its own. Asking every node about every
+        // site is costly, so it comes last.
+        let view = self.state.view().unwrap_or_default();
+        let selected: BTreeSet<NodeId> = view
+            .nodes
+            .values()
+            .filter(|node| selectors.iter().any(|on| carries(&node.about.labels, on)))
+            .map(|node| node.id)
+            .collect();
+        let groups = self.recorded_groups(store, per);
+        let sites = groups.into_iter().map(|instance| (instance, selected.clone())).collect();
+        self.replicas_at(sites).await
+    }
+
+    async fn replicas_at(&self, sites: BTreeMap<StoreInstance, BTreeSet<NodeId>>) -> FoundReplicas {
         let asked: Vec<_> = sites
             .into_iter()
             .map(|(instance, nodes)| self.replicas_among(instance, nodes))
