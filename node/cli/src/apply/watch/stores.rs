@@ -57,7 +57,7 @@ pub(super) async fn until_serving(
     let mut all = declared_stores(client, &[("app", app.name.as_str())]).await?;
     all.retain(has_contact);
     'stores: for mut store in all {
-        while !serves(&store) || is_outside_on(&store, app, nodes) {
+        while !serves(&store) {
             let mut members = store.replication.iter().flat_map(|set| &set.members);
             let is_copying = members.any(|one| one.reachable && one.role == ReplicaRole::Learner);
             let timeout = if is_copying { MAX_START_TIMEOUT } else { START_TIMEOUT };
@@ -83,6 +83,12 @@ pub(super) async fn until_serving(
                 }
                 None => return Err(NotRunning::Removed(app.name.clone()).into()),
             };
+        }
+        if is_outside_on(&store, app, nodes) {
+            notes.push(shown(&format!(
+                "{} stays where it is until a live node has the labels of its `on`",
+                store.instance
+            )));
         }
         // The node's reply to the declaration has named the nodes that are missing.
         let mut members = store.replication.iter().flat_map(|set| &set.members);
