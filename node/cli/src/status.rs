@@ -250,6 +250,14 @@ fn text(
     text.push_str(&section("answers at", url_lines(urls, nodes, names)));
     let providers = app.providers.iter().flat_map(|provider| parts.provider(provider));
     text.push_str(&section("stores and other providers", providers.collect()));
+    let moving = stores.iter().filter(|one| {
+        one.identity.forks.is_empty()
+            && one.replication.as_ref().is_some_and(|set| set.quorum && !set.settled)
+    });
+    text.push_str(&section(
+        "unfinished changes of replicas",
+        moving.filter_map(|one| one.problem.clone()).collect(),
+    ));
     let forked = stores.iter().filter(|one| !one.identity.forks.is_empty());
     let forks = forked.flat_map(|one| &one.problem).flat_map(|problem| problem.split("; "));
     text.push_str(&section("histories to choose from", forks.map(str::to_owned).collect()));

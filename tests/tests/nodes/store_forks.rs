@@ -14,9 +14,12 @@ use wattle_tests::{TestMesh, TestNode, Up};
 const STORE: &str = "shop/data";
 const TAKE_OVER: [&str; 4] = ["store", "take-over", STORE, "--yes"];
 
+fn manifest(contract: &str, settings: &str) -> String {
+    format!("app = \"shop\"\n[provider.data]\ncontract = \"{contract}\"\n{settings}\n")
+}
+
 async fn declare(mesh: &TestMesh, node: &TestNode, contract: &str, settings: &str) {
-    let app = format!("app = \"shop\"\n[provider.data]\ncontract = \"{contract}\"\n{settings}\n");
-    node.apply(&mesh.write("app.toml", app)).await.ok();
+    node.apply(&mesh.write("app.toml", manifest(contract, settings))).await.ok();
 }
 
 /// Repeats a command until it succeeds, and returns its output.
@@ -193,6 +196,60 @@ async fn a_rebuilt_ship_fences_its_old_tiebreaker() {
     assert!(matches!(fenced[..], [row] if row["node"] == office.id()), "{rows:#?}");
     new.verb(["store", "rm", &fork, "--site", "ship=one", "--yes"]).await.ok();
     listed(&new, "the fork has ended", |store| store["forks"] == json!([])).await;
+}
+
+#[tokio::test]
+async fn an_office_moves_a_sites_store_and_new_stores_spares_its_tiebreaker() {
+    let mesh = TestMesh::new().await;
+    let till = |name| mesh.node(name).label("ship", "one").label("role", "till");
+    let [office, a, b] =
+        Up::start_all([mesh.node("office").label("role", "office"), till("a"), till("b")]).await;
+    meet(&[&office, &a, &b], PATIENCE).await;
+    let plain = "on = { role = \"till\" }\nper = \"ship\"";
+    let tied = format!("{plain}\nreplicas = 2\ntiebreaker = {{ role = \"office\" }}");
+    for (settings, count) in [(&*tied, 3), (plain, 1), (&*tied, 3)] {
+        declare(&mesh, &office, "wasi:keyvalue", settings).await;
+        listed(&office, "it has its members", |store| is_whole(store, count)).await;
+        put(&a, &count.to_string()).await;
+        for to in [&a, &b] {
+            office.verb(["store", "mv", STORE, "--to", to.id()]).await.ok();
+            assert_eq!(get(to).await, count.to_string());
+        }
+    }
+
+    let before = listed(&office, "the tiebreaker has it", |store| is_whole(store, 3)).await;
+    lose(&mesh, &office, a).await;
+    lose(&mesh, &office, b).await;
+    let app = mesh.write("app.toml", manifest("wasi:keyvalue", &tied));
+    let answer = office.verb(["apply", app.to_str().unwrap(), "--new-stores"]).await;
+    assert!(format!("{answer:?}").contains("--new-stores does not replace"), "{answer:?}");
+    assert_eq!(office.api("/v1/stores").await[0]["id"], before["id"]);
+}
+
+#[tokio::test]
+async fn a_store_on_a_relabelled_node_names_the_remedy_that_lets_it_move() {
+    let mesh = TestMesh::new().await;
+    let on = |roles: &str| format!("replicas = 1\non = {{ role = {roles} }}");
+    let mut old = mesh.node("old").label("role", "till").start().await;
+    declare(&mesh, &old, "wasi:keyvalue", &on("'till'")).await;
+    put(&old, "5").await;
+    // No node could take the replica, so the command does not wait for a move.
+    declare(&mesh, &old, "wasi:keyvalue", &on("'server'")).await;
+
+    old.kill();
+    let old = mesh.node("old").label("role", "spare").admitted().start().await;
+    let new = mesh.node("new").label("role", "server").start().await;
+    meet(&[&old, &new], PATIENCE).await;
+    let remedy = "give it the labels back";
+    listed(&new, "it names the remedy", |it| it["problem"].to_string().contains(remedy)).await;
+    assert!(new.verb(["status", "shop"]).await.stdout.contains(remedy));
+    assert!(new.verb(["store", "mv", STORE, "--to", new.id()]).await.refused().contains(remedy));
+
+    for roles in ["['spare', 'server']", "'server'"] {
+        declare(&mesh, &new, "wasi:keyvalue", &on(roles)).await;
+    }
+    listed(&new, "it has moved", |store| store["replication"]["leader"] == new.id()).await;
+    assert_eq!(get(&new).await, "5");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Tells an observer whether a store has all the replicas for which nodes exist.
 
 use wattle_contracts::consensus::Member;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
 
 use crate::consensus::{KnownNode, Placement};
@@ -33,6 +33,21 @@ impl<'a> Candidates<'a> {
         !members.iter().any(|one| is_revoked(one.node))
             && self.is_placed(members, false)
             && self.is_placed(members, true)
+    }
+
+    /// Whether the live nodes that should get the store [refuse](super::StoreFacts::admit) its `leader`, which has the labels
+    /// in no known version, and no replica with the labels could lead instead.
+    pub fn is_stranded(
+        &self,
+        leader: &Labels,
+        has_replica: impl Fn(NodeId) -> bool,
+        earlier: impl FnOnce() -> Vec<ProviderSpec>,
+    ) -> bool {
+        let selects = |spec: &ProviderSpec| Placement::role(self.instance, spec, leader).is_some();
+        !selects(self.spec)
+            && !self.eligible(false).any(|node| has_replica(node.id))
+            && self.has_free_node(false, has_replica)
+            && !earlier().iter().any(selects)
     }
 
     /// Whether an `each-side` store has its `wanted` replicas, or no node is left for another.

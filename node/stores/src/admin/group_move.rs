@@ -10,9 +10,9 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_mesh_core::routing::carries;
-use wattle_node_api::{MoveStatus, ReplicaRole};
+use wattle_node_api::{MoveStatus, ReplicaRole, ReplicaSet};
 
 use super::StoreAdmin;
 use super::requests::check_moves;
@@ -30,8 +30,14 @@ impl StoreAdmin {
         store: &ComponentId,
         to: NodeId,
     ) -> Result<(StoreInstance, NodeId)> {
-        let instance = self.instance_for(store, to)?;
-        let leader = self.leader_of(&instance).await?;
+        let declared = self.declared_providers().into_iter().find(|(id, _)| id == store);
+        let (_, spec) = declared.with_context(|| format!("no store `{store}` is declared"))?;
+        let instance = self.instance_for(store, &spec, to)?;
+        let (leader, set) = self.leader_of(&instance).await?;
+        if let Some(why) = self.why_stranded(&instance, &spec, &set) {
+            bail!("{instance} can't move: {why}");
+        }
+
         for node in [leader, to] {
             ensure!(
                 self.state.reads_0_4(node),
@@ -79,16 +85,19 @@ impl StoreAdmin {
         Ok(lines)
     }
 
-    /// The node that leads `instance`.
-    pub(super) async fn leader_of(&self, instance: &StoreInstance) -> Result<NodeId> {
-        let leader = self.replica_set(instance).await.and_then(|set| set.leader);
+    /// The node that leads `instance`, and all replicas.
+    pub(super) async fn leader_of(&self, instance: &StoreInstance) -> Result<(NodeId, ReplicaSet)> {
+        let leader = self.replica_set(instance).await.and_then(|set| Some((set.leader?, set)));
         leader.with_context(|| format!("{instance} has no reachable leader; see: wattle store ls"))
     }
 
     /// The instance of `store` of which the node `to` may have a replica.
-    fn instance_for(&self, store: &ComponentId, to: NodeId) -> Result<StoreInstance> {
-        let declared = self.declared_providers().into_iter().find(|(id, _)| id == store);
-        let (_, spec) = declared.with_context(|| format!("no store `{store}` is declared"))?;
+    fn instance_for(
+        &self,
+        store: &ComponentId,
+        spec: &ProviderSpec,
+        to: NodeId,
+    ) -> Result<StoreInstance> {
         ensure!(
             spec.replication_mode() != Some(ReplicationMode::EachSide),
             "`{store}` is an each-side store: to move its replicas, change its `on` or the labels of a node"

@@ -15,7 +15,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::KnownNode;
 use wattle_mesh_core::routing::carries;
-use wattle_mesh_core::stores::Candidates;
+use wattle_mesh_core::stores::{Candidates, earlier_declarations};
 use wattle_mesh_net::{NodeStatus, NodeView};
 use wattle_node_api::{DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, ReplicaSet, StoresQuery};
 
@@ -224,6 +224,11 @@ impl StoreAdmin {
             .all(|one| view.node(one.node).is_some_and(|node| view.is_offline(node)))
         {
             None
+        } else if let Some(why) = self.why_stranded(instance, group.spec, &set) {
+            Some(judge.problem(&set).map_or_else(
+                || format!("{instance} serves, but {why}"),
+                |problem| format!("{problem}; {why}"),
+            ))
         } else {
             judge.problem(&set)
         };
@@ -301,6 +306,35 @@ impl StoreAdmin {
             .collect();
         let answers = asked.into_iter().zip(join_all(answers).await);
         answers.filter_map(|(node, answer)| Some((node, answer.ok()?.ok()?))).collect()
+    }
+
+    /// The reason why no other node takes a replica from the leader of `set`, with the remedy.
+    pub(super) fn why_stranded(
+        &self,
+        instance: &StoreInstance,
+        spec: &ProviderSpec,
+        set: &ReplicaSet,
+    ) -> Option<String> {
+        let mesh = self.state.mesh()?;
+        let view = mesh.view();
+        let leader = view.node(set.leader.filter(|_| !set.settled)?)?;
+
+        let group =
+            Group { instance: instance.clone(), spec, nodes: view.nodes.values().collect() };
+        let has_replica = |node: NodeId| set.members.iter().any(|one| one.node == node);
+        let earlier = || {
+            let records = mesh.records();
+            earlier_declarations(instance, |key| records.get(key))
+        };
+        let is_stranded =
+            group.candidates(&[]).is_stranded(&leader.about.labels, has_replica, earlier);
+        is_stranded.then(|| {
+            let name = leader.name.clone().unwrap_or_else(|| leader.id.short());
+            format!(
+                "node {name} has lost the store's labels, so no other node accepts its data: give it the labels back, or \
+                 apply the app once with an `on` that selects it too"
+            )
+        })
     }
 
     /// The reason why no replica of a store is known. Until it has had one, it depends on its home.

@@ -84,7 +84,7 @@ impl StoreAdmin {
             ChangeError::Invalid(format!("`{id}` exists once per site: name one with --site"))
         })?;
         let leader = self.leader_of(&instance).await;
-        let leader = leader.map_err(|error| ChangeError::Unknown(error.to_string()))?;
+        let (leader, _) = leader.map_err(|error| ChangeError::Unknown(error.to_string()))?;
         Ok(Store {
             id,
             home: Some(leader),
