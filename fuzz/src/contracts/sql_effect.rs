@@ -51,7 +51,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let mut seeds: Vec<Vec<u8>> =
         vec![encoder.finish().into(), Encoder::new("a", 0).finish().into()];
     let write = Action::Write { offset: 5, bytes: Bytes::from_static(b"part") };
-    for action in [write, Action::Commit { length: 9 }, Action::Discard] {
+    for action in [write, Action::Commit { length: 9, samples: vec![(1, 2)] }, Action::Discard] {
         seeds.push(Step::encode("a", 7, &action).into());
     }
     seeds

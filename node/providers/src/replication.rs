@@ -66,6 +66,11 @@ pub trait Machine: Send + Sync {
     /// Ends the tenure: the service fails from now on, and all effects that were not applied are forgotten.
     fn follow(&self) -> BoxFuture<'_, Result<(), BackendError>>;
 
+    /// Whether all effects of the present tenure are known to be applied and flushed. It may run beside any other call.
+    fn is_flushed(&self) -> BoxFuture<'_, Result<bool, BackendError>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
     /// Up to [`Extent::MAX_FOUND`] extents that differ from their checksums. It may run beside any other call.
     fn damaged_extents(
         &self,

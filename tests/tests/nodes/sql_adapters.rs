@@ -170,6 +170,13 @@ async fn on_sqlite(mesh: &TestMesh, node: &TestNode) {
         [(0, 0), (0, 1), (1, 1), (2, 1), (2, 4), (2, 4)].map(|pair| format!("Ok({pair:?})"))
     );
 
+    // Outside a transaction too, each connection has its own counters, although the database is on another node.
+    let ask = "SELECT last_insert_rowid() * 100 + changes() * 10 + total_changes()";
+    let statements = [ask, "INSERT INTO steps VALUES (6), (7)", next, ask, "DELETE FROM steps"];
+    let results = run(node, "wattle", &statements).await;
+    assert_eq!(results[0], "Ok([[Value::Integer(0)]])");
+    assert_eq!(results[3], "Ok([[Value::Integer(813)]])");
+
     let refusals = run(node, "mysql", &[]).await.concat();
     assert_eq!(refusals.matches("use `").count(), 2, "{refusals}");
 }

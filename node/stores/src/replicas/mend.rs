@@ -9,7 +9,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -119,7 +119,10 @@ impl ReplicaHost {
         if let Some((_, tenure)) = serving {
             let sealed = tenure.gate().seal(CLOSE_TIMEOUT).await;
             seal = Some(sealed.context("a transaction does not end: try again")?);
-            sleep(APPLY_TIME).await;
+            let flushed = timeout(CLOSE_TIMEOUT, wait_for_flush(&group)).await;
+            flushed.context("the last writes have not reached the files: try again")??;
+            // The end of a tenure forgets its proposals.
+            ensure!(!tenure.is_over(), "the replica has stopped serving: try again");
         }
 
         let machine = group.machine.lock().await;
@@ -305,6 +308,14 @@ impl ReplicaHost {
 
 async fn open_machine(group: &Group) -> Option<Arc<dyn Machine>> {
     group.machine.lock().await.as_ref().and_then(Weak::upgrade)
+}
+
+async fn wait_for_flush(group: &Group) -> Result<()> {
+    let machine = open_machine(group).await.context("the replica is restarting: try again")?;
+    while !machine.is_flushed().await? {
+        sleep(APPLY_TIME).await;
+    }
+    Ok(())
 }
 
 fn members(group: &Group) -> Vec<Member> {

@@ -31,7 +31,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use wattle_contracts::provider::SqlRequest;
 use wattle_node_local::data_dir::make_private_folder;
-use wattle_node_storage::state::{IsCancelled, StoreWrite};
+use wattle_node_storage::state::{IsCancelled, Reserve, StoreWrite};
 
 use self::cursor::Cursor;
 use self::effect::{Effect, Encoder};
@@ -66,6 +66,7 @@ const LIMITS: Limits = Limits {
     first_part_bytes: 16 << 20,
     part_bytes: 1 << 20,
     window: 16,
+    room: |folder| Reserve::of(folder).left_for_transient(),
 };
 
 /// One replica of the databases in a provider's folder.
@@ -85,6 +86,8 @@ struct Limits {
     part_bytes: usize,
     /// The number of parts that may be proposed and not applied.
     window: usize,
+    /// The bytes that a transaction may use on the disk of a folder, if they are known.
+    room: fn(&Path) -> Option<u64>,
 }
 
 struct Store {
@@ -164,8 +167,15 @@ impl Machine for SqliteReplica {
     }
 
     fn flush(&self) -> BoxFuture<'_, Result<Option<u64>, BackendError>> {
+        self.work(|store| store.flush())
+    }
+
+    fn is_flushed(&self) -> BoxFuture<'_, Result<bool, BackendError>> {
         self.work(|store| {
-            store.databases().iter().try_for_each(|database| database.flush()).map(|()| None)
+            Ok(store.databases().iter().all(|database| {
+                let state = database.state.read();
+                state.proposed.is_empty() && !state.is_unflushed
+            }))
         })
     }
 
@@ -297,7 +307,7 @@ impl Store {
     fn apply_step(&self, write: &StoreWrite, index: u64, step: &Step) -> io::Result<()> {
         let (database, is_replay) = self.target(index, &step.database)?;
         let on_progress = || _ = self.progress.fetch_add(1, Ordering::Relaxed);
-        database.apply_step(write, step, is_replay, &on_progress)?;
+        database.apply_step(write, index, step, is_replay, &on_progress)?;
 
         if matches!(step.action, Action::Write { .. })
             && let Some(lead) = &self.state.lock().lead
@@ -317,13 +327,21 @@ impl Store {
 
     fn caught_up(&self) -> io::Result<()> {
         self.state.lock().is_replaying = false;
+        let mut is_complete = true;
         for database in self.databases() {
-            let was_replaying = std::mem::take(&mut database.state.write().is_replaying);
-            if was_replaying {
-                database.flush()?;
-            }
+            is_complete &= database.finish_replay()?;
         }
-        Ok(())
+        if is_complete { Ok(()) } else { Err(ErrorKind::InvalidData.into()) }
+    }
+
+    /// Returns the first commit that may be lost. The log keeps it, so that a restart does not forget the doubt.
+    fn flush(&self) -> io::Result<Option<u64>> {
+        let databases = self.databases();
+        databases.iter().try_for_each(|database| database.flush())?;
+        Ok(databases
+            .iter()
+            .filter_map(|it| it.state.read().unexplained.values().min().copied())
+            .min())
     }
 
     fn read(&self, cursor: &[u8], size: usize) -> io::Result<Piece> {

@@ -278,6 +278,7 @@ unsafe extern "C" fn write(
                 Err(error) if error.kind() == ErrorKind::FileTooLarge => {
                     return TRANSACTION_TOO_LARGE;
                 }
+                Err(error) if error.kind() == ErrorKind::StorageFull => return ffi::SQLITE_FULL,
                 Err(_) => return ffi::SQLITE_IOERR_WRITE,
             },
             Role::Database(_) | Role::Log(_, None) => {}

@@ -33,6 +33,9 @@ const MAX_RUN_PAGES: usize = 64;
 /// The number of pages after which a large transaction is synced, so that no single sync takes long.
 const SYNC_PAGES: usize = 2048;
 
+/// The checksum of a page that lacks a transaction. No replica can mend it, which would hide the other such pages.
+const LOST_CHECKSUM: u64 = u64::MAX;
+
 pub(super) struct DatabaseFile {
     pub(super) name: String,
     pub(super) folder: PathBuf,
@@ -57,7 +60,9 @@ pub(super) struct State {
     pub(super) proposed: VecDeque<Effect>,
     /// The number of those that were streamed. They lack their changes.
     pub(super) streamed: usize,
-    is_unflushed: bool,
+    /// The pages that differ from the samples of a skipped commit, with its index, until a later effect explains that.
+    pub(super) unexplained: BTreeMap<u32, u64>,
+    pub(super) is_unflushed: bool,
     /// The folders have been synced.
     is_linked: bool,
 }
@@ -174,6 +179,7 @@ impl DatabaseFile {
     pub(super) fn apply_step(
         &self,
         write: &StoreWrite,
+        index: u64,
         step: &Step,
         is_replay: bool,
         on_progress: &dyn Fn(),
@@ -186,9 +192,10 @@ impl DatabaseFile {
                 return staged.write(write, step.transaction, *offset, bytes);
             }
             Action::Discard if is_staged => return staged.discard(write),
-            Action::Commit { length } if is_staged || !is_replay => *length,
-            // The data is from after the end of this transaction.
-            Action::Commit { .. } | Action::Discard => return Ok(()),
+            Action::Commit { length, .. } if is_staged || !is_replay => *length,
+            // The data should be from after the end of this transaction.
+            Action::Commit { samples, .. } => return self.compare_samples(index, samples),
+            Action::Discard => return Ok(()),
         };
 
         // A part that is damaged or does not fit must be found while the database is still whole.
@@ -223,6 +230,36 @@ impl DatabaseFile {
         Ok(())
     }
 
+    /// Ends a replay. Returns whether the database has all transactions; otherwise, checks find it damaged from now on.
+    pub(super) fn finish_replay(&self) -> io::Result<bool> {
+        let mut state = self.state.write();
+        for &number in state.unexplained.keys() {
+            self.checksums.set(offset(number), std::iter::once(LOST_CHECKSUM))?;
+        }
+        let is_complete = state.unexplained.is_empty();
+        let was_replaying = std::mem::take(&mut state.is_replaying);
+        drop(state);
+
+        if was_replaying {
+            self.flush()?;
+        }
+        Ok(is_complete)
+    }
+
+    fn compare_samples(&self, index: u64, samples: &[(u32, u64)]) -> io::Result<()> {
+        let mut state = self.state.write();
+        state.is_replaying = true;
+
+        let mut page = [0; PAGE_BYTES];
+        for &(number, checksum) in samples {
+            self.read(&state, number, &mut page)?;
+            if xxh3_64(&page) != checksum {
+                state.unexplained.insert(number, index);
+            }
+        }
+        Ok(())
+    }
+
     /// Writes a transaction or a part of one, and leaves the file marked as torn.
     fn change(
         &self,
@@ -233,6 +270,11 @@ impl DatabaseFile {
     ) -> io::Result<()> {
         state.is_replaying |= is_replay;
         state.is_torn = true;
+        state.unexplained.retain(|number, _| {
+            *number < effect.size
+                && effect.changes.binary_search_by_key(number, |change| change.number).is_err()
+        });
+
         self.resize(state, effect.size)?;
         let runs = effect.changes.chunk_by(|one, next| one.number + 1 == next.number);
         runs.flat_map(|run| run.chunks(MAX_RUN_PAGES))

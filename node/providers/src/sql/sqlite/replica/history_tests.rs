@@ -149,8 +149,10 @@ impl Replica {
     }
 
     async fn flush(&mut self) {
-        assert_eq!(self.machine.flush().await.unwrap(), None);
-        (self.flushed, self.durable) = (self.applied, self.files());
+        let first_left = self.machine.flush().await.unwrap();
+        assert!(first_left.is_none() || self.applied < self.reached);
+        self.flushed = first_left.map_or(self.applied, |index| index as usize - 1);
+        self.durable = self.files();
         self.durable_staged = self.staged();
     }
 

@@ -30,6 +30,15 @@ const INDEX_HEADER_BYTES: usize = 48;
 const INDEX_ATTEMPTS: usize = 100_000;
 const INDEX_PAUSE: Duration = Duration::from_micros(50);
 
+/// The further copies of a streamed transaction on the leader's disk: staged, in the view, and in the database.
+const COPIES: u64 = 3;
+
+/// The part of a streamed transaction for which the replicated log needs room too, in bytes.
+const LOGGED_BYTES: u64 = 128 << 20;
+
+/// A large transaction checks the free space after this many frames.
+const FRAMES_PER_CHECK: u64 = 16;
+
 pub(super) struct Recorder {
     lead: Arc<Lead>,
     progress: Mutex<Progress>,
@@ -83,21 +92,38 @@ impl Recorder {
         Ok(())
     }
 
-    /// Observes a write to the log at `at`, and refuses a transaction that can't stream before it outgrows an effect.
+    /// Observes a write to the log at `at`, and refuses a transaction that could not be proposed or applied.
     pub(super) fn admit(&self, view: &View, at: u64) -> io::Result<()> {
         if at == 0 {
             let mut progress = self.progress.lock();
             progress.frames = 0;
             progress.has_log = true;
         }
-        let max_pages = self.lead.limits.max_pages;
-        let fits = || at < frame_offset(self.progress.lock().frames.saturating_add(max_pages));
+
         // The previous transaction may not be recorded yet.
-        if fits() || self.lead.tenure.all_read_0_4() || view.record().map(|()| fits())? {
-            Ok(())
-        } else {
-            Err(ErrorKind::FileTooLarge.into())
+        self.check_size(view, at)
+            .or_else(|_| view.record().and_then(|()| self.check_size(view, at)))
+    }
+
+    /// Checks the frames up to `at` that are not recorded.
+    fn check_size(&self, view: &View, at: u64) -> io::Result<()> {
+        let limits = self.lead.limits;
+        let bytes = at.saturating_sub(frame_offset(self.progress.lock().frames));
+        let streams = || self.lead.tenure.all_read_0_4();
+        if bytes >= u64::from(limits.max_pages) * FRAME_BYTES as u64 && !streams() {
+            return Err(ErrorKind::FileTooLarge.into());
         }
+
+        // After its commit, a transaction that does not fit would block the log, and with it every deletion.
+        let needed = COPIES * bytes + bytes.min(LOGGED_BYTES);
+        if bytes >= limits.first_part_bytes as u64
+            && bytes.is_multiple_of(FRAMES_PER_CHECK * FRAME_BYTES as u64)
+            && (limits.room)(&view.database.folder).is_some_and(|room| room < needed)
+            && streams()
+        {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        Ok(())
     }
 
     /// Proposes a transaction. `read` gets each of its `pages` from the position that is given for it.

@@ -13,6 +13,9 @@
 //! - A commit deletes the file only when the database is durable.
 //! - A copy reads this file before the pages, and a backup takes both at one moment. Either finds the transaction in
 //!   one place or the other.
+//!
+//! The file may also have been lost. So the commit has samples of its pages, and the database is damaged if one of them
+//! differs although the rest of the replay does not change that page.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

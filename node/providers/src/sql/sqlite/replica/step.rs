@@ -3,7 +3,7 @@
 //! ```text
 //! step    = write | commit | discard
 //! write   = 2 head offset:u64 bytes
-//! commit  = 3 head length:u64
+//! commit  = 3 head length:u64 (page:u32 checksum:u64)*
 //! discard = 4 head
 //! head    = length:u8 database transaction:u64
 //! ```
@@ -28,8 +28,8 @@ pub(super) struct Step {
 pub(super) enum Action {
     /// Overwrites a range of the staged bytes. The offset 0 begins the transaction.
     Write { offset: u64, bytes: Bytes },
-    /// Applies this many staged bytes to the database.
-    Commit { length: u64 },
+    /// Applies this many staged bytes to the database. `samples` has some of their pages, with their new checksums.
+    Commit { length: u64, samples: Vec<(u32, u64)> },
     /// Deletes the staged bytes.
     Discard,
 }
@@ -39,7 +39,7 @@ impl Step {
     pub(super) fn encode(database: &str, transaction: u64, action: &Action) -> Bytes {
         let (tag, number, rest) = match action {
             Action::Write { offset, bytes } => (WRITE, Some(*offset), &**bytes),
-            Action::Commit { length } => (COMMIT, Some(*length), [].as_slice()),
+            Action::Commit { length, .. } => (COMMIT, Some(*length), [].as_slice()),
             Action::Discard => (DISCARD, None, [].as_slice()),
         };
 
@@ -50,6 +50,12 @@ impl Step {
             bytes.put_u64(number);
         }
         bytes.put_slice(rest);
+        if let Action::Commit { samples, .. } = action {
+            for &(page, checksum) in samples {
+                bytes.put_u32(page);
+                bytes.put_u64(checksum);
+            }
+        }
         bytes.into()
     }
 
@@ -67,7 +73,14 @@ impl Step {
                 let offset = rest.try_get_u64().ok()?;
                 Action::Write { offset, bytes: effect.slice_ref(std::mem::take(&mut rest)) }
             }
-            COMMIT => Action::Commit { length: rest.try_get_u64().ok()? },
+            COMMIT => {
+                let length = rest.try_get_u64().ok()?;
+                let mut samples = Vec::new();
+                while !rest.is_empty() {
+                    samples.push((rest.try_get_u32().ok()?, rest.try_get_u64().ok()?));
+                }
+                Action::Commit { length, samples }
+            }
             _ => Action::Discard,
         };
         rest.is_empty().then_some(Self { database, transaction, action })

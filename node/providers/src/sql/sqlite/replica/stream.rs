@@ -2,6 +2,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -11,6 +12,9 @@ use super::staged::Staged;
 use super::step::{Action, Step};
 use super::view::{View, closed};
 
+/// The commit has the checksum of one in this many changed pages.
+const PAGES_PER_SAMPLE: usize = 64;
+
 /// A transaction that is being proposed. Dropping it before its commit discards its parts.
 pub(super) struct Stream<'a> {
     lead: &'a Lead,
@@ -18,15 +22,26 @@ pub(super) struct Stream<'a> {
     transaction: u64,
     /// The number of bytes that wait for the commit.
     length: u64,
+    samples: Vec<(u32, u64)>,
 }
 
 impl<'a> Stream<'a> {
     pub(super) fn new(lead: &'a Lead, view: &'a View) -> Self {
-        Self { lead, view, transaction: SmallRng::from_os_rng().random(), length: 0 }
+        Self {
+            lead,
+            view,
+            transaction: SmallRng::from_os_rng().random(),
+            length: 0,
+            samples: Vec::new(),
+        }
     }
 
     /// Proposes `effect` as the next part. Blocks while too many earlier ones are not applied.
-    pub(super) fn add(&mut self, effect: &[u8]) -> io::Result<()> {
+    pub(super) fn add(&mut self, effect: &Bytes) -> io::Result<()> {
+        let part = Effect::decode(effect.clone()).ok_or(io::ErrorKind::InvalidInput)?;
+        let sampled = part.changes.iter().step_by(PAGES_PER_SAMPLE);
+        self.samples.extend(sampled.map(|change| (change.number, change.checksum)));
+
         self.lead.wait_for_window(self.view)?;
         let bytes = Staged::encode_part(effect);
         let end = self.length + bytes.len() as u64;
@@ -54,7 +69,8 @@ impl<'a> Stream<'a> {
         state.proposed.push_back(Effect { database, size, changes: Vec::new() });
         state.streamed += 1;
         let length = std::mem::take(&mut self.length);
-        self.propose(&Action::Commit { length });
+        let samples = std::mem::take(&mut self.samples);
+        self.propose(&Action::Commit { length, samples });
         Ok(())
     }
 

@@ -64,6 +64,7 @@ impl Pair {
             first_part_bytes: PART_BYTES,
             part_bytes: PART_BYTES,
             window: 2,
+            ..LIMITS
         };
         let plain = databases(&leader.store.folder);
         for statement in ["CREATE TABLE t (id INTEGER PRIMARY KEY, b)", INSERT] {
@@ -322,14 +323,70 @@ async fn a_backup_from_the_middle_of_a_transaction_is_completed_by_the_log_unles
     }
 }
 
+#[tokio::test]
+async fn a_lost_staged_file_is_damage() {
+    for is_deleted in [false, true] {
+        let (mut pair, reply) = Pair::streaming(10, 3).await;
+        assert!(pair.commit(reply).await.unwrap());
+        let is_commit = |(_, effect): &(u64, Bytes)| {
+            Step::decode(effect).is_some_and(|step| matches!(step.action, Action::Commit { .. }))
+        };
+        let (parts, rest) = pair.log.split_at(pair.log.iter().position(is_commit).unwrap());
+
+        let late = SqliteReplica::new(&pair.root.path().join("c/orders"));
+        late.clear().await.unwrap();
+        late.apply(parts.iter().map(|(_, effect)| (0, effect.clone())).collect()).await.unwrap();
+        let staged = folder(&late).join(STAGED);
+        if is_deleted {
+            fs::remove_file(staged).unwrap();
+        } else {
+            let mut bytes = fs::read(&staged).unwrap();
+            bytes[0] ^= 1;
+            fs::write(staged, bytes).unwrap();
+        }
+
+        late.open(false).await.unwrap();
+        late.apply(rest.to_vec()).await.unwrap();
+        assert_eq!(late.flush().await.unwrap(), Some(rest[0].0));
+        assert!(matches!(late.caught_up().await, Err(BackendError::Damaged(_))));
+        assert!(matches!(late.open(false).await, Err(BackendError::Damaged(_))));
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_without_room_for_its_copies_is_refused_before_it_streams() {
+    let mut pair = Pair::new().await;
+    pair.leader.limits.room = |_| Some(2 << 20);
+    (pair.service, pair.requests) = serve_group(&pair.leader, true).await;
+
+    pair.execute(&insert_blobs(10, 100_000)).await.unwrap_err();
+    assert!(pair.log.iter().all(|(_, effect)| Step::decode(effect).is_none()));
+    pair.execute(&insert_blobs(3, 100_000)).await.unwrap();
+    assert_eq!(pair.value(COUNT).await, Ok(SqlValue::Integer(4)));
+}
+
+#[tokio::test]
+async fn a_leader_is_flushed_only_when_its_proposals_are_in_its_files() {
+    let mut pair = Pair::new().await;
+    pair.execute(INSERT).await.unwrap();
+    assert!(!pair.leader.is_flushed().await.unwrap());
+    pair.leader.flush().await.unwrap();
+    assert!(pair.leader.is_flushed().await.unwrap());
+
+    let service = Arc::clone(&pair.service);
+    let _write = tokio::spawn(async move { service.run(DEFAULT, execute(INSERT, &[])).await });
+    let _proposal = pair.requests.recv().await.unwrap();
+    assert!(!pair.leader.is_flushed().await.unwrap());
+}
+
 #[test]
 fn the_encoding_of_a_step_is_stable() {
     let encode = |action| Step::encode("db", 7, &action).to_vec();
     let write = Action::Write { offset: 5, bytes: Bytes::from_static(b"x") };
     assert_eq!(encode(write), b"\x02\x02db\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x05x");
     assert_eq!(
-        encode(Action::Commit { length: 6 }),
-        b"\x03\x02db\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x06"
+        encode(Action::Commit { length: 6, samples: vec![(1, 2)] }),
+        b"\x03\x02db\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\x06\0\0\0\x01\0\0\0\0\0\0\0\x02"
     );
     assert_eq!(encode(Action::Discard), b"\x04\x02db\0\0\0\0\0\0\0\x07");
 }

@@ -139,7 +139,7 @@ impl View {
         recorder.record(self).inspect_err(|_| self.close())
     }
 
-    /// Call this before each write to the view's log. `FileTooLarge` if the transaction can't be replicated.
+    /// Call this before each write to the view's log. `FileTooLarge` or `StorageFull` refuses the transaction.
     pub(in crate::sql::sqlite) fn admit_log_write(&self, at: u64) -> io::Result<()> {
         self.recorder.as_ref().map_or(Ok(()), |recorder| recorder.admit(self, at))
     }
