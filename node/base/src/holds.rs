@@ -14,6 +14,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_contracts::store_identity::Incarnation;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::stores::{DataLedger, StoreHold};
+use wattle_mesh_net::WallClock;
 use wattle_mesh_net::gossip::was_run_before_0_4;
 use wattle_node_local::data_dir::{DataDir, replace_file};
 
@@ -33,7 +34,6 @@ pub struct Holds {
     ledger: watch::Sender<DataLedger>,
     /// [`DataLedger::may_hold`], which is all that a call usually reads.
     may_hold: AtomicBool,
-    has_taken_bundle: AtomicBool,
 }
 
 impl Holds {
@@ -53,7 +53,6 @@ impl Holds {
             path: Mutex::new(path),
             may_hold: AtomicBool::new(ledger.may_hold()),
             ledger: watch::Sender::new(ledger),
-            has_taken_bundle: AtomicBool::new(false),
         };
         if was_run_before_0_4(data_dir.root()) {
             holds.note(DataLedger::follow_earlier_release);
@@ -82,11 +81,6 @@ impl Holds {
             tracing::warn!(error = format!("{error:#}"), "can't save the ledger of stores");
             Ok(())
         });
-    }
-
-    /// Notes that a bundle has brought the other side's records.
-    pub fn note_bundle(&self) {
-        self.has_taken_bundle.store(true, Ordering::Release);
     }
 
     fn write(
@@ -155,12 +149,22 @@ impl NodeState {
         Ok(is_held)
     }
 
-    /// Whether this node has learnt what has happened since the backup from which it was restored.
+    /// Whether this node has learnt what has happened since the backup from which it was restored. A bundle does not
+    /// tell: it has only changes, from a side that may not know where this one has moved a store.
     pub fn has_current_records(&self) -> bool {
-        !self.holds().read(DataLedger::awaits_records)
-            || self.holds().has_taken_bundle.load(Ordering::Acquire)
-            || self.mesh().is_some_and(|mesh| mesh.records().has_caught_up())
-            || self.is_only_member()
+        if !self.holds().read(DataLedger::awaits_records) {
+            return true;
+        }
+        let Some(mesh) = self.mesh() else { return false };
+        let records = mesh.records();
+        if records.has_caught_up() {
+            return true;
+        }
+
+        // Expired certificates count, since the backup lacks their renewals.
+        let certificates = mesh.certificates(WallClock::default().now());
+        let members = certificates.iter().map(|certificate| certificate.node());
+        self.published().is_only_member(self.now(), members, |key| records.get(key))
     }
 
     /// The instance that this node's data of the declared embedded store `store` belongs to.

@@ -287,7 +287,6 @@ impl Bundles {
         let more = refusals.len().saturating_sub(MAX_LISTED_REFUSALS);
         tally.warnings.extend((more > 0).then(|| format!("{more} more records were refused")));
         self.files.refresher.refresh_desired_state(mesh);
-        self.state.holds().note_bundle();
         Ok(())
     }
 
