@@ -23,10 +23,9 @@ impl Deployer {
         if desired.declares_store(store) {
             return Ok(DeletionPlan::Declared);
         }
-        if mesh.needs() < wire::OPEN_RECORDS {
+        if let Some(node) = mesh.behind_once_reported(wire::OPEN_RECORDS).await.first() {
             let why =
-                "Wattle 0.1 can still read all records of this mesh, and could not read that one"
-                    .into();
+                format!("node {} is not known to run Wattle 0.2 or later", self.name_of(*node));
             return Ok(DeletionPlan::Unsupported { why });
         }
 
