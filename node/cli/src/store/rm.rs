@@ -14,13 +14,13 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreDeletion;
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{
-    Client, ClientError, DeleteStatus, DeleteStore, DeletionPlan, Names, NodesReply,
+    Client, ClientError, DeleteStatus, DeleteStore, DeletionPlan, KeptCopyInfo, Names, NodesReply,
     RecordDeletion, StoreState, last_write_text,
 };
 
 use super::ls::{Row, stored, stored_in};
 use super::sites::StoreScope;
-use super::{bytes, is_there, name_unanswered};
+use super::{bytes, find_node, is_there, name_unanswered};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
 use crate::questions::Asker;
@@ -38,6 +38,9 @@ pub(crate) struct Rm {
     /// For a declared store, delete the old copies and unused data on nodes other than its home.
     #[arg(long)]
     copies: bool,
+    /// For data that was set aside, delete only the copy on this node: its name or id.
+    #[arg(long, value_name = "NODE")]
+    on: Option<String>,
     /// Don't ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -122,16 +125,40 @@ impl Rm {
         );
         rows.retain(|row| is_unused(row) || row.state == StoreState::Copy);
 
-        // Each node numbers its copies by itself.
+        if let Some(node) = &self.on {
+            let id = find_node(nodes, node)?.id;
+            rows.retain(|row| row.node == id);
+            ensure!(
+                self.is_kept_copy(&rows),
+                "node {node} reports no data that was set aside as `{}`, so nothing was deleted; see: wattle store ls",
+                self.store
+            );
+        }
+        if self.is_kept_copy(&rows) {
+            self.check_unambiguous(&rows, &nodes.names())?;
+        }
+        Ok(rows)
+    }
+
+    /// Checks that the copies in `rows` are of one history. Each node numbers its copies by itself.
+    fn check_unambiguous(&self, rows: &[Row], names: &Names) -> Result<()> {
         let sites: BTreeSet<_> = rows.iter().filter_map(|row| row.site.as_ref()).collect();
         ensure!(
-            sites.len() <= 1 || !self.is_kept_copy(&rows),
+            sites.len() <= 1,
             "{} sites have different data under the name `{}`, so nothing was deleted: choose one with --cell or \
              --site; see: wattle store ls",
             sites.len(),
             self.store
         );
-        Ok(rows)
+
+        let place = |row: &Row| format!("{}{}", names.short(row.node), origin(row));
+        ensure!(
+            are_one_history(rows.iter().map(|row| row.kept.as_ref())),
+            "`{}` names different data on {}, so nothing was deleted: choose one with --on NODE",
+            self.store,
+            rows.iter().map(place).collect::<Vec<_>>().join(" and ")
+        );
+        Ok(())
     }
 
     /// Whether the command names data that was set aside.
@@ -296,6 +323,17 @@ impl Rm {
     }
 }
 
+/// Whether one decision covers all `copies`: they are of one epoch of a store, or of a store that was deleted. Wattle 0.3
+/// states no origin, so its copies match only each other.
+fn are_one_history<'a>(copies: impl Iterator<Item = Option<&'a KeptCopyInfo>>) -> bool {
+    let history = |copy: &'a KeptCopyInfo| {
+        // Without a log, nothing relates the data to that of another node.
+        let epoch_or_node = copy.log.map(|(epoch, ..)| epoch).ok_or(copy.node);
+        (&copy.of, (!copy.of_deleted).then_some(epoch_or_node))
+    };
+    copies.map(|copy| copy.map(history)).collect::<BTreeSet<_>>().len() <= 1
+}
+
 /// Tells apart the copies that were set aside.
 fn origin(row: &Row) -> String {
     let Some(copy) = &row.kept else { return String::new() };
@@ -312,5 +350,33 @@ fn name_left_out(scope: &StoreScope, nodes: &NodesReply, failed: &[(NodeId, Stri
         absent.filter(|node| scope.has_node(*node) && !is_there(nodes, *node)).collect();
     if !absent.is_empty() {
         eprintln!("left out: any data on {}, which can't be reached", shown(&names.all(&absent)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::record::StoreInstance;
+
+    use super::*;
+
+    #[test]
+    fn copies_that_share_a_name_are_deleted_together_only_if_they_share_a_history() {
+        let copy = |node: u8, log, of_deleted| KeptCopyInfo {
+            node: NodeId::from_bytes([node; 32]),
+            name: "shop/data-fenced-1".parse().unwrap(),
+            of: StoreInstance { store: "shop/data".parse().unwrap(), site: None },
+            of_deleted,
+            log,
+            last_write: None,
+            usable: true,
+            temporary: false,
+        };
+        let are_one = |copies: [KeptCopyInfo; 2]| are_one_history(copies.iter().map(Some));
+
+        assert!(are_one([copy(1, Some((1, 2, 9)), false), copy(2, Some((1, 2, 7)), false)]));
+        assert!(are_one([copy(1, None, true), copy(2, None, true)]));
+        assert!(!are_one([copy(1, Some((1, 2, 9)), false), copy(2, Some((2, 2, 9)), false)]));
+        assert!(!are_one([copy(1, None, true), copy(2, Some((1, 2, 9)), false)]));
+        assert!(!are_one([copy(1, None, false), copy(2, None, false)]));
     }
 }
