@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::path::Path;
 
 use serde_json::Value;
+use wattle_tests::clock::{Clock, DAY};
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
@@ -110,4 +111,49 @@ async fn a_deleted_store_is_set_aside_when_it_returns_with_the_backup_of_a_node(
     for store in stores {
         lists(&a, &format!("{store}-fenced-1")).await;
     }
+
+    let delete_on = async |node: &TestNode| {
+        a.verb(["store", "rm", "shop/plain-fenced-1", "--on", node.id(), "--yes"]).await
+    };
+    let refused = delete_on(&b).await.refused();
+    assert!(refused.contains("nothing was deleted"), "{refused}");
+    delete_on(&a).await.ok();
+}
+
+#[tokio::test]
+async fn a_deletion_is_recorded_in_a_mesh_that_could_still_be_downgraded_to_0_1() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").start().await;
+    let rest = format!("app = \"shop\"\n{}", store("other", ""));
+    node.apply(&mesh.write("app.toml", format!("{rest}{}", store("data", "")))).await.ok();
+    put(&node, "shop/data", "old").await;
+
+    let app = mesh.write("app.toml", rest);
+    node.verb(["apply", "--at-once", app.to_str().unwrap()]).await.ok();
+    let outcome: Value = node.verb(["store", "rm", "shop/data", "--yes", "--json"]).await.json();
+    assert_eq!(outcome["recorded"], true, "{outcome}");
+}
+
+#[tokio::test]
+async fn a_restored_home_waits_for_a_member_whose_certificate_in_the_backup_has_expired() {
+    if !Clock::is_available("a backup with expired certificates") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let clock = Clock::new(mesh.folder(), "a");
+    let invite = mesh.invite(["--papers", "10d"]).await;
+    let [mut a, mut b] =
+        Up::start_all([mesh.node("a").clock(&clock), mesh.node("b").invited(&invite.token)]).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let data = store("data", "on = { name = \"a\" }");
+    a.apply(&mesh.write("app.toml", format!("app = \"shop\"\n{data}"))).await.ok();
+    put(&a, "shop/data", "old").await;
+    let backup = mesh.folder().join("backup");
+    a.verb([OsStr::new("backup"), backup.as_os_str()]).await.ok();
+
+    b.kill();
+    clock.set_offset(100 * DAY);
+    restore(&mut a, &backup).await;
+    let refused = a.verb_on(&clock, ["kv", "ls", "shop/data"]).await.refused();
+    assert!(refused.contains("restored from a backup"), "{refused}");
 }
