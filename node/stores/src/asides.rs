@@ -45,6 +45,22 @@ pub enum Purpose {
     Previous,
 }
 
+impl Purpose {
+    /// The purpose for which a copy has got `name`; `None` if that is not the name of a copy.
+    pub fn of(name: &ComponentId) -> Option<Self> {
+        let (rest, number) = name.name.as_str().rsplit_once('-')?;
+        let (_, word) = rest.rsplit_once('-').filter(|_| number.parse::<u32>().is_ok())?;
+        [Self::Fenced, Self::Previous].into_iter().find(|purpose| purpose.word() == word)
+    }
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::Fenced => "fenced",
+            Self::Previous => "previous",
+        }
+    }
+}
+
 impl Asides {
     /// Reads the notes about the copies.
     pub fn new(
@@ -215,10 +231,7 @@ impl Asides {
         store: &ComponentId,
         purpose: Purpose,
     ) -> Result<ComponentId, BackendError> {
-        let word = match purpose {
-            Purpose::Fenced => "fenced",
-            Purpose::Previous => "previous",
-        };
+        let word = purpose.word();
         for name in (1..=MAX_COPIES).filter_map(|n| derived_name(store, &format!("{word}-{n}"))) {
             if !self.is_declared(&name) && !self.has_data(&name).await {
                 return Ok(name);

@@ -134,6 +134,42 @@ async fn the_later_take_over_serves_and_an_operator_chooses_between_the_historie
     assert_eq!(get(&a).await, "1000");
 }
 
+#[tokio::test]
+async fn on_selects_between_the_copies_of_one_name() {
+    let mesh = TestMesh::new().await;
+    let names = ["a", "b", "c"];
+    let mut nodes = Up::start_all(names.map(|name| mesh.node(name).label("till", name))).await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    declare(&mesh, &nodes[0], "wasi:keyvalue", "replicas = 3").await;
+    listed(&nodes[0], "all have it", |store| is_whole(store, 3)).await;
+
+    for node in &mut nodes {
+        node.kill();
+    }
+    for (node, name) in nodes.iter_mut().zip(names) {
+        node.restart().await;
+        insist(node, &TAKE_OVER).await;
+        put(node, name).await;
+        node.kill();
+        // Choices that don't know of each other are ordered by their seconds.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    for node in nodes.iter_mut().rev() {
+        node.restart().await;
+    }
+    meet(&nodes.each_ref(), PATIENCE).await;
+    listed(&nodes[0], "two are forks", |it| is_whole(it, 3) && it["forks"][1].is_object()).await;
+
+    for name in ["b", "a", "b"] {
+        let with_copy = format!(
+            "replicas = 3\n[provider.data-fenced-1]\ncontract = \"wasi:keyvalue\"\non = {{ till = \"{name}\" }}"
+        );
+        declare(&mesh, &nodes[0], "wasi:keyvalue", &with_copy).await;
+        assert_eq!(insist(&nodes[0], &["kv", "get", "shop/data-fenced-1", "receipts"]).await, name);
+        declare(&mesh, &nodes[0], "wasi:keyvalue", "replicas = 3").await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_learner_takes_over_with_its_previous_data_if_the_leader_dies_during_the_copy() {
     if !networks("a_learner_takes_over_with_its_previous_data_if_the_leader_dies_during_the_copy") {

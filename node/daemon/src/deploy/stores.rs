@@ -14,6 +14,7 @@ use wattle_mesh_core::routing::carries;
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
 use wattle_node_stores::admin::find_switched;
+use wattle_node_stores::asides::Purpose;
 
 use super::elected_stores::HomeSource;
 use super::groups::GroupPlan;
@@ -173,7 +174,7 @@ impl Deployer {
             let HomeSource::Record(elected) = source.await? else { continue };
             let last = match declared {
                 Some(spec) => spec.node.filter(|_| spec.per.is_none()),
-                None => self.stores.find_home(&store).await,
+                None => self.stores.find_home_on(&store, &wanted.on).await,
             };
             let last = last.or(elected);
             let last = last.map(|home| self.state.mesh().map_or(home, |mesh| mesh.present(home)));
@@ -277,6 +278,12 @@ impl Deployer {
             "store `{store}` stays on node {name}, which lacks the labels of its `on`; to move it: wattle store mv {store} \
              --to NODE"
         ));
+        if Purpose::of(store).is_some() {
+            notes.push(format!(
+                "to read another node's copy of that name, take `{store}` out of the app, and declare it again while that \
+                 node is reachable"
+            ));
+        }
         notes
     }
 

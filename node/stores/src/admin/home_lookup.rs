@@ -5,6 +5,7 @@ use std::time::Duration;
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_core::placement;
+use wattle_mesh_core::routing::carries;
 use wattle_node_base::state::{NodeState, homes};
 use wattle_node_base::store_homes::home_in;
 use wattle_node_storage::state::Handoff;
@@ -12,6 +13,7 @@ use wattle_node_storage::state::Handoff;
 use super::StoreAdmin;
 use super::transfer_protocol::{Answer, Transfer};
 use crate::ProviderAccess;
+use crate::asides::Purpose;
 
 /// Timeout of the request to each node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,6 +43,30 @@ impl StoreAdmin {
         });
         // Prefer the answer of the home itself.
         homes.max().map(|(_, home)| home)
+    }
+
+    /// Like [`Self::find_home`], for a store that is about to be declared with `on`.
+    ///
+    /// Each node numbers the copies that it sets aside, so such a name can have several homes, and `on` selects one. Any
+    /// other store has one home, and its data elsewhere is outdated.
+    pub async fn find_home_on(&self, store: &ComponentId, on: &LabelSelector) -> Option<NodeId> {
+        let last = self.find_home(store).await;
+        if Purpose::of(store).is_none() {
+            return last;
+        }
+
+        let view = self.state.view().unwrap_or_default();
+        let is_selected =
+            |node: &NodeId| view.node(*node).is_none_or(|it| carries(&it.about.labels, on));
+        // An app may have written to the copy there.
+        if let Some(home) = last.filter(is_selected)
+            && self.may_have_data(home, store).await
+        {
+            return last;
+        }
+
+        let selected = view.nodes.keys().copied().filter(is_selected).collect();
+        self.holder_among(selected, store).await.or(last)
     }
 
     /// Chooses the home of an empty store, avoiding nodes that hold old data of it.
@@ -97,6 +123,19 @@ impl StoreAdmin {
     pub(super) async fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
         let has_files = self.provider_files.of(store).exists();
         Ok(has_files || self.keyvalue.has_values(&store.to_string()).await?)
+    }
+
+    /// One of `nodes` that says that it has data of `store`.
+    async fn holder_among(&self, mut nodes: Vec<NodeId>, store: &ComponentId) -> Option<NodeId> {
+        if nodes.contains(&self.state.id()) && self.has_data(store).await.unwrap_or(false) {
+            return Some(self.state.id());
+        }
+
+        nodes.retain(|node| answers_transfers(&self.state, *node));
+        let client = self.state.client().ok()?.about(store);
+        let answers = client.call_many(nodes, &Transfer::HasData, ANSWER_TIMEOUT).await;
+        let holders = answers.into_iter().filter(|(_, it)| matches!(it, Ok(Answer::Is(true))));
+        holders.map(|(node, _)| node).max()
     }
 
     async fn ask_for_home(&self, node: NodeId, store: &ComponentId) -> Option<NodeId> {
