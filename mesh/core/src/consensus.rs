@@ -96,6 +96,8 @@ pub struct Replica {
     resumption: Option<succession::Resumption>,
     /// The time until which it answers the leader with an objection.
     objects_until: Time,
+    /// The Raft id under which most voters have objected to its data.
+    outvoted: Option<u64>,
     out: Vec<Output>,
 }
 
@@ -136,6 +138,7 @@ impl Replica {
             watchdog: watchdog::Watchdog::default(),
             resumption: None,
             objects_until: Time::ZERO,
+            outvoted: None,
             out: Vec::new(),
             random,
             meta,
@@ -227,7 +230,7 @@ impl Replica {
             members: self.known_members().iter().map(status).collect(),
             last: self.log().last(),
             commit,
-            has_data: self.has_data() && !self.data.is_missing(),
+            has_data: self.can_take_over(),
             verified: self.verifier.passes(),
             problem: problem.map(str::to_owned),
         })

@@ -202,8 +202,8 @@ impl Asides {
         let copied = copied.await;
         kept.release();
         match copied {
-            // Of damaged data, the part that can be read is kept.
-            Err(BackendError::Damaged(_)) if !copy.aside.is_whole => {}
+            // Of damaged data, the part up to the damage is kept. A fork needs the rest too.
+            Err(BackendError::Damaged(_)) if !copy.aside.is_whole && !copy.aside.is_fork(&[]) => {}
             copied => copied?,
         }
         self.note(name, Some(copy)).await.map_err(failed)

@@ -212,8 +212,8 @@ impl ReplicaHost {
         }
     }
 
-    /// Ends this node's replica of the deleted store `instance`, and sets its data aside. Call it until it returns true.
-    pub async fn end_deleted(&self, instance: &StoreInstance) -> Result<bool> {
+    /// Ends this node's replica of `instance`, and sets its data aside. Call it until it returns true.
+    pub async fn end_replica(&self, instance: &StoreInstance) -> Result<bool> {
         let Some(group) = self.group(instance) else { return Ok(true) };
         if group.with(|shared| shared.owns_data) {
             if group.with(|shared| shared.standing.owns_data()) {

@@ -66,7 +66,12 @@ impl Replica {
             self.membership.voters().filter(|it| self.members.objectors.contains(&it.id));
         if 2 * objectors.count() > self.membership.voters().count() {
             self.diverge();
-            self.give_up(false);
+            self.outvoted = Some(self.meta.id);
         }
+    }
+
+    /// Whether it can take over. An outvoted leader has the longest log, but its data is only to be kept as a fork.
+    pub(super) fn can_take_over(&self) -> bool {
+        self.has_data() && !self.data.is_missing() && self.outvoted != Some(self.meta.id)
     }
 }

@@ -64,7 +64,7 @@ impl Replica {
 
     /// Makes this replica the only voter of a new lineage, which has all entries of its log. It may have been fenced.
     pub fn take_over(&mut self, now: Time, choice: Choice) -> Result<Lineage, TakeOverError> {
-        if self.data.is_missing() || !self.has_data() {
+        if !self.can_take_over() {
             return Err(TakeOverError::NoData);
         }
         if matches!(self.meta.standing, Standing::Detached { is_restored: true, .. }) {

@@ -118,6 +118,8 @@ pub(super) struct Data {
     flush_at: Option<Time>,
     retry_at: Option<Time>,
     problem: Option<String>,
+    /// The reason for an objection that waits for a flush.
+    mismatch: Option<String>,
 }
 
 impl Data {
@@ -168,7 +170,9 @@ impl Data {
         if !matches!(self.job, None | Some(Job::Open | Job::Follow)) {
             self.job = Some(Job::Obsolete);
         }
-        (self.flush_at, self.retry_at) = (None, None);
+        self.flush_at = None;
+        self.retry_at = None;
+        self.mismatch = None;
     }
 
     pub(super) fn flush_now(&mut self, now: Time) {
@@ -222,8 +226,9 @@ impl Replica {
             (_, Worked::Mismatch(why))
                 if self.meta.standing == Standing::Member && !self.is_only_voter() =>
             {
-                self.object(now);
-                self.data.problem = Some(why);
+                // An objector drops its log, so the effects before this one must be on disk first.
+                self.data.mismatch = Some(why);
+                self.data.flush_now(now);
             }
             (job, Worked::Damaged(why) | Worked::Mismatch(why)) => {
                 self.detach();
@@ -338,7 +343,10 @@ impl Replica {
                 if before != (self.meta.applied, self.log().base()) {
                     self.write(&[]);
                 }
-                if first_left.is_some() {
+                if let Some(why) = self.data.mismatch.take() {
+                    self.object(now);
+                    self.data.problem = Some(why);
+                } else if first_left.is_some() {
                     self.data.note_unflushed(now, 0);
                 }
             }

@@ -103,6 +103,12 @@ impl StoreFacts<'_> {
         later.map(|(_, lineage)| lineage).max_by_key(Lineage::epoch)
     }
 
+    /// Whether the local replica is a tiebreaker on a node that should serve. It can't change its role, so in a take-over it
+    /// leaves, and the node continues with the data that it has set aside.
+    pub fn outgrows(&self, own: &ReplicaStatus) -> bool {
+        own.is_tiebreaker && own.has_data && self.own_role() == Some(false)
+    }
+
     fn trusts(&self, sender: Sender<'_>) -> bool {
         sender.is_member || self.spec.is_some_and(|spec| self.is_eligible(spec, sender))
     }

@@ -122,7 +122,7 @@ impl StoreAdmin {
         let mut has_ended = !self.keyvalue.is_leaving(&store.to_string());
         for instance in replicas.instances() {
             if self.is_ended_by(&deletion, &instance) {
-                has_ended &= replicas.end_deleted(&instance).await?;
+                has_ended &= replicas.end_replica(&instance).await?;
             }
         }
         if !has_ended {

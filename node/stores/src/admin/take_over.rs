@@ -90,7 +90,7 @@ impl StoreAdmin {
         // A learner gives up the part that it has copied.
         let replicas = self.providers.replicas();
         let until = Instant::now() + STEP_DOWN_TIME;
-        while !replicas.end_deleted(instance).await? {
+        while !replicas.end_replica(instance).await? {
             ensure!(Instant::now() < until, "this node is still ending its replica: try again");
             sleep(POLL_INTERVAL).await;
         }
@@ -107,7 +107,12 @@ impl StoreAdmin {
             let working = set.members.iter().filter(|one| one.role.works());
             let nodes: Vec<NodeId> = working.map(|one| one.node).collect();
             let reports = self.ask_replicas(instance, &nodes).await;
-            let Some(leader) = reports.values().flatten().find_map(|status| status.leader) else {
+            // A tiebreaker may lead without serving.
+            let me = self.state.id();
+            let own = reports.get(&me).and_then(Option::as_ref).filter(|own| own.is_tiebreaker);
+            let idle = own.and(self.state.mesh()).map(|mesh| mesh.first(me));
+            let mut leaders = reports.values().flatten().filter_map(|status| status.leader);
+            let Some(leader) = leaders.find(|leader| Some(*leader) != idle) else {
                 return Ok(set);
             };
             if Instant::now() >= until {

@@ -23,10 +23,29 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl ReplicaHost {
     /// Makes this node's replica of `instance` the only voter of a new lineage.
-    pub(crate) async fn take_over(&self, instance: &StoreInstance) -> Result<()> {
+    pub(crate) async fn take_over(self: &Arc<Self>, instance: &StoreInstance) -> Result<()> {
         let group = self.group(instance);
         let group = group.with_context(|| format!("this node has no replica of {instance}"))?;
-        self.begin_lineage(&group, Source::Replica).await
+        let desired = self.refresher.fresh_desired_state();
+        let outgrown = group.with(|shared| shared.status.clone());
+        let outgrown =
+            outgrown.filter(|own| self.with_facts(&desired, instance, |it| it.outgrows(own)));
+        let Some(own) = outgrown else { return self.begin_lineage(&group, Source::Replica).await };
+
+        let until = Instant::now() + BEGIN_TIMEOUT;
+        while !self.end_replica(instance).await? {
+            ensure!(Instant::now() < until, "this node is still setting its data aside: try again");
+            sleep(CHECK_INTERVAL).await;
+        }
+        let kept =
+            self.asides.all().into_iter().filter(|(_, it)| it.aside.lineage == Some(own.lineage));
+        let (name, _) = kept.max_by_key(|(_, it)| it.aside.last).with_context(|| {
+            format!(
+                "the tiebreaker had no data; to start empty: {} --to NODE",
+                instance.take_over_command()
+            )
+        })?;
+        self.resume(instance, &name).await
     }
 
     /// Founds `instance` on this node in place of any group that it has, with this node's unreplicated data or empty.

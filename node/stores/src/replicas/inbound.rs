@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use futures::future::OptionFuture;
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::consensus::{Body, Message, ReplicaStatus};
 use wattle_contracts::id::NodeId;
@@ -26,6 +27,9 @@ const MAX_REQUEST: usize = 28 << 20;
 
 /// Limits the requests that are too long for one frame.
 static LARGE_REQUESTS: Semaphore = Semaphore::const_new(8);
+
+/// Interval between two checks that a replica is loaded.
+const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The number of refusals that are remembered.
 const MAX_REFUSALS: usize = 4096;
@@ -59,7 +63,7 @@ impl ReplicaHost {
         };
         match wire::decode_large(&payload).map_err(invalid)? {
             Request::Status(store, site) => {
-                let status = self.local_status(&StoreInstance { store, site });
+                let status = self.local_status(&StoreInstance { store, site }).await;
                 wire::encode(&status).map(Reply::new).map_err(invalid)
             }
             Request::Mend(store, site, question) => self
@@ -109,7 +113,7 @@ impl ReplicaHost {
         instance: &StoreInstance,
     ) -> Result<Option<ReplicaStatus>, CallError> {
         if self.state.mesh_started()?.present(node) == self.state.id() {
-            return Ok(self.local_status(instance));
+            return Ok(self.local_status(instance).await);
         }
         let request = Request::Status(instance.store.clone(), instance.site.clone());
         let reply =
@@ -117,9 +121,16 @@ impl ReplicaHost {
         wire::decode(&reply).map_err(invalid)
     }
 
-    fn local_status(&self, instance: &StoreInstance) -> Option<ReplicaStatus> {
+    async fn local_status(&self, instance: &StoreInstance) -> Option<ReplicaStatus> {
         let group = self.group(instance)?;
         group.offer(Command::Doubt);
+        // A replica that is still being loaded must not count as lost.
+        let until = Instant::now() + STATUS_TIMEOUT;
+        while group.with(|it| it.standing.owns_data() && it.status.is_none())
+            && Instant::now() < until
+        {
+            sleep(LOAD_CHECK_INTERVAL).await;
+        }
         let mut status = group.with(|shared| shared.status.clone())?;
         self.report_room(&mut status);
         Some(status)

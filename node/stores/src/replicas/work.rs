@@ -208,7 +208,18 @@ impl ReplicaHost {
             was_declared: false,
         };
         let values = machine.lasting_files().is_none().then_some(machine);
-        match self.asides.keep(&group.name.storage, values, copy, purpose).await? {
+        let storage = &group.name.storage;
+        let kept = match self.asides.keep(storage, values, copy, purpose).await {
+            // The replica would give up on the data, and a repair saves all but the damaged pages.
+            Err(BackendError::Damaged(why)) if !aside.is_whole && aside.is_fork(&[]) => {
+                let advice = format!(
+                    "its data can't be set aside: {why}; run: wattle store repair {storage}"
+                );
+                return Err(BackendError::other(advice));
+            }
+            kept => kept?,
+        };
+        match kept {
             Some(name) if is_replaced => {
                 tracing::info!(
                     "this node keeps its data of {instance} as `{name}` until it is replaced"

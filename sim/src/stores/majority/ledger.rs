@@ -30,8 +30,8 @@ pub(super) fn writes_in(values: &Values) -> impl Iterator<Item = u32> {
 }
 
 impl Node {
-    /// The writes that can be recovered from its disk. Its log counts up to the index `upto`.
-    fn writes(&self, upto: u64) -> BTreeSet<u32> {
+    /// The writes that can be recovered from its disk.
+    fn writes(&self) -> BTreeSet<u32> {
         let mut writes: BTreeSet<_> = self.kept.iter().flat_map(|(_, it)| writes_in(it)).collect();
         let meta = &self.saved.meta;
         let last = meta.base.position.index + self.saved.entries.len() as u64;
@@ -46,7 +46,7 @@ impl Node {
         writes.extend(writes_in(&self.data.flushed));
 
         let mut bytes = Vec::new();
-        for entry in self.saved.entries.iter().filter(|it| has_log && it.position.index <= upto) {
+        for entry in self.saved.entries.iter().filter(|_| has_log) {
             bytes.extend_from_slice(&entry.data);
             if entry.kind == EntryKind::Effect {
                 writes
@@ -64,7 +64,7 @@ impl World {
     /// Lets `strike` destroy data on the disk of `victim`.
     pub(super) fn destroy(&mut self, victim: usize, strike: impl FnOnce(&mut Self)) {
         self.ledger.has_loss = true;
-        self.ledger.stricken.extend(self.nodes[victim].writes(u64::MAX));
+        self.ledger.stricken.extend(self.nodes[victim].writes());
         self.ledger.owed.remove(&victim);
         strike(self);
         self.write_off();
@@ -73,7 +73,7 @@ impl World {
     /// Gives up the writes that were on a destroyed disk, and are on no other.
     pub(super) fn write_off(&mut self) {
         let mut left: BTreeSet<u32> = self.ledger.owed.values().flatten().copied().collect();
-        self.nodes.iter().for_each(|node| left.extend(node.writes(u64::MAX)));
+        self.nodes.iter().for_each(|node| left.extend(node.writes()));
         let Ledger { acknowledged, stricken, .. } = &mut self.ledger;
         acknowledged.retain(|write, _| left.contains(write) || !stricken.contains(write));
     }

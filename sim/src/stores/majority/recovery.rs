@@ -51,6 +51,10 @@ impl World {
             self.serve_with_a_majority()?;
         }
         (0..NODES).try_for_each(|node| self.start(node))?;
+        if self.schedule == Schedule::Administration {
+            // The operator lists the stores, which wakes them.
+            (0..NODES).try_for_each(|node| self.handle(node, Input::Wake))?;
+        }
         // Repairs must not depend on requests.
         if self.rng.random() {
             self.clients.clear();
@@ -121,6 +125,11 @@ impl World {
         let leaders =
             sound.filter_map(|it| Some((self.nodes[it].replica()?.led_lineage()?.epoch(), it)));
         if let Some((_, leader)) = leaders.max() {
+            let own = self.nodes[leader].replica()?.status()?;
+            if self.with_facts(leader, |facts| facts.outgrows(&own)) {
+                self.with_replica(leader, Replica::leave);
+                return Some("tiebreakers that made way for a replica");
+            }
             // The other nodes refuse a leader that was relabelled, or that took over while `on` changed.
             let is_relabelled =
                 self.counts.contains_key("swaps of labels") || !self.ledger.choices.is_empty();
