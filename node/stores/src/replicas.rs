@@ -34,7 +34,9 @@ use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::{Backends, Service};
 use wattle_node_providers::replication::Tenure;
-use wattle_node_storage::state::{KeyValueTables, ProviderFiles, ReplicaLogs, StampMismatch};
+use wattle_node_storage::state::{
+    Handoff, KeyValueTables, ProviderFiles, ReplicaLogs, StampMismatch,
+};
 
 use self::group::{Command, Group};
 use self::histories::KnownEpochs;
@@ -165,6 +167,30 @@ impl ReplicaHost {
             shared.was_used = shared.serving.is_some();
             shared.serving.clone()
         })
+    }
+
+    /// Whether this node leads `store`, and is its only member.
+    pub(crate) fn leads_alone(&self, store: &ComponentId) -> bool {
+        let Some(group) = self.groups().by_storage.get(store).cloned() else { return false };
+        group.with(|shared| {
+            shared.serving.is_some()
+                && shared.status.as_ref().is_some_and(|status| status.members.len() == 1)
+        })
+    }
+
+    /// Whether the replica under the name `storage` is being switched to another provider, or was. Only this node's disk
+    /// says so, and any other member would serve the stale data.
+    fn is_pinned(&self, storage: &str) -> bool {
+        // In this order, since a switch is noted before the store stops leaving.
+        self.tables.is_leaving(storage)
+            || matches!(self.tables.handoff(storage), Ok(Some(Handoff::Switched { .. })) | Err(_))
+    }
+
+    /// Makes the replica of `store` look at its placement again, which it ignores during a switch.
+    pub(crate) fn review_placement(&self, store: &ComponentId) {
+        if let Some(group) = self.groups().by_storage.get(store) {
+            group.placement.send_modify(|_| {});
+        }
     }
 
     /// Changes when this node begins or ceases to serve a store.

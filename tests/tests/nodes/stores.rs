@@ -252,21 +252,45 @@ async fn a_counter_leaves_redis_under_steady_requests_when_only_one_node_serves_
         .with("replicas = 1", "replicas = 2")
         .with("[provider.counts]", &stores)
         .and("\n[provider.spare]\ncontract = \"wasi:keyvalue\"\n")
+        .and("\n[provider.last]\ncontract = \"wasi:keyvalue\"\n")
         .on("provider.counts", "uplink")
-        .on("provider.spare", "uplink");
+        .on("provider.spare", "uplink")
+        .on("provider.last", "uplink");
+    // The spare store loses its `replicas`, and stays a group of one.
+    let replicated = manifest.clone().with("[provider.spare]", "[provider.spare]\nreplicas = 3");
+    let replicated = replicated.write(&mesh, "replicated.toml").await;
+    let spare_is = async |state: &str| {
+        eventually("the spare store has its state", PATIENCE, async || {
+            let rows: Vec<Value> = gate.verb(["store", "ls", "--json"]).await.json();
+            holds(
+                rows.iter().any(|row| row["store"] == "counter/spare" && row["state"] == state),
+                rows,
+            )
+        })
+        .await;
+    };
+    uplink.apply(&replicated).await.ok();
+    spare_is("replica").await;
     uplink.apply(&manifest.write(&mesh, "counter.toml").await).await.ok();
     put_password(&uplink, &mesh, STORE).await;
+    spare_is("home").await;
     let http = gate.http().await;
     assert_eq!(served(http, "any.example", "/").await.number(), 1);
 
     let steady = Steady::start(&[&gate, &uplink, &gate, &uplink]).await;
     gate.verb(["store", "copy", STORE, "counter/spare", "--switch"]).await.ok();
     let left: u64 = redis.ask(&["GET", "counter/counts/visits/count"]).parse().unwrap();
-    eventually("it counts on", PATIENCE, async || {
-        let count = get(http, "any.example", "/peek").await.number();
-        holds(count > left + 20, count)
-    })
-    .await;
+    let counts_on = async || {
+        let before = get(http, "any.example", "/peek").await.number();
+        eventually("it counts on", PATIENCE, async || {
+            let count = get(http, "any.example", "/peek").await.number();
+            holds(count > before + 20, count)
+        })
+        .await;
+    };
+    counts_on().await;
+    gate.verb(["store", "copy", "counter/spare", "counter/last", "--switch"]).await.ok();
+    counts_on().await;
     let mut seen = steady.stop().await;
     assert!(seen.failed.is_empty(), "{:#?}", seen.failed);
     seen.numbers.sort_unstable();
@@ -276,6 +300,12 @@ async fn a_counter_leaves_redis_under_steady_requests_when_only_one_node_serves_
         seen.numbers
     );
     assert_eq!(redis.ask(&["GET", "counter/counts/visits/count"]), left.to_string());
+
+    spare_is("switched").await;
+    let refused = gate.apply(&replicated).await.refused();
+    assert!(refused.contains("switched"), "{refused}");
+    gate.verb(["store", "copy", "counter/last", "counter/spare"]).await.ok();
+    spare_is("home").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -276,7 +276,8 @@ fn add_replicas(rows: &mut Vec<Row>, replicated: &[DeclaredStore], scope: &Store
         let is_its_group =
             |one: &DeclaredStore| one.instance.store == row.store && one.replication.is_some();
         row.state == StoreState::Replica
-            || (row.state == StoreState::Home && replicated.iter().any(is_its_group))
+            || (matches!(row.state, StoreState::Home | StoreState::Switched)
+                && replicated.iter().any(is_its_group))
     });
     let mut listed: BTreeMap<_, _> =
         listed.map(|row| ((row.store.clone(), row.site.clone(), row.node), row)).collect();

@@ -241,7 +241,7 @@ impl CallRouter {
         let link = self.authorizer.authorize_store_ingress(authorized, &header.route, &request)?;
         let outcome = match (attempt, self.providers.replicas().service(provider)) {
             (Some(attempt), Some(Service::KeyValue(leader))) => {
-                leader.handle_once(request, attempt).await
+                stores.attempt(provider, &*leader, request, attempt).await
             }
             (Some(Attempt { is_retry: true, .. }), _) => AttemptOutcome::Forgotten(0),
             _ => match stores.handle(provider, backend, request).await? {

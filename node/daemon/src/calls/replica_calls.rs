@@ -141,7 +141,8 @@ impl CallRouter {
         if node == self.state.id()
             && let Some(Service::KeyValue(leader)) = self.providers.replicas().service(store)
         {
-            return Ok(leader.handle_once(request.clone(), attempt).await);
+            let stores = self.providers.served_stores();
+            return Ok(stores.attempt(store, &*leader, request.clone(), attempt).await);
         }
         let header: CallHeader = call_header(context, store, &CONTRACT, ATTEMPT, Encoding::Message);
         let (payload, body): (Bytes, Option<BodyStream>) =

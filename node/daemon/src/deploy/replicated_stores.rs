@@ -47,7 +47,9 @@ impl Deployer {
                 let why = "an each-side store stays one".into();
                 return Err(StoreChangeError::KeepsReplicas { store: store.clone(), why });
             }
-            Some((ProviderSpec { node: Some(home), .. }, None, Some(_))) => {
+            Some((spec @ ProviderSpec { node: Some(home), .. }, _, Some(_)))
+                if spec.stated_replication().is_none() =>
+            {
                 if let Some(to) = find_switched(&self.state, &*self.providers, *home, store).await {
                     return Err(StoreChangeError::ReplicatesSwitched { store: store.clone(), to });
                 }

@@ -14,7 +14,7 @@ use wattle_mesh_core::routing::ProviderCall;
 use wattle_node_storage::state::{Handoff, KeyValueTables, Outside, StoreAway};
 
 use super::embedded::{EmbeddedStore, Handled};
-use super::{KeyPage, Store};
+use super::{Attempt, AttemptOutcome, KeyPage, Store};
 use crate::backends::{BackendSource, Service};
 use crate::error::BackendError;
 use crate::replication::ReplicaAccess;
@@ -160,6 +160,30 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
         }
     }
 
+    /// Makes an attempt at `request` in the `leader` of `store`, or in the store that it was switched to.
+    pub async fn attempt(
+        self,
+        store: &ComponentId,
+        leader: &dyn Store,
+        request: KeyValueRequest,
+        attempt: Attempt,
+    ) -> AttemptOutcome {
+        let request = match leader.handle_once(request, attempt).await {
+            AttemptOutcome::NotServed(request) => request,
+            outcome => return outcome,
+        };
+        let Some(to) = self.switched_to(store) else { return AttemptOutcome::NotServed(request) };
+
+        // A forwarded write leaves no receipt, so an earlier attempt may have been executed.
+        if attempt.is_retry && request.operation.is_write() {
+            return AttemptOutcome::Forgotten(0);
+        }
+
+        let reply = self.execute(&to, request).await;
+        let reply = reply.unwrap_or_else(|error| KeyValueReply::Failed(error.to_string()));
+        AttemptOutcome::Reply(reply, 0)
+    }
+
     /// Executes `request` in `store`, or in the store that it was switched to. A store that has moved is an error.
     ///
     /// The future is boxed: a component's call gets here only after a switch, and would otherwise always be enlarged
@@ -211,7 +235,10 @@ impl<'a, H: StoreHost> ServedStores<'a, H> {
                 ReplicaAccess::Here(Service::KeyValue(replica)) => {
                     match replica.offer(request).await {
                         StoreOutcome::Reply(reply) => Ok(reply),
-                        StoreOutcome::Moved(request) => Err((StoreAway::Moving, request)),
+                        StoreOutcome::Moved(request) => {
+                            let to = self.switched_to(store);
+                            Err((to.map_or(StoreAway::Moving, StoreAway::Switched), request))
+                        }
                     }
                 }
                 ReplicaAccess::Here(_) | ReplicaAccess::Elsewhere => {

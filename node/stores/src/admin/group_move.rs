@@ -57,6 +57,15 @@ impl StoreAdmin {
     ) -> Result<mpsc::Receiver<MoveStatus>> {
         let (instance, leader) = self.plan_group_move(store, to).await?;
         ensure!(leader == self.state.id(), "{instance} has another leader now; try again");
+        ensure!(
+            !self.keyvalue.is_leaving(&store.to_string()),
+            "`{store}` is being copied; try again afterwards"
+        );
+        if let Some(other) = self.providers.switched_to(store) {
+            bail!(
+                "`{store}` was switched to `{other}`, which has its data: there is nothing to move"
+            );
+        }
 
         let (status, lines) = mpsc::channel(1);
         let stores = Arc::clone(self);

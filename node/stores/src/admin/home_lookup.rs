@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::wire;
 use wattle_mesh_core::placement;
@@ -18,7 +19,7 @@ use crate::asides::Purpose;
 /// Timeout of the request to each node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum number of nodes tried as the home of an empty store.
+/// Maximum number of nodes tried as the home of an empty store, or asked about a switch.
 const MAX_TRIED: usize = 8;
 
 impl StoreAdmin {
@@ -183,22 +184,44 @@ fn answers_transfers(state: &NodeState, other: NodeId) -> bool {
     })
 }
 
-/// The provider that `store` was switched to, according to its home; `None` if it was not switched or the home does
-/// not respond.
+/// The provider that `store` was switched to, according to its home or its only replica; `None` if it was not switched
+/// or that node does not respond.
 pub async fn find_switched(
     state: &NodeState,
     providers: &dyn ProviderAccess,
     home: NodeId,
     store: &ComponentId,
 ) -> Option<ComponentId> {
-    let home = state.mesh()?.present(home);
-    if home == state.id() {
+    let mut nodes = vec![state.mesh()?.present(home)];
+    // A group of one may have left its first home.
+    let view = state.view().unwrap_or_default();
+    nodes.extend(
+        view.others()
+            .filter(|node| node.is_reachable() && node.runs.components.contains_key(store))
+            .map(|node| node.id)
+            .take(MAX_TRIED),
+    );
+    nodes.extend(providers.replicas().has(store).then(|| state.id()));
+    nodes.dedup();
+
+    let asked = join_all(nodes.into_iter().map(|node| switched_on(state, providers, node, store)));
+    asked.await.into_iter().flatten().next()
+}
+
+/// The provider that `store` was switched to on `node`.
+async fn switched_on(
+    state: &NodeState,
+    providers: &dyn ProviderAccess,
+    node: NodeId,
+    store: &ComponentId,
+) -> Option<ComponentId> {
+    if node == state.id() {
         return providers.switched_to(store);
     }
-    if !answers_transfers(state, home) {
+    if !answers_transfers(state, node) {
         return None;
     }
-    match look_up(state, home, store, &Transfer::SwitchedTo).await? {
+    match look_up(state, node, store, &Transfer::SwitchedTo).await? {
         Answer::SwitchedTo(to) => to,
         _ => None,
     }

@@ -247,7 +247,10 @@ impl StoreAdmin {
                     && one.status.leader.is_some()
                     && one.status.members.len() == 1
             });
-            if is_alone && spec.stated_replication().is_none() {
+            info.switched_to = self.providers.switched_to(storage);
+            if info.switched_to.is_some() {
+                info.state = StoreState::Switched;
+            } else if is_alone && spec.stated_replication().is_none() {
                 info.state = StoreState::Home;
             }
         }

@@ -135,7 +135,10 @@ impl<'a> Task<'a> {
         placement.mark_changed();
         let (mut timer, mut deadline) = (Box::pin(sleep(Duration::ZERO)), Time::ZERO);
         let mut stopped = Box::pin(group.stop.cancelled());
+        let storage = group.name.storage.to_string();
+        let mut was_pinned = false;
         loop {
+            let mut is_placement_new = false;
             let now = || host.state.now();
             tokio::select! {
                 biased;
@@ -148,9 +151,7 @@ impl<'a> Task<'a> {
                     self.working = None;
                     self.handle_done(&mut replica, done?)?;
                 }
-                Ok(()) = placement.changed() => {
-                    replica.set_placement(now(), placement.borrow_and_update().clone());
-                }
+                Ok(()) = placement.changed() => is_placement_new = true,
                 Some(event) = OptionFuture::from(self.leading.as_mut().map(Leading::next)) => match event {
                     Event::Request(request) => self.handle_request(&mut replica, request),
                     Event::Drained => replica.handle_drained(),
@@ -158,6 +159,14 @@ impl<'a> Task<'a> {
                 Some(command) = inbox.recv() => self.handle_command(&mut replica, command)?,
                 () = &mut timer, if deadline != Time::NEVER => deadline = Time::NEVER,
             }
+
+            // Members change only with a placement. It is withheld here, so that no change can overtake a switch.
+            let is_pinned = host.is_pinned(&storage);
+            if std::mem::replace(&mut was_pinned, is_pinned) != is_pinned || is_placement_new {
+                let next = placement.borrow_and_update().clone();
+                replica.set_placement(now(), next.filter(|_| !is_pinned));
+            }
+
             for command in std::iter::from_fn(|| inbox.try_recv().ok()).take(MAX_BATCH) {
                 self.handle_command(&mut replica, command)?;
             }

@@ -12,7 +12,7 @@ use wattle_contracts::provider::{
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::consensus::Recalled;
 use wattle_mesh_net::WallClock;
-use wattle_node_storage::state::{Change, KeyOf, StoreReadError, note_damage};
+use wattle_node_storage::state::{Change, KeyOf, Outside, StoreAway, StoreReadError, note_damage};
 
 use super::{Data, Effect, State};
 use crate::error::BackendError;
@@ -33,6 +33,8 @@ enum Begun {
     Reply(KeyValueReply, Pending),
     /// The request reads the rows themselves.
     Scan(KeyValueRequest),
+    /// Another provider has the data.
+    Switched(KeyValueRequest),
     Forgotten,
 }
 
@@ -50,17 +52,35 @@ impl Leader {
         let Ok(_pass) = self.tenure.gate().enter().await else {
             return AttemptOutcome::NotServed(request);
         };
+        let admitted = match self.data.rows.admit(&request).await {
+            Ok(admitted) => admitted,
+            Err(error) => {
+                return AttemptOutcome::Reply(KeyValueReply::Failed(format!("{error:#}")), 0);
+            }
+        };
+
         let (begun, committed) = {
             let mut state = self.data.state.lock();
             // The state of an ended tenure may already be that of the next one.
             if self.tenure.is_over() {
                 return AttemptOutcome::NotServed(request);
             }
-            (self.begin(&mut state, request, attempt), state.committed)
+            (self.begin(&mut state, request, attempt, &admitted), state.committed)
         };
+        // A copy may now take the keys of this write, since its reads wait for all proposals.
+        drop(admitted);
+
         let reply = match begun {
             Begun::Reply(reply, pending) => pending.await.map(|()| reply),
-            Begun::Scan(request) => self.scan(self.rows().handle(request)).await,
+            Begun::Scan(request) => match self.scan(self.rows().try_handle(request)).await {
+                Ok(Ok(reply)) => Ok(reply),
+                Ok(Err((StoreAway::Switched(_), request))) => {
+                    return AttemptOutcome::NotServed(request);
+                }
+                Ok(Err((away, _))) => Ok(KeyValueReply::Failed(away.to_string())),
+                Err(deposed) => Err(deposed),
+            },
+            Begun::Switched(request) => return AttemptOutcome::NotServed(request),
             Begun::Forgotten => return AttemptOutcome::Forgotten(committed),
         };
         reply.map_or(AttemptOutcome::Deposed, |reply| AttemptOutcome::Reply(reply, committed))
@@ -71,6 +91,7 @@ impl Leader {
         state: &mut State,
         request: KeyValueRequest,
         attempt: Option<Attempt>,
+        admitted: &Outside,
     ) -> Begun {
         let attempt = attempt.filter(|_| request.operation.is_write());
         if let Some(Attempt { tag, .. }) = attempt {
@@ -82,6 +103,10 @@ impl Leader {
             if let Some(reply) = known {
                 return Begun::Reply(reply, self.tenure.confirm());
             }
+        }
+        // Receipts come first: a write from before the switch must not be repeated in the other store.
+        if matches!(admitted, Outside::Switched(_)) {
+            return Begun::Switched(request);
         }
         if matches!(request.operation, Op::Open | Op::GetMany(_) | Op::ListKeys(_)) {
             return Begun::Scan(request);

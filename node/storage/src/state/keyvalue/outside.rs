@@ -1,5 +1,5 @@
 //! An external store that is being switched to another provider. Its only serving node tracks, pauses and forwards
-//! writes, as the home of an embedded store does.
+//! writes, as the home of an embedded store does. So does the leader of a group, whose writes go to its log.
 
 use anyhow::Result;
 use tokio::sync::OwnedRwLockReadGuard;
@@ -42,7 +42,15 @@ impl KeyValueTables {
         store: &ComponentId,
         request: &KeyValueRequest,
     ) -> Result<Outside> {
-        let store = &Outside::name(store);
+        self.admit_named(&Outside::name(store), request).await
+    }
+
+    /// The same for the store whose state is kept under the name `store`.
+    pub(super) async fn admit_named(
+        &self,
+        store: &str,
+        request: &KeyValueRequest,
+    ) -> Result<Outside> {
         loop {
             let mut released = self.guard.watch();
             if let Some(Handoff::Switched { to }) = self.handoff(store)? {

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use redb::{ReadableTable as _, WriteTransaction};
-use wattle_contracts::provider::StoredValue;
+use wattle_contracts::provider::{KeyValueRequest, StoredValue};
 
 use super::expiry::{self, EXPIRIES};
 use super::guard::KeyOf;
+use super::outside::Outside;
 use super::rows::{RowReader, now_millis, open_if_exists};
 use super::transfer::following;
 use super::{KeyValueTables, StoreReadError, VALUES, spacer};
@@ -50,6 +51,11 @@ impl ReplicaRows {
     /// Leaves the rows to the embedded backend.
     pub fn release(&self) {
         self.tables.guard.set_replicated(&self.store, false);
+    }
+
+    /// Decides how the leader handles `request`. A write is tracked during a switch, and waits in its last phase.
+    pub async fn admit(&self, request: &KeyValueRequest) -> Result<Outside> {
+        self.tables.admit_named(&self.store, request).await
     }
 
     /// Fails unless the disk has `bytes` to spare.

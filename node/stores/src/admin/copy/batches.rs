@@ -250,7 +250,7 @@ async fn lifetime(
 }
 
 /// Groups keys by bucket. A listing may contain duplicates.
-fn by_bucket(keys: Vec<KeyOf>) -> impl Iterator<Item = (String, Vec<String>)> {
+pub(super) fn by_bucket(keys: Vec<KeyOf>) -> impl Iterator<Item = (String, Vec<String>)> {
     let mut buckets = BTreeMap::<String, BTreeSet<String>>::new();
     for (bucket, key) in keys {
         buckets.entry(bucket).or_default().insert(key);

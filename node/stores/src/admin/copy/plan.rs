@@ -13,8 +13,8 @@ use crate::admin::StoreAdmin;
 use crate::admin::requests::check_takes_part;
 
 /// A switch is noted on one node's disk, where a later leader would not find it.
-const GROUP_CANNOT_PAUSE: &str = "a store that has or had `replicas` can't do that: stop its writers, copy it without \
-     --switch, and change the links";
+const GROUP_CANNOT_PAUSE: &str = "it is replicated: remove its `replicas`, apply that, and wait until \
+     `wattle store ls` shows it as `home`";
 
 /// A store and the nodes that serve it.
 struct Store<'a> {
@@ -84,20 +84,32 @@ impl StoreAdmin {
             ChangeError::Invalid(format!("`{id}` exists once per site: name one with --site"))
         })?;
         let leader = self.leader_of(&instance).await;
-        let (leader, _) = leader.map_err(|error| ChangeError::Unknown(error.to_string()))?;
-        Ok(Store {
-            id,
-            home: Some(leader),
-            only: Err(GROUP_CANNOT_PAUSE.into()),
-            nodes: vec![leader],
-        })
+        let (leader, set) = leader.map_err(|error| ChangeError::Unknown(error.to_string()))?;
+
+        let only = if spec.stated_replication().is_some() || set.members.len() > 1 {
+            Err(GROUP_CANNOT_PAUSE.into())
+        } else if self.state.reads_0_4(leader) {
+            Ok(leader)
+        } else {
+            Err(format!("node {} must first complete its upgrade to Wattle 0.4", leader.short()))
+        };
+        Ok(Store { id, home: Some(leader), only, nodes: vec![leader] })
     }
 
     /// Whether all writes to `store` go through this node.
     pub(super) fn alone_serves(&self, desired: &DesiredState, store: &ComponentId) -> bool {
+        let replicas = self.providers.replicas();
+        if replicas.has(store) {
+            let Ok(Target::Provider(spec)) = desired.target(store) else { return false };
+            // After a rollback, the leader of Wattle 0.3 would ignore the switch.
+            return spec.kind.is_stateful()
+                && spec.stated_replication().is_none()
+                && replicas.leads_alone(store)
+                && self.state.reads_0_4(self.state.id());
+        }
+
         let found = self.state.view().ok().and_then(|view| Store::find(desired, &view, store).ok());
         found.is_some_and(|found| found.only == Ok(self.state.id()))
-            && !self.providers.replicas().has(store)
     }
 }
 

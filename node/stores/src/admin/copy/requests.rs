@@ -5,9 +5,10 @@ use std::sync::Arc;
 use anyhow::{Result, bail, ensure};
 use tokio::sync::mpsc;
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
 use wattle_node_api::{CopyCount, CopyStatus, CopyStore, OpenStore};
 
-use super::batches::Batches;
+use super::batches::{Batches, by_bucket};
 use super::ends::{ProviderStore, StoreEnd};
 use super::task::{Copy, CopyTask};
 use crate::admin::StoreAdmin;
@@ -42,11 +43,44 @@ impl StoreAdmin {
                 tokio::time::sleep_until(self.state.started() + until.elapsed()).await;
             }
             // It has no callers any more, and its data is older than the incoming copy.
-            self.keyvalue.forget(&self.providers.handoff_name(store)).await?;
+            self.forget_switch(store).await?;
         }
         match self.store_sessions.open(store.clone(), request.by) {
             Some(session) => Ok(session),
             None => bail!("too many copies to this node are in progress; try again later"),
+        }
+    }
+
+    /// Makes the switched `store` an empty one that serves again.
+    async fn forget_switch(&self, store: &ComponentId) -> Result<()> {
+        let name = self.providers.handoff_name(store);
+        if !self.providers.replicas().has(store) || name != store.to_string() {
+            return self.keyvalue.forget(&name).await;
+        }
+
+        // A group deletes through its log, whose replay would otherwise bring keys back.
+        self.keyvalue.stay(&name).await?;
+        let mut next = None;
+        loop {
+            let page = self.providers.keys(store, next).await?;
+            for (bucket, keys) in by_bucket(page.keys) {
+                for part in keys.chunks(KeyValueRequest::MAX_KEYS) {
+                    let operation = KeyValueOperation::DeleteMany(part.to_vec());
+                    let request = KeyValueRequest { bucket: bucket.clone(), operation };
+                    if let KeyValueReply::Failed(why) =
+                        self.providers.execute(store, request).await?
+                    {
+                        bail!(
+                            "can't delete the stale keys of `{store}`: {why}; try again with --delete"
+                        );
+                    }
+                }
+            }
+
+            next = page.next;
+            if next.is_none() {
+                return Ok(());
+            }
         }
     }
 

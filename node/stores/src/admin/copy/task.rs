@@ -70,7 +70,8 @@ impl Copy {
         };
         // Callers that have waited go on, here or in the second store.
         self.departure = None;
-        let CopyTask { from, to, .. } = &self.task;
+        let CopyTask { stores, from, to, .. } = &self.task;
+        stores.providers.replicas().review_placement(from);
         tracing::info!(%from, %to, ?end, why, "the copy of a store has ended");
         let last = match end {
             End::Copied | End::Switched => CopyStatus::Copied {
