@@ -276,14 +276,8 @@ fn explore(schedule: Schedule) {
 }
 
 #[test]
-fn a_store_recovers_from_rare_sequences() {
-    for (seed, sequence) in [
-        (1342, "the founder is damaged while its log begins with it as the only member"),
-        (19_511, "a replica is fenced while it joins"),
-        (21_192, "the founder fails to save its lineage"),
-    ] {
-        assert_eq!(run(Schedule::Faults, seed, None).violation, None, "{sequence}");
-    }
+fn an_only_voter_recovers_from_a_restart_during_its_last_change_of_members() {
+    assert_eq!(run(Schedule::Faults, 609, None).violation, None);
 }
 
 #[test]
@@ -300,21 +294,21 @@ fn each_mutant_is_caught() {
     use Schedule::*;
     // The search begins at a seed that has caught it, and goes on if a change has given that another schedule.
     for (mutant, schedule, first) in [
-        (AcknowledgeBeforeSync, Faults, 1),
+        (AcknowledgeBeforeSync, Faults, 2),
         (ReplyBeforeCommit, Faults, 1),
-        (ReadUnconfirmed, Faults, 1),
-        (RestoredKeepsVote, Faults, 1),
+        (ReadUnconfirmed, Faults, 34),
+        (RestoredKeepsVote, Faults, 335),
         (RetryWithoutReceipt, Faults, 1),
         (SkipFlush, Faults, 1),
         (CopyOverOldData, Faults, 1),
-        (ConstantChecksum, Faults, 1),
-        (SkipSetAside, Faults, 1),
-        (OpenLostFolder, Administration, 1),
-        (DeleteBeforeCopy, Administration, 1),
-        (EarlierTakeOverWins, Administration, 1),
-        (FoundDespiteRecords, Administration, 1),
-        (DropInvitations, Administration, 1),
-        (IgnoreDeletion, Administration, 1),
+        (ConstantChecksum, Faults, 6),
+        (SkipSetAside, Faults, 5),
+        (OpenLostFolder, Administration, 14),
+        (DeleteBeforeCopy, Administration, 13),
+        (EarlierTakeOverWins, Administration, 20),
+        (FoundDespiteRecords, Administration, 247),
+        (DropInvitations, Administration, 76),
+        (IgnoreDeletion, Administration, 5),
         (IgnoreHang, Administration, 1),
     ] {
         let violation = |seed| Some((seed, run(schedule, seed, Some(mutant)).violation?));

@@ -1,9 +1,9 @@
-//! The decision of three replicas about an effect that does not fit the data of all.
+//! Sequences of replicas that random schedules rarely reach.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use wattle_contracts::consensus::ReplicaState;
+use wattle_contracts::consensus::{Body, Lineage, Message, ReplicaState};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{
     ProviderKind, ProviderSpec, Replication, ReplicationMode, StoreInstance,
@@ -11,7 +11,8 @@ use wattle_contracts::record::{
 use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::consensus::{
-    Aside, Choice, KnownNode, Output, Placement, Replica, Saved, TakeOverError, Work, Worked,
+    Aside, Choice, KnownNode, Output, Placement, Replica, Saved, Standing, TakeOverError, Work,
+    Worked,
 };
 use wattle_mesh_core::time::Time;
 
@@ -21,6 +22,7 @@ const CHOICE: Choice = Choice { wall: UnixMillis(1000), floor: Epoch(0) };
 struct Node {
     id: NodeId,
     replica: Replica,
+    saved: Saved,
     value: u8,
     kept: Vec<(Aside, u8)>,
 }
@@ -55,21 +57,25 @@ struct Group {
 impl Group {
     /// Three voters with the value 1, of which the first leads.
     fn new() -> Self {
+        let mut group = Self::founded();
+        group.run_for_a_minute();
+        group.assert_whole(0, 1);
+        group
+    }
+
+    /// The same, before anything has been polled.
+    fn founded() -> Self {
         let now = Time::ZERO;
         let ids = [1, 2, 3].map(|number| NodeId::from_bytes([number; 32]));
         let mut nodes = ids.map(|id| {
             let seed = u64::from(id.as_bytes()[0]);
             let mut replica = Replica::new(now, id, Saved::default(), seed).unwrap();
             replica.set_placement(now, Some(placement(&ids)));
-            Node { id, replica, value: 0, kept: Vec::new() }
+            Node { id, replica, saved: Saved::default(), value: 0, kept: Vec::new() }
         });
         nodes[0].value = 1;
         nodes[0].replica.found(now, UnixMillis(0), Epoch(0));
-
-        let mut group = Self { now, nodes };
-        group.run_for_a_minute();
-        group.assert_whole(0, 1);
-        group
+        Self { now, nodes }
     }
 
     /// Lets the first node change the value from 1 to 2.
@@ -79,7 +85,15 @@ impl Group {
     }
 
     fn run_for_a_minute(&mut self) {
+        self.run_until(|_| false);
+    }
+
+    /// Runs for at most a minute.
+    fn run_until(&mut self, is_done: impl Fn(&Self) -> bool) {
         for _ in 0..6000 {
+            if is_done(self) {
+                return;
+            }
             self.now = self.now.plus(Duration::from_millis(10));
             (0..3).for_each(|number| self.poll(number));
         }
@@ -94,7 +108,10 @@ impl Group {
                     let to = self.nodes.iter_mut().find(|node| node.id == to).unwrap();
                     to.replica.handle_message(self.now, from, message);
                 }
-                Output::Write(write) => node.replica.handle_written(write.number),
+                Output::Write(write) => {
+                    node.replica.handle_written(write.number);
+                    node.saved.apply(*write);
+                }
                 Output::Work(work) => {
                     let result = node.work(work);
                     node.replica.handle_worked(self.now, result);
@@ -166,4 +183,39 @@ fn two_objectors_of_three_depose_the_leader_and_one_of_them_can_take_over() {
     group.run_for_a_minute();
     group.assert_whole(1, 7);
     assert_eq!(group.forks(0), [2]);
+}
+
+#[test]
+fn a_damaged_founder_gives_up_its_vote_although_its_log_begins_with_it_alone() {
+    let mut group = Group::founded();
+    group.run_until(|group| group.nodes[0].replica.membership().voters().count() > 1);
+    let Node { id, saved, .. } = &group.nodes[0];
+    assert_eq!(saved.meta.base.membership.voters().count(), 1);
+
+    let mut replica = Replica::new(group.now, *id, saved.clone(), 9).unwrap();
+    replica.poll(group.now);
+    replica.handle_worked(group.now, Worked::Damaged("damaged".into()));
+    assert_eq!(replica.status().unwrap().state, ReplicaState::Detached);
+}
+
+#[test]
+fn a_replica_that_is_fenced_while_it_joins_ends_by_itself() {
+    let mut group = Group::founded();
+    group.run_until(|group| group.nodes[1].replica.meta().standing == Standing::Joining);
+    group.nodes[1].replica.handle_lineage(Lineage { generation: 1, ..Lineage::default() });
+    (0..10).for_each(|_| group.poll(1));
+    assert_eq!(group.nodes[1].replica.meta().standing, Standing::Retired);
+}
+
+#[test]
+fn a_founder_tells_no_one_of_a_lineage_that_it_has_not_saved() {
+    let Group { now, nodes: [mut founder, other, _] } = Group::founded();
+    let lineage = Lineage { began: 1, ..Lineage::default() };
+    for _ in 0..3 {
+        let outranked = Message { lineage, from: 1, to: 0, body: Body::Ping };
+        founder.replica.handle_message(now, other.id, outranked);
+        assert!(!founder.replica.poll(now).iter().any(|it| matches!(it, Output::Send(..))));
+        assert_eq!(founder.replica.led_lineage(), None);
+        founder.replica.handle_worked(now, Worked::Done);
+    }
 }

@@ -73,6 +73,9 @@ impl World {
             }
             19 => {
                 self.destroy(victim, |world| world.restore(victim, time / 4));
+                if self.rng.random() {
+                    self.partition(1 << victim, time);
+                }
                 "restored backups"
             }
             20 => {

@@ -102,7 +102,7 @@ impl World {
         };
         let last = self.ledger.choices.last().filter(counts);
         let is_overruled = last.is_some_and(|last| self.history.epoch(lineage.id) != last.id);
-        if is_overruled && self.operator.wrong_clock.is_none() && !self.ledger.has_loss {
+        if is_overruled && self.operator.wrong_clock.is_none() {
             return Err("the history that the operator chose last does not serve".into());
         }
         Ok(())

@@ -61,7 +61,8 @@ impl World {
             is_announced: !holders.is_empty(),
         };
         let founding = self.with_facts(number, |mut facts| {
-            let forgets = self.is_broken(Mutant::FoundDespiteRecords);
+            let forgets =
+                self.is_broken(Mutant::FoundDespiteRecords) && self.operator.homes.len() == 1;
             if forgets {
                 facts.histories = Default::default();
             }
