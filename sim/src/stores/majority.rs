@@ -276,8 +276,13 @@ fn explore(schedule: Schedule) {
 }
 
 #[test]
-fn an_only_voter_recovers_from_a_restart_during_its_last_change_of_members() {
-    assert_eq!(run(Schedule::Faults, 609, None).violation, None);
+fn a_store_recovers_from_rare_sequences() {
+    for (seed, sequence) in [
+        (609, "an only voter restarts during its last change of members"),
+        (4611, "a leader is damaged while its only follower sleeps"),
+    ] {
+        assert_eq!(run(Schedule::Faults, seed, None).violation, None, "{sequence}");
+    }
 }
 
 #[test]

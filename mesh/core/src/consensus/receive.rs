@@ -61,6 +61,10 @@ impl Replica {
             Some(_) if body == Body::Ping && self.is_leader() && !self.is_suspended(from) => {
                 return self.wake(now);
             }
+            // A leader that pings has ceased to lead, which a sleeping follower would not notice.
+            Some(_) if body == Body::Ping && from == self.raft.raft.leader_id => {
+                return self.wake(now);
+            }
             None if body != Body::Lost && from != 0 => self.turn_away(now, sender),
             _ => {}
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::OptionFuture;
@@ -28,7 +29,8 @@ const MAX_REQUEST: usize = 28 << 20;
 /// Limits the requests that are too long for one frame.
 static LARGE_REQUESTS: Semaphore = Semaphore::const_new(8);
 
-/// Interval between two checks that a replica is loaded.
+/// Maximum wait for a replica to be loaded, and the interval of the checks.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(3);
 const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The number of refusals that are remembered.
@@ -125,7 +127,7 @@ impl ReplicaHost {
         let group = self.group(instance)?;
         group.offer(Command::Doubt);
         // A replica that is still being loaded must not count as lost.
-        let until = Instant::now() + STATUS_TIMEOUT;
+        let until = Instant::now() + LOAD_TIMEOUT;
         while group.with(|it| it.standing.owns_data() && it.status.is_none())
             && Instant::now() < until
         {
