@@ -405,7 +405,7 @@ async fn two_replicas_with_different_damaged_pages_repair_each_other() {
 
     identical(&nodes).await;
     for node in &nodes {
-        node.has_logged("repaired damage in shop/orders").await;
+        node.has_logged("repaired damage in `shop/orders`").await;
     }
     assert!(sql(&nodes[1], receipt).await == before);
 }

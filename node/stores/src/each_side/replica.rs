@@ -236,7 +236,8 @@ impl LocalReplica {
         node: NodeId,
         check: impl FnOnce(Admission<'_>) -> Result<(), Refusal>,
     ) -> Result<()> {
-        let seen = self.snapshot()?.read(|step| Ok(step.head().vector.clone()))?;
+        // A replica that is too damaged to tell merges nothing, but must still find a sound one.
+        let seen = self.summary().unwrap_or_default().vector;
         let Err(refusal) = check(Admission { incarnation: self.incarnation, seen: &seen }) else {
             return Ok(());
         };
