@@ -149,6 +149,16 @@ impl StoreArgs {
         let is_listed = spec.is_elected() || spec.replication.is_some();
         let mut elected = if is_listed { find_store(client, &wanted).await? } else { None };
         let replicas = elected.as_mut().and_then(|one| one.replication.take());
+        // Replicas keep serving at a site of which `on` selects no node.
+        if instance.is_err()
+            && let Some(site) = self.site.named()
+            && let Some(node) = replicas.as_ref().and_then(|set| serving_replica(set, nodes))
+            // A node answers from the store of the site that it belongs to now.
+            && wanted.is_used_by(&node.labels)
+        {
+            return Ok((node.id, format!(" at {site}"), true));
+        }
+
         let is_divided = elected.as_ref().is_some_and(|one| one.homes.len() > 1);
         let problem = elected.and_then(|one| one.problem);
         if let Some(why) = problem.as_deref().filter(|_| is_divided || instance.is_err()) {

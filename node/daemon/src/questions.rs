@@ -88,7 +88,15 @@ impl QuestionService {
 
     /// Answers a question about this node with lines of JSON. The caller has checked who asks.
     async fn answer(&self, question: &Question) -> Result<BodyStream, CallError> {
-        match question.name.as_str() {
+        let name = question.name.as_str();
+        if matches!(
+            name,
+            SQL_QUESTION | KEY_VALUE_QUESTION | BACKUP_STORE_QUESTION | RESTORE_STORE_QUESTION
+        ) {
+            self.data.await_declaration(&question.target).await;
+        }
+
+        match name {
             "logs" => self.answer_logs(question),
             OFFLINE_LOGS_QUESTION => {
                 self.log_copies.answer(self.state.mesh_started()?, question).await

@@ -7,11 +7,14 @@ mod sql;
 mod store_backup;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{Stream, StreamExt as _, stream};
 use tokio::sync::mpsc::Receiver;
+use tokio::time::{Instant, sleep};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::call::{CallError, ErrorKind};
+use wattle_contracts::id::ComponentId;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::DataLine;
 use wattle_node_base::question::{Question, json_line};
@@ -26,6 +29,10 @@ pub(crate) use self::store_backup::format::{
 };
 use crate::ProviderAccess;
 use crate::office_copies::OfficeCopies;
+
+/// Maximum wait for a store's declaration, which is below the timeout of a question, and the interval of the checks.
+const DECLARATION_TIMEOUT: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reads and changes the data of this node's stores for operators, whose rights the caller has checked.
 #[derive(Clone)]
@@ -47,6 +54,18 @@ pub struct DataAccess {
 }
 
 impl DataAccess {
+    /// Waits briefly until this node knows `store`: a command right after `wattle apply` can overtake the declaration.
+    pub async fn await_declaration(&self, store: &ComponentId) {
+        let until = Instant::now() + DECLARATION_TIMEOUT;
+        let is_known = || {
+            self.refresher.fresh_desired_state().target(store).is_ok()
+                || self.copies.current(store).is_some()
+        };
+        while !is_known() && Instant::now() < until {
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// Reports the status of a provider's migrations.
     pub fn answer_migrations(&self, question: &Question) -> Result<BodyStream, CallError> {
         let providers = Arc::clone(&self.providers);
