@@ -90,6 +90,10 @@ impl Deployer {
         mesh.records().get(&RecordKey::App(store.app.clone()))?;
         let home = match declared {
             Some(spec) => spec.node?,
+            // The last home is then one site's, and its claim tells whether it has data.
+            None if self.last_declaration(store).is_some_and(|spec| spec.per.is_some()) => {
+                return None;
+            }
             None => self.stores.find_home(store).await?,
         };
         let home = mesh.present(home);

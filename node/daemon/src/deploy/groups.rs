@@ -138,7 +138,7 @@ impl Deployer {
     }
 
     /// The declaration of the undeclared `store` in the newest version of its app that has it.
-    fn last_declaration(&self, store: &ComponentId) -> Option<ProviderSpec> {
+    pub(super) fn last_declaration(&self, store: &ComponentId) -> Option<ProviderSpec> {
         let versions = self.state.mesh()?.records().versions(&store.app);
         let all = versions.earlier.iter().chain(&versions.current).filter_map(|version| {
             let spec = version.record.as_deref()?.app()?.providers.get(&store.name)?;

@@ -207,7 +207,8 @@ impl Deployer {
                 }
                 _ if merges => continue,
                 _ => {
-                    let Some(home) = self.stores.new_home(&store, &wanted.on).await else {
+                    let Some((home, is_empty)) = self.stores.new_home(&store, &wanted.on).await
+                    else {
                         notes.push(format!(
                             "store `{store}` waits for a node with the labels {:#}, and calls to it fail until one has \
                              joined",
@@ -215,12 +216,18 @@ impl Deployer {
                         ));
                         continue;
                     };
-                    notes.extend(last.map(|last| {
-                        let (home, last) = (self.name_of(home), self.name_of(last));
-                        format!(
-                            "store `{store}` starts anew on node {home}, without the data on {last}"
-                        )
-                    }));
+                    if let Some(last) = last {
+                        let start = if !is_empty && self.stores.may_have_data(home, &store).await {
+                            "found no empty node, and continues with the older data"
+                        } else {
+                            "starts anew"
+                        };
+                        notes.push(format!(
+                            "store `{store}` {start} on node {}, without the data on {}",
+                            self.name_of(home),
+                            self.name_of(last)
+                        ));
+                    }
                     home
                 }
             };

@@ -70,8 +70,13 @@ impl StoreAdmin {
         self.holder_among(selected, store).await.or(last)
     }
 
-    /// Chooses the home of an empty store, avoiding nodes that hold old data of it.
-    pub async fn new_home(&self, store: &ComponentId, on: &LabelSelector) -> Option<NodeId> {
+    /// Chooses the home of an empty store, avoiding nodes that hold old data of it. Also returns whether it found
+    /// a node without any.
+    pub async fn new_home(
+        &self,
+        store: &ComponentId,
+        on: &LabelSelector,
+    ) -> Option<(NodeId, bool)> {
         let first = self.choose_home(store, on, &[])?;
         let (mut home, mut tried) = (first, Vec::new());
         while tried.len() < MAX_TRIED {
@@ -84,13 +89,13 @@ impl StoreAdmin {
                 true
             };
             if is_empty {
-                return Some(home);
+                return Some((home, true));
             }
             tried.push(home);
             let Some(next) = self.choose_home(store, on, &tried) else { break };
             home = next;
         }
-        Some(first)
+        Some((first, false))
     }
 
     /// Whether this node has no data of `store`. Forgets that the store has moved away: requesting an empty store
