@@ -235,10 +235,10 @@ async fn a_rebuilt_ship_fences_its_old_tiebreaker() {
 }
 
 #[tokio::test]
-async fn an_office_moves_a_sites_store_and_new_stores_spares_its_tiebreaker() {
+async fn an_office_moves_a_sites_store_and_its_tiebreaker_outlasts_new_stores_and_takes_over() {
     let mesh = TestMesh::new().await;
     let till = |name| mesh.node(name).label("ship", "one").label("role", "till");
-    let [office, a, b] =
+    let [mut office, a, b] =
         Up::start_all([mesh.node("office").label("role", "office"), till("a"), till("b")]).await;
     meet(&[&office, &a, &b], PATIENCE).await;
     let plain = "on = { role = \"till\" }\nper = \"ship\"";
@@ -260,6 +260,20 @@ async fn an_office_moves_a_sites_store_and_new_stores_spares_its_tiebreaker() {
     let answer = office.verb(["apply", app.to_str().unwrap(), "--new-stores"]).await;
     assert!(format!("{answer:?}").contains("--new-stores does not replace"), "{answer:?}");
     assert_eq!(office.api("/v1/stores").await[0]["id"], before["id"]);
+
+    listed(&office, "it names the cause and the remedy", |store| {
+        let problem = store["problem"].to_string();
+        problem.contains("has revoked") && problem.contains("such as its tiebreaker")
+    })
+    .await;
+    office.kill();
+    let office = till("office").admitted().start().await;
+    insist(&office, &TAKE_OVER).await;
+    assert_eq!(get(&office).await, "3");
+
+    // Its leader stays usable once `on` selects no node of the site.
+    declare(&mesh, &office, "wasi:keyvalue", &tied.replace("till", "server")).await;
+    assert_eq!(insist(&office, &["kv", "get", STORE, "receipts", "--site", "ship=one"]).await, "3");
 }
 
 #[tokio::test]

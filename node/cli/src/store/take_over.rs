@@ -92,8 +92,8 @@ impl TakeOver {
         let mut live = nodes.nodes.iter().filter(|node| is_there(nodes, node.id));
         ensure!(
             live.any(|node| instance.is_used_by(&node.labels) && carries(&node.labels, &spec.on)),
-            "no reachable node can serve {}, so nothing was changed: run this command at its site, or first replace a \
-             node there (wattle up --replaces)",
+            "no reachable node can serve {}, so nothing was changed: run this command at its site, or first add a \
+             node with the labels of the store and its site, or give them to a node such as its tiebreaker",
             shown(&instance.to_string())
         );
         let set = find_store(client, instance).await?.and_then(|one| one.replication);

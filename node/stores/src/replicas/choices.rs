@@ -21,6 +21,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Timeout for that, once its data is in place.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A node has room for one site's replica of a store, besides any tiebreakers.
+const HAS_OTHER_SITE: &str = "this node has another site's replica of the store, so nothing was changed: give it its \
+     former labels back, add another node with the labels of the store and its site, and repeat the command";
+
 impl ReplicaHost {
     /// Makes this node's replica of `instance` the only voter of a new lineage.
     pub(crate) async fn take_over(self: &Arc<Self>, instance: &StoreInstance) -> Result<()> {
@@ -31,6 +35,12 @@ impl ReplicaHost {
         let outgrown =
             outgrown.filter(|own| self.with_facts(&desired, instance, |it| it.outgrows(own)));
         let Some(own) = outgrown else { return self.begin_lineage(&group, Source::Replica).await };
+
+        // Checked first, because the tiebreaker must not end unless a replica can take its place.
+        let other = self.groups().by_storage.get(&instance.store).cloned();
+        let is_taken =
+            other.is_some_and(|it| it.instance != *instance && it.with(|shared| shared.owns_data));
+        ensure!(!is_taken, HAS_OTHER_SITE);
 
         let until = Instant::now() + BEGIN_TIMEOUT;
         while !self.end_replica(instance).await? {
@@ -107,7 +117,7 @@ impl ReplicaHost {
         let role = self.with_facts(&desired, instance, |facts| facts.own_role());
         let role = role.with_context(|| format!("this node lacks the labels of {instance}"))?;
         let name = name_of(instance, spec.kind.contract(), role).context("its name is too long")?;
-        self.group_for(name).await.context("this node has another site's replica of the store")
+        self.group_for(name).await.context(HAS_OTHER_SITE)
     }
 
     /// Begins a lineage, and returns once that is on disk and recorded.

@@ -14,7 +14,7 @@ use crate::admin::requests::check_takes_part;
 
 /// A switch is noted on one node's disk, where a later leader would not find it.
 const GROUP_CANNOT_PAUSE: &str = "it is replicated: remove its `replicas`, apply that, and wait until \
-     `wattle store ls` shows it as `home`";
+     `wattle store ls` lists it on one node, without a role";
 
 /// A store and the nodes that serve it.
 struct Store<'a> {

@@ -134,7 +134,12 @@ impl Judge<'_> {
             (!names.is_empty()).then(|| list(&names))
         };
         let mut all = Vec::from_iter(
-            named(&|one| !one.reachable).map(|names| format!("{names} can't be reached")),
+            named(&|one| !one.reachable && !(self.is_gone)(one.node))
+                .map(|names| format!("{names} can't be reached")),
+        );
+        all.extend(
+            named(&|one| !one.reachable && (self.is_gone)(one.node))
+                .map(|names| format!("the mesh has revoked {names}")),
         );
         let learning =
             if set.quorum { "the data is being copied to" } else { "the data is missing on" };
