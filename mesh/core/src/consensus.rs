@@ -256,9 +256,9 @@ impl Replica {
         member.or_else(|| self.heard.get(&id).map(|(node, _)| *node))
     }
 
-    /// The committed members. A replica without its data commits nothing, so it goes by the newest in its log.
+    /// The committed members. A replica that is detached or lacks its data commits nothing, so it goes by the newest in its log.
     fn known_members(&self) -> Cow<'_, [Member]> {
-        if self.data.is_missing() {
+        if self.data.is_missing() || matches!(self.meta.standing, Standing::Detached { .. }) {
             self.latest_members().into()
         } else {
             self.membership.members.as_slice().into()

@@ -70,6 +70,23 @@ async fn fork_on(holder: &TestNode) -> String {
     store["forks"][0]["kept_as"].as_str().unwrap().to_owned()
 }
 
+/// Waits until each of two members keeps one copy, of the history that has served before a switch. Returns their names.
+async fn forks_on_both(nodes: [&TestNode; 2]) -> [String; 2] {
+    let on = |list: &Value, node: &TestNode, field: &str| -> Vec<Value> {
+        let own = list.as_array().into_iter().flatten().filter(|one| one["node"] == node.id());
+        own.map(|one| one[field].clone()).collect()
+    };
+    let store = listed(nodes[0], "each has one fork", |store| {
+        is_whole(store, 2)
+            && nodes.iter().all(|node| {
+                let forks = on(&store["forks"], node, "kept_as");
+                forks.len() == 1 && forks == on(&store["replication"]["kept"], node, "name")
+            })
+    })
+    .await;
+    nodes.map(|node| on(&store["forks"], node, "kept_as")[0].as_str().unwrap().to_owned())
+}
+
 async fn lose(mesh: &TestMesh, office: &TestNode, mut node: TestNode) {
     node.kill();
     let key = mesh.key().to_str().unwrap();
@@ -91,8 +108,6 @@ async fn the_later_take_over_serves_and_an_operator_chooses_between_the_historie
     insist(&b, &TAKE_OVER).await;
     put(&b, "6").await;
     b.kill();
-    // Choices that don't know of each other are ordered by their seconds.
-    tokio::time::sleep(Duration::from_secs(1)).await;
     a.restart().await;
     insist(&a, &TAKE_OVER).await;
     put(&a, "1000").await;
@@ -121,12 +136,13 @@ async fn the_later_take_over_serves_and_an_operator_chooses_between_the_historie
     let operation = format!("take-over from {fork}");
     b.written("store-accessed", |entry| entry["operation"] == operation).await;
 
-    let fork = fork_on(&a).await;
+    let [fork, _] = forks_on_both([&a, &b]).await;
     a.verb(["store", "take-over", STORE, "--from", &fork, "--yes"]).await.ok();
     assert_eq!(get(&b).await, "1000");
 
-    let fork = fork_on(&b).await;
-    a.verb(["store", "rm", &fork, "--yes"]).await.ok();
+    for (fork, node) in forks_on_both([&a, &b]).await.iter().zip(["a", "b"]) {
+        a.verb(["store", "rm", fork, "--on", node, "--yes"]).await.ok();
+    }
     let last = listed(&a, "the fork has ended", |store| store["forks"] == json!([])).await;
     assert!(last["id"].is_string() && last["id"] == first["id"], "{last}");
     assert!(last["epoch"].is_string() && last["epoch"] != first["epoch"], "{last}");
@@ -151,8 +167,6 @@ async fn on_selects_between_the_copies_of_one_name() {
         insist(node, &TAKE_OVER).await;
         put(node, name).await;
         node.kill();
-        // Choices that don't know of each other are ordered by their seconds.
-        tokio::time::sleep(Duration::from_secs(1)).await;
     }
     for node in nodes.iter_mut().rev() {
         node.restart().await;

@@ -62,7 +62,7 @@ impl Planner<'_> {
             target
                 .map_or_else(|| self.remove_surplus(false, replicas), |it| self.approach(it.node)),
             self.remove_surplus(true, has_tiebreaker.into()),
-            self.hand_over_to_fitting().filter(|_| addition.is_some()),
+            self.hand_over_to_fitting(),
             addition,
         ];
         steps.into_iter().flatten()
@@ -133,7 +133,7 @@ impl Planner<'_> {
         is_ready.then_some(Step::HandOverTo(one.member.id))
     }
 
-    /// A node may refuse the invitation of a leader without the store's labels, so that one makes way.
+    /// A node may refuse the messages of a leader without the store's labels, so that one makes way.
     fn hand_over_to_fitting(&self) -> Option<Step> {
         let me = self.members.iter().find(|one| one.member.id == self.me)?;
         let is_successor = |one: &Seen| {

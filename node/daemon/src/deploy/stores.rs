@@ -191,6 +191,14 @@ impl Deployer {
                 plan.homes.extend(Some(home).filter(keep).map(|home| (name.clone(), home)));
                 continue;
             }
+            let last = match last {
+                Some(home)
+                    if declared.is_none() && self.is_unfit_founder(&store, home, wanted).await =>
+                {
+                    None
+                }
+                last => last,
+            };
             let home = match last {
                 Some(home) if self.keeps_home(&store, home, declared.is_some(), request)? => {
                     if declared.is_none()
@@ -234,6 +242,19 @@ impl Deployer {
             plan.homes.insert(name.clone(), home);
         }
         Ok(plan)
+    }
+
+    /// Whether the last `home` of a deleted store lacks the labels of a new group, whose other nodes would refuse it.
+    async fn is_unfit_founder(
+        &self,
+        store: &ComponentId,
+        home: NodeId,
+        wanted: &ManifestProvider,
+    ) -> bool {
+        let view = self.state.view().unwrap_or_default();
+        wanted.replication.is_some()
+            && view.node(home).is_some_and(|node| !carries(&node.about.labels, &wanted.on))
+            && !self.stores.may_have_data(home, store).await
     }
 
     /// Whether `store` stays on its last home, instead of starting empty elsewhere.

@@ -16,6 +16,9 @@ const ADVICE_DELAY: Duration = Duration::from_secs(6);
 /// The time after which a store counts as stuck.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// The advice for a leader that has lost the store's labels.
+const SELECT_IT: &str = "apply the app once with an `on` that selects it too";
+
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// A node that has all writes of a settled store.
@@ -43,7 +46,8 @@ impl Cluster {
                 "the store of site {site} is stuck: {store:#}"
             );
 
-            if store["replication"]["quorum"] == true {
+            let is_stranded = store["problem"].as_str().is_some_and(|it| it.contains(SELECT_IT));
+            if store["replication"]["quorum"] == true && !is_stranded {
                 waiting_since = Instant::now();
             } else if waiting_since.elapsed() >= ADVICE_DELAY {
                 self.follow_advice(site, &store).await;
@@ -120,7 +124,10 @@ impl Cluster {
             .filter(|it| it.starts_with("store take-over"))
             .min_by_key(|it| it.contains("--from"));
 
-        if let Some(command) = take_over {
+        if problem.contains(SELECT_IT) {
+            self.store.pool = None;
+            self.declare(0, "").await;
+        } else if let Some(command) = take_over {
             let command = format!("{} --yes", command.replace("NODE", NODES[node]));
             let words: Vec<&str> = command.split_whitespace().collect();
             let _ = self.client.run(node, &words).await;
@@ -130,7 +137,7 @@ impl Cluster {
             // The manual's remedy for an only replica that lacks its files.
             let _ = self
                 .client
-                .run_at(node, self.store.sites()[site], &["store", "repair", STORE])
+                .run_at(node, self.store.sites()[site], &["store", "repair", STORE, "--yes"])
                 .await;
         }
     }
