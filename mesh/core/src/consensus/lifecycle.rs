@@ -286,6 +286,7 @@ impl Replica {
         (self.membership, self.committed) =
             (meta.base.membership.clone(), meta.base.position.index);
         (self.raft, self.meta, self.floor) = (raft, meta, 0);
+        self.members.lost.clear();
         self.retrace();
         self.disk.readies.clear();
         self.interrupt();

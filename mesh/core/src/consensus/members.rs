@@ -31,7 +31,7 @@ pub(super) struct Members {
     placement: Option<Placement>,
     is_due: bool,
     is_busy: bool,
-    lost: BTreeSet<u64>,
+    pub(super) lost: BTreeSet<u64>,
     /// The members whose data does not fit an effect of this leader.
     pub(super) objectors: BTreeSet<u64>,
     /// The member that has last passed the leadership to this one.
@@ -164,8 +164,7 @@ impl Replica {
             return;
         }
         if self.is_last_voter() {
-            self.outlive(now);
-            return self.members.lost.clear();
+            return self.outlive(now);
         }
         if !self.is_leader() {
             return;

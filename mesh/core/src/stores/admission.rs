@@ -86,15 +86,16 @@ impl StoreFacts<'_> {
         }
     }
 
-    /// The recorded choice of an operator that replaces the lineage `own`. Records also pass where the replicas have no
-    /// contact, as in a bundle.
+    /// The recorded lineage that replaces `own`: an operator's choice, or its continuation. Records also pass where the
+    /// replicas have no contact, as in a bundle.
     pub fn successor<'s>(
         &self,
         own: &Lineage,
         writer: impl Fn(NodeId) -> Sender<'s>,
     ) -> Option<Lineage> {
         let later = self.histories.lineages().filter(|(node, lineage)| {
-            lineage.epoch().is_chosen()
+            let is_child = lineage.parent.is_some_and(|(parent, _)| parent == own.id);
+            (lineage.epoch().is_chosen() || is_child)
                 && lineage.epoch().has_room()
                 && lineage.epoch().incarnation() == self.histories.incarnation()
                 && lineage.fences(own)

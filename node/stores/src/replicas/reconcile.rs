@@ -147,17 +147,20 @@ impl ReplicaHost {
             let status = group.with(|shared| shared.status.clone());
             let members = status.iter().flat_map(|status| &status.members);
             let members: Vec<NodeId> = members.map(|one| one.member.node).collect();
+
+            // Before the placement: an outdated replica that learns of a revocation would continue alone.
+            let writer = |node| self.sender(mesh, view, &group.instance, node);
+            let successor = status.as_ref().and_then(|own| {
+                self.with_facts(desired, &group.instance, |it| it.successor(&own.lineage, writer))
+            });
+            successor.into_iter().for_each(|lineage| group.offer(Command::Succeeded(lineage)));
+
             let next = self.placement(mesh, desired, group, (&known, &members));
             group.placement.send_if_modified(|placement| {
                 let has_changed = *placement != next;
                 *placement = next;
                 has_changed
             });
-            let writer = |node| self.sender(mesh, view, &group.instance, node);
-            let successor = status.as_ref().and_then(|own| {
-                self.with_facts(desired, &group.instance, |it| it.successor(&own.lineage, writer))
-            });
-            successor.into_iter().for_each(|lineage| group.offer(Command::Succeeded(lineage)));
             if status.is_some_and(|status| status.state == ReplicaState::Leader) {
                 let nodes = announcers(view, &group.instance).filter(|node| is_alive(node));
                 for node in nodes.map(|node| mesh.first(node.id)).filter(|id| !members.contains(id))

@@ -150,6 +150,7 @@ impl World {
         };
         self.history.note_lineage(lineage, true);
         self.ledger.choices.push(lineage);
+        self.ledger.chooser = Some(node);
         self.spread_news();
         true
     }

@@ -18,6 +18,8 @@ pub(super) struct Ledger {
     pub(super) acknowledged: BTreeMap<u32, Incarnation>,
     /// The lineages that an operator has begun, in their order.
     pub(super) choices: Vec<Lineage>,
+    /// The node of the last choice, unless its disk was destroyed since.
+    pub(super) chooser: Option<usize>,
     /// The writes that each node has deleted to make way for a copy. Its disk counts as having them until the store settles.
     pub(super) owed: BTreeMap<usize, BTreeSet<u32>>,
     /// The writes that were on a destroyed disk.
@@ -32,7 +34,8 @@ pub(super) fn writes_in(values: &Values) -> impl Iterator<Item = u32> {
 impl Node {
     /// The writes that can be recovered from its disk.
     fn writes(&self) -> BTreeSet<u32> {
-        let mut writes: BTreeSet<_> = self.kept.iter().flat_map(|(_, it)| writes_in(it)).collect();
+        let whole = self.kept.iter().filter(|(aside, _)| aside.is_whole);
+        let mut writes: BTreeSet<_> = whole.flat_map(|(_, it)| writes_in(it)).collect();
         let meta = &self.saved.meta;
         let last = meta.base.position.index + self.saved.entries.len() as u64;
         let has_log = match meta.standing {
@@ -66,6 +69,7 @@ impl World {
         self.ledger.has_loss = true;
         self.ledger.stricken.extend(self.nodes[victim].writes());
         self.ledger.owed.remove(&victim);
+        self.ledger.chooser.take_if(|node| *node == victim);
         strike(self);
         self.write_off();
     }
@@ -98,7 +102,8 @@ impl World {
         let counts = |choice: &&Lineage| {
             let mut recorded = self.nodes.iter().flat_map(|node| &node.records.lineages);
             choice.epoch().incarnation() == present
-                && recorded.any(|(by, it)| it == *choice && !self.operator.revoked.contains(by))
+                && self.ledger.chooser.is_some()
+                && recorded.any(|(_, it)| it == *choice)
         };
         let last = self.ledger.choices.last().filter(counts);
         let is_overruled = last.is_some_and(|last| self.history.epoch(lineage.id) != last.id);

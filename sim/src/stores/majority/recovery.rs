@@ -52,7 +52,8 @@ impl World {
         }
         (0..NODES).try_for_each(|node| self.start(node))?;
         if self.schedule == Schedule::Administration {
-            // The operator lists the stores, which wakes them.
+            // A late message may still fence a store that looks settled. Then the operator lists it, which wakes it.
+            self.run_for(3 * STEP)?;
             (0..NODES).try_for_each(|node| self.handle(node, Input::Wake))?;
         }
         // Repairs must not depend on requests.
