@@ -312,9 +312,9 @@ fn each_mutant_is_caught() {
         (DeleteBeforeCopy, Administration, 13),
         (EarlierTakeOverWins, Administration, 20),
         (FoundDespiteRecords, Administration, 247),
-        (DropInvitations, Administration, 76),
+        (DropInvitations, Administration, 192),
         (IgnoreDeletion, Administration, 5),
-        (IgnoreHang, Administration, 1),
+        (IgnoreHang, Administration, 10),
     ] {
         let violation = |seed| Some((seed, run(schedule, seed, Some(mutant)).violation?));
         let caught = (first..first + 3000).find_map(violation);

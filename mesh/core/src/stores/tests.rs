@@ -220,13 +220,17 @@ fn strangers_invitations_and_other_lineages_are_not_routine() {
 }
 
 #[test]
-fn a_record_fences_only_with_a_choice_that_a_trusted_node_has_written() {
+fn a_record_fences_only_with_a_choice_or_a_continuation_that_a_trusted_node_has_written() {
     let own = founded(0);
     let mut till = Till::new(Standing::Member);
     till.record(Begun(Lineage { generation: own.epoch().continued().0, ..own }));
     till.record(Begun(Lineage { generation: founded(1).generation - 1, ..own }));
     till.record(Begun(taken_over(founded(1), 1)));
     assert_eq!(till.facts().successor(&own, |_| MEMBER), None);
+
+    let child = Lineage { generation: own.epoch().continued().0, ..taken_over(own, 1) };
+    till.record(Begun(child));
+    assert_eq!(till.facts().successor(&own, |_| MEMBER), Some(child));
 
     let chosen = taken_over(own, 1);
     till.record(Begun(chosen));

@@ -125,7 +125,11 @@ impl World {
         let sound = (0..NODES).filter(|node| !self.nodes[*node].data.is_damaged);
         let leaders =
             sound.filter_map(|it| Some((self.nodes[it].replica()?.led_lineage()?.epoch(), it)));
-        if let Some((_, leader)) = leaders.max() {
+        // The list of stores shows a leader as fenced if any replica outranks it.
+        let epochs =
+            self.nodes.iter().filter_map(|it| Some(it.replica()?.status()?.lineage.epoch()));
+        let newest = epochs.max();
+        if let Some((_, leader)) = leaders.max().filter(|(epoch, _)| Some(*epoch) == newest) {
             let own = self.nodes[leader].replica()?.status()?;
             if self.with_facts(leader, |facts| facts.outgrows(&own)) {
                 self.with_replica(leader, Replica::leave);
@@ -199,7 +203,7 @@ impl World {
         Ok(true)
     }
 
-    fn check_data(&self) -> Checked {
+    fn check_data(&mut self) -> Checked {
         let members = self.settled_members().ok_or("the idle store has lost a replica")?;
         let mut nodes = members.iter().map(|member| &self.nodes[number_of(member.node)]);
         let first = nodes.clone().next().ok_or("the store has no replica")?;
@@ -208,7 +212,7 @@ impl World {
             return Err(format!("the replicas differ: {values:?} and {:?}", other.data.flushed));
         }
         if self.schedule == Schedule::Administration {
-            return self.check_ledger(first.saved.meta.lineage, values);
+            return self.check_ledger(first.saved.meta.lineage, &values.clone());
         }
         // A reckless operator may have destroyed all copies, or chosen an empty one.
         let mut kept = self.nodes.iter().flat_map(|node| &node.kept);
