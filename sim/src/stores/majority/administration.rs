@@ -30,7 +30,13 @@ impl World {
     ) -> Option<&'static str> {
         let other = self.rng.random_range(0..NODES);
         let now = self.now;
+        let has_data = |node: usize| {
+            self.nodes[node].replica().and_then(Replica::status).is_some_and(|it| it.has_data)
+        };
+        let has_spare = (0..NODES).any(|node| node != victim && has_data(node));
         let name = match kind {
+            // The loss of the last copy leaves the ledger little to check, so most seeds avoid it.
+            19..=22 if !has_spare && !self.operator.is_reckless => return None,
             _ if self.nodes[victim].is_off || self.nodes[other].is_off => return None,
             8 | 9 => {
                 self.back_up(victim);
