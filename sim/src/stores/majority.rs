@@ -277,11 +277,13 @@ fn explore(schedule: Schedule) {
 
 #[test]
 fn a_store_recovers_from_rare_sequences() {
-    for (seed, sequence) in [
-        (609, "an only voter restarts during its last change of members"),
-        (4611, "a leader is damaged while its only follower sleeps"),
+    use Schedule::*;
+    for (schedule, seed, sequence) in [
+        (Faults, 609, "an only voter restarts during its last change of members"),
+        (Faults, 4611, "a leader is damaged while its only follower sleeps"),
+        (Administration, 5590, "a relabelled voter has forgotten that it is the only one"),
     ] {
-        assert_eq!(run(Schedule::Faults, seed, None).violation, None, "{sequence}");
+        assert_eq!(run(schedule, seed, None).violation, None, "{sequence}");
     }
 }
 

@@ -63,7 +63,10 @@ impl StoreFacts<'_> {
             *self.standing != Standing::Member
                 && earlier().iter().any(|spec| self.is_eligible(spec, sender))
         };
-        if !self.trusts(sender) && !is_predecessor() {
+        // A node without a replica only answers that it has none, which the other of two voters needs to hear.
+        let is_harmless = matches!(self.standing, Standing::Absent | Standing::Retired)
+            && matches!(message.body, Body::Raft(_));
+        if !self.trusts(sender) && !is_harmless && !is_predecessor() {
             return Err(Refusal::Stranger);
         }
 
