@@ -281,6 +281,7 @@ fn a_store_recovers_from_rare_sequences() {
     for (schedule, seed, sequence) in [
         (Faults, 609, "an only voter restarts during its last change of members"),
         (Faults, 4611, "a leader is damaged while its only follower sleeps"),
+        (Administration, 3537, "only a former member knows of a take-over whose node is lost"),
         (Administration, 5590, "a relabelled voter has forgotten that it is the only one"),
     ] {
         assert_eq!(run(schedule, seed, None).violation, None, "{sequence}");
@@ -310,13 +311,13 @@ fn each_mutant_is_caught() {
         (CopyOverOldData, Faults, 1),
         (ConstantChecksum, Faults, 6),
         (SkipSetAside, Faults, 5),
-        (OpenLostFolder, Administration, 14),
-        (DeleteBeforeCopy, Administration, 13),
-        (EarlierTakeOverWins, Administration, 20),
-        (FoundDespiteRecords, Administration, 247),
+        (OpenLostFolder, Administration, 21),
+        (DeleteBeforeCopy, Administration, 67),
+        (EarlierTakeOverWins, Administration, 162),
+        (FoundDespiteRecords, Administration, 258),
         (DropInvitations, Administration, 192),
         (IgnoreDeletion, Administration, 5),
-        (IgnoreHang, Administration, 10),
+        (IgnoreHang, Administration, 17),
     ] {
         let violation = |seed| Some((seed, run(schedule, seed, Some(mutant)).violation?));
         let caught = (first..first + 3000).find_map(violation);

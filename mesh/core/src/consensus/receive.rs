@@ -20,6 +20,13 @@ impl Replica {
         }
         let known = self.known_lineage();
         if known.is_some_and(|known| known.fences(&lineage)) {
+            // The lineage that has fenced this replica may be lost, and the serving one may not listen to this node.
+            let is_stray = self.meta.fenced_by.is_some()
+                && matches!(self.meta.standing, Standing::Detached { .. })
+                && self.is_orphaned(now);
+            if is_stray && matches!(body, Body::Removed(_)) {
+                self.leave();
+            }
             return self.send(sender, Body::Ping);
         }
         self.handle_lineage(lineage);
