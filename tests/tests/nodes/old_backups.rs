@@ -81,7 +81,9 @@ async fn a_deleted_store_is_set_aside_when_it_returns_with_the_backup_of_a_node(
     let stores = ["shop/plain", "shop/group"];
     let lists = async |node: &TestNode, store: &str| {
         eventually(&format!("the node has a key in {store}"), PATIENCE, async || {
-            let rows: Vec<Value> = node.verb(["store", "ls", "--json"]).await.json();
+            let answer = node.verb(["store", "ls", "--json"]).await;
+            holds(answer.code == Some(0), &answer)?;
+            let rows: Vec<Value> = answer.json();
             let is_it = |row: &Value| {
                 row["store"] == store && row["node"] == node.id() && row["entries"] == 1
             };
@@ -112,6 +114,7 @@ async fn a_deleted_store_is_set_aside_when_it_returns_with_the_backup_of_a_node(
         lists(&a, &format!("{store}-fenced-1")).await;
     }
 
+    meet(&[&a, &b, &c], PATIENCE).await;
     let delete_on = async |node: &TestNode| {
         a.verb(["store", "rm", "shop/plain-fenced-1", "--on", node.id(), "--yes"]).await
     };

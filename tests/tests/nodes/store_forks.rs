@@ -198,7 +198,8 @@ async fn a_learner_takes_over_with_its_previous_data_if_the_leader_dies_during_t
     let mut b = b.start().await;
     meet(&[&a, &b], PATIENCE).await;
     declare(&mesh, &a, "wattle:sql", "replicas = 2\nduring_partition = \"majority\"").await;
-    let fill = "CREATE TABLE sales AS WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 4000) \
+    let fill = "CREATE TABLE IF NOT EXISTS sales AS \
+                WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 4000) \
                 SELECT i, randomblob(1000) AS note FROM n";
     insist(&a, &["sql", STORE, fill]).await;
     listed(&a, "both have it", |store| is_whole(store, 2)).await;
@@ -241,9 +242,13 @@ async fn a_rebuilt_ship_fences_its_old_tiebreaker() {
     office.restart().await;
     let fork = fork_on(&office).await;
     assert_eq!(get(&new).await, "9");
-    let rows: Vec<Value> = new.verb(["store", "ls", "--site", "ship=one", "--json"]).await.json();
-    let fenced: Vec<_> = rows.iter().filter(|row| row["state"] == "fenced").collect();
-    assert!(matches!(fenced[..], [row] if row["node"] == office.id()), "{rows:#?}");
+    eventually("the ship lists only the office's copy", PATIENCE, async || {
+        let text = insist(&new, &["store", "ls", "--site", "ship=one", "--json"]).await;
+        let rows: Vec<Value> = serde_json::from_str(&text).unwrap();
+        let fenced: Vec<_> = rows.iter().filter(|row| row["state"] == "fenced").collect();
+        holds(matches!(fenced[..], [row] if row["node"] == office.id()), &rows)
+    })
+    .await;
     new.verb(["store", "rm", &fork, "--site", "ship=one", "--yes"]).await.ok();
     listed(&new, "the fork has ended", |store| store["forks"] == json!([])).await;
 }
@@ -306,7 +311,11 @@ async fn a_store_on_a_relabelled_node_names_the_remedy_that_lets_it_move() {
     meet(&[&old, &new], PATIENCE).await;
     let remedy = "give it the labels back";
     listed(&new, "it names the remedy", |it| it["problem"].to_string().contains(remedy)).await;
-    assert!(new.verb(["status", "shop"]).await.stdout.contains(remedy));
+    eventually("the status names it too", PATIENCE, async || {
+        let status = new.verb(["status", "shop"]).await.stdout;
+        holds(status.contains(remedy), status)
+    })
+    .await;
     assert!(new.verb(["store", "mv", STORE, "--to", new.id()]).await.refused().contains(remedy));
 
     for roles in ["['spare', 'server']", "'server'"] {
@@ -350,7 +359,7 @@ async fn a_leader_whose_disk_hangs_gives_up_the_lead() {
     let nodes = Up::start_all(nodes).await;
     meet(&nodes.each_ref(), PATIENCE).await;
     declare(&mesh, &nodes[0], "wattle:sql", "replicas = 3").await;
-    insist(&nodes[0], &["sql", STORE, "CREATE TABLE sales (i)"]).await;
+    insist(&nodes[0], &["sql", STORE, "CREATE TABLE IF NOT EXISTS sales (i)"]).await;
     let store = listed(&nodes[0], "all have it", |store| is_whole(store, 3)).await;
     let leader = nodes.iter().position(|it| store["replication"]["leader"] == it.id()).unwrap();
     let other = &nodes[(leader + 1) % 3];
