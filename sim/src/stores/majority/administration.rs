@@ -87,7 +87,6 @@ impl World {
             20 => {
                 self.history.note_image();
                 self.destroy(victim, |world| world.restore_image(victim, time / 4));
-                self.note_unconfirmed();
                 "restored disk images"
             }
             21 if self.nodes[victim].saved.meta.standing.relies_on_data() => {

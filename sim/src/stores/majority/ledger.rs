@@ -1,8 +1,5 @@
 //! The oracle for administration: every acknowledged write is in the serving store, or in a copy that was set aside, unless
 //! an operator has deleted it or every disk that had it was destroyed.
-//!
-//! One kind of loss is counted instead: an image has taken a write from one disk, and no other disk knew it to be committed.
-//! No replica can tell such an entry from one that was never acknowledged, which Raft must overwrite.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +24,6 @@ pub(super) struct Ledger {
     pub(super) owed: BTreeMap<usize, BTreeSet<u32>>,
     /// The writes that were on a destroyed disk.
     stricken: BTreeSet<u32>,
-    /// The writes that no disk knew to be committed after an image had come back.
-    unconfirmed: BTreeSet<u32>,
     pub(super) has_loss: bool,
 }
 
@@ -39,11 +34,6 @@ pub(super) fn writes_in(values: &Values) -> impl Iterator<Item = u32> {
 impl Node {
     /// The writes that can be recovered from its disk.
     fn writes(&self) -> BTreeSet<u32> {
-        self.writes_up_to(u64::MAX)
-    }
-
-    /// The same, without the entries of its log after `index`.
-    fn writes_up_to(&self, index: u64) -> BTreeSet<u32> {
         let whole = self.kept.iter().filter(|(aside, _)| aside.is_whole);
         let mut writes: BTreeSet<_> = whole.flat_map(|(_, it)| writes_in(it)).collect();
         let meta = &self.saved.meta;
@@ -59,7 +49,7 @@ impl Node {
         writes.extend(writes_in(&self.data.flushed));
 
         let mut bytes = Vec::new();
-        for entry in self.saved.entries.iter().filter(|it| has_log && it.position.index <= index) {
+        for entry in self.saved.entries.iter().filter(|_| has_log) {
             bytes.extend_from_slice(&entry.data);
             if entry.kind == EntryKind::Effect {
                 writes
@@ -84,13 +74,6 @@ impl World {
         self.write_off();
     }
 
-    /// Notes the writes of which an image has just destroyed the only knowledge that they are committed.
-    pub(super) fn note_unconfirmed(&mut self) {
-        let confirmed =
-            self.nodes.iter().flat_map(|node| node.writes_up_to(node.saved.meta.commit));
-        self.ledger.unconfirmed.extend(&self.ledger.stricken - &confirmed.collect());
-    }
-
     /// Gives up the writes that were on a destroyed disk, and are on no other.
     pub(super) fn write_off(&mut self) {
         let mut left: BTreeSet<u32> = self.ledger.owed.values().flatten().copied().collect();
@@ -100,7 +83,7 @@ impl World {
     }
 
     /// Checks the settled store, whose replicas have `lineage` and `values`.
-    pub(super) fn check_ledger(&mut self, lineage: Lineage, values: &Values) -> Checked {
+    pub(super) fn check_ledger(&self, lineage: Lineage, values: &Values) -> Checked {
         let present = self.operator.incarnation();
         let served: BTreeSet<u32> = writes_in(values).collect();
         let copies = self.nodes.iter().flat_map(|node| &node.kept);
@@ -109,12 +92,6 @@ impl World {
         for (write, store) in &self.ledger.acknowledged {
             let problem = match (*store == present, served.contains(write)) {
                 (false, true) => "is back from a deleted store",
-                (true, false)
-                    if !kept.contains(write) && self.ledger.unconfirmed.contains(write) =>
-                {
-                    *self.counts.entry("unconfirmed writes lost to a disk image").or_default() += 1;
-                    continue;
-                }
                 (true, false) if !kept.contains(write) => "is lost",
                 (true, false) if !may_fork => "was set aside without an operator's choice",
                 _ => continue,

@@ -203,7 +203,7 @@ impl World {
         Ok(true)
     }
 
-    fn check_data(&mut self) -> Checked {
+    fn check_data(&self) -> Checked {
         let members = self.settled_members().ok_or("the idle store has lost a replica")?;
         let mut nodes = members.iter().map(|member| &self.nodes[number_of(member.node)]);
         let first = nodes.clone().next().ok_or("the store has no replica")?;
@@ -212,7 +212,7 @@ impl World {
             return Err(format!("the replicas differ: {values:?} and {:?}", other.data.flushed));
         }
         if self.schedule == Schedule::Administration {
-            return self.check_ledger(first.saved.meta.lineage, &values.clone());
+            return self.check_ledger(first.saved.meta.lineage, values);
         }
         // A reckless operator may have destroyed all copies, or chosen an empty one.
         let mut kept = self.nodes.iter().flat_map(|node| &node.kept);
