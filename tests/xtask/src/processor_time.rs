@@ -55,9 +55,11 @@ mod tests {
 
     #[test]
     fn a_step_counts_its_own_programs_and_their_children_but_not_those_of_other_threads() {
-        // The inner shell computes until the system ends it, after one second of processor time.
+        // The inner shell computes until it has used one second (proc(5)). A limit by `ulimit -t` is sampled, and can end
+        // it much earlier on a busy machine.
         let compute = || {
-            let script = "sh -c 'ulimit -t 1; while :; do :; done' 2>/dev/null; true";
+            let script = "sh -c 'second=$(getconf CLK_TCK); while read -r stat </proc/$$/stat; set -- $stat; \
+                          [ $((${14} + ${15})) -lt $second ]; do :; done'; true";
             command::run(Command::new("sh").args(["-c", script])).unwrap();
         };
         let ((), own) = of(compute);
