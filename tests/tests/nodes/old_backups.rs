@@ -37,6 +37,15 @@ async fn keys(node: &TestNode, store: &str) -> String {
     .await
 }
 
+/// Waits until a backup of `node` would know that `other` is a member.
+async fn is_recorded(node: &TestNode, other: &TestNode) {
+    eventually("the membership is recorded", PATIENCE, async || {
+        let answer = node.verb(["history", &format!("admitted/{}", other.id())]).await;
+        holds(answer.code == Some(0) && !answer.stdout.contains("nothing is known"), answer)
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_restored_home_serves_only_after_it_has_caught_up_or_on_an_operators_word() {
     let mesh = TestMesh::new().await;
@@ -48,6 +57,7 @@ async fn a_restored_home_serves_only_after_it_has_caught_up_or_on_an_operators_w
     for name in names {
         put(&a, &format!("shop/{name}"), "first").await;
     }
+    is_recorded(&a, &b).await;
     let backup = mesh.folder().join("backup");
     a.verb([OsStr::new("backup"), backup.as_os_str()]).await.ok();
 
@@ -151,6 +161,7 @@ async fn a_restored_home_waits_for_a_member_whose_certificate_in_the_backup_has_
     let data = store("data", "on = { name = \"a\" }");
     a.apply(&mesh.write("app.toml", format!("app = \"shop\"\n{data}"))).await.ok();
     put(&a, "shop/data", "old").await;
+    is_recorded(&a, &b).await;
     let backup = mesh.folder().join("backup");
     a.verb([OsStr::new("backup"), backup.as_os_str()]).await.ok();
 

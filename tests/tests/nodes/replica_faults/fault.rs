@@ -134,6 +134,11 @@ impl Fault {
                 // The check finds the damage now, so that the next fault does not damage a second replica.
                 eventually("the damaged replicas are repaired", RECOVERY, async || {
                     let answer = node.verb(["store", "check", "teller"]).await;
+                    // Data whose log was hit too is set aside with its damage, until an operator deletes it.
+                    let named = answer.stdout.lines().filter_map(|line| line.split(' ').next());
+                    for copy in named.filter(|name| name.contains("-fenced-")) {
+                        let _ = node.verb(["store", "rm", copy, "--on", node.id(), "--yes"]).await;
+                    }
                     holds(answer.code == Some(0), answer)
                 })
                 .await;
