@@ -27,12 +27,12 @@ pub struct StoreEvent {
     pub instance: StoreInstance,
     /// Its incarnation.
     pub incarnation: Incarnation,
-    /// What has happened.
+    /// The kind of event.
     #[serde(flatten)]
     pub kind: StoreEventKind,
 }
 
-/// What has happened to a store.
+/// The kind of a store's event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "kebab-case")]
 pub enum StoreEventKind {

@@ -31,14 +31,14 @@ pub use self::leader_search::{Leader, LeaderSearch};
 use crate::consensus::{Placement, Standing};
 use crate::desired_state::DesiredState;
 
-/// What one node knows about one store.
+/// One node's view of one store.
 #[derive(Debug, Clone, Copy)]
 pub struct StoreFacts<'a> {
     /// The store.
     pub instance: &'a StoreInstance,
     /// Its [`declaration`].
     pub spec: Option<&'a ProviderSpec>,
-    /// What the records say about its histories.
+    /// The store's recorded histories.
     pub histories: Histories<'a>,
     /// The node's labels.
     pub labels: &'a Labels,

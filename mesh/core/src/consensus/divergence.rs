@@ -1,7 +1,7 @@
 //! Notices replicas of one lineage that have different histories.
 //!
-//! Raft rules that out, as long as no disk goes back in time. A restored disk image does, without the node's knowledge. A
-//! replica that finds itself apart gives its data a lineage of its own, so that the data is kept as a fork.
+//! Raft prevents that, as long as no disk is rolled back. A node cannot detect the restore of a disk image by itself. A
+//! replica that has diverged gives its data a lineage of its own, so that the data is kept as a fork.
 
 use std::time::Duration;
 

@@ -15,7 +15,7 @@ use crate::consensus::Standing;
 /// The time after its start for which a node without a peer founds no store.
 pub const LISTEN_TIME: Duration = Duration::from_secs(3);
 
-/// What a node has heard from the others.
+/// A node's view of the other nodes.
 #[derive(Debug, Clone, Copy)]
 pub struct Surroundings {
     /// The time since it started.

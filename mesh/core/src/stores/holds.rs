@@ -33,7 +33,7 @@ pub enum StoreHold {
     Restored,
 }
 
-/// What a node keeps on disk about the origin of its stores' data.
+/// A node's on-disk record of the origin of its stores' data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DataLedger {

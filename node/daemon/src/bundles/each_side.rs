@@ -85,7 +85,7 @@ fn positions<'a>(all: &'a [Holding], store: &'a str) -> impl Iterator<Item = (No
     all.filter_map(|one| Some((one.node, wire::decode_first(&one.position).ok()?.0)))
 }
 
-/// What the other end has of the store, once its replicas have merged. Nodes that are away may never return, so they count
+/// The peer's position in the store, once its replicas have merged. Nodes that are away may never return, so they count
 /// only if there is no other.
 fn position_of_peer(known: &Known, replica: &LocalReplica) -> Result<Position> {
     let store = replica.instance.store.to_string();

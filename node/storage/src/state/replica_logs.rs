@@ -60,7 +60,7 @@ impl Progress {
     }
 }
 
-/// What a driver saves together with a log.
+/// The driver's metadata, saved together with a log.
 #[derive(Debug, Default)]
 pub struct LogNotes {
     /// The stamp of the last flush.

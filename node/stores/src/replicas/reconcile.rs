@@ -113,7 +113,7 @@ impl ReplicaHost {
         })
     }
 
-    /// What this node knows about `node`, which says something about `instance`.
+    /// This node's view of `node`, the sender of a message about `instance`.
     pub(super) fn sender<'v>(
         &self,
         mesh: &Mesh,

@@ -149,7 +149,8 @@ impl Machine {
 
     /// The place of this node among the replicas; `None` if it is not eligible.
     fn layout(&self, instance: &StoreInstance) -> Option<Layout> {
-        let (spec, announcers) = (declaration(&self.desired, instance)?, self.announcers(instance));
+        let spec = declaration(&self.desired, instance)?;
+        let announcers = self.announcers(instance);
         let nodes = self.node.everybody().map(|node| (node, self.node.labels(node)));
         let nodes = nodes.filter(|(_, labels)| may_serve(instance, spec, labels));
         let nodes: Vec<(_, _, CellName)> = nodes

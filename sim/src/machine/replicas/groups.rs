@@ -303,7 +303,7 @@ impl Machine {
         }
     }
 
-    /// What this node, whose replica has the status `own`, knows about `node`.
+    /// This node's view of the sender `node`. `own` is the status of the local replica.
     fn as_sender(&self, node: NodeId, own: Option<&ReplicaStatus>) -> Sender<'_> {
         Sender {
             is_member: own.is_some_and(|own| own.members.iter().any(|one| one.member.node == node)),

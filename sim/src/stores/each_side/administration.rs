@@ -12,7 +12,7 @@ use wattle_mesh_core::merge::{Admission, Replica, Selection, Stage};
 
 use super::{Disk, Message, Mutant, REPLICAS, Rows, Run};
 
-/// What the operator has done to a write.
+/// The effect of the operator's commands on a write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Kept,

@@ -11,7 +11,7 @@ use super::data::Data;
 use super::node::{id_of, number_of};
 use super::{Mutant, NODES, World};
 
-/// What a node's disk has besides its replica.
+/// A node's on-disk state besides its replica.
 #[derive(Clone, Default)]
 pub(super) struct Records {
     /// The recorded lineages, each with its writer.
