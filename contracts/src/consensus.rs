@@ -31,6 +31,11 @@ impl Lineage {
     pub fn fences(&self, other: &Self) -> bool {
         (self.generation, other.began, self.id) > (other.generation, self.began, other.id)
     }
+
+    /// The one among `all` that fences the others.
+    pub fn greatest(all: impl Iterator<Item = Self>) -> Option<Self> {
+        all.reduce(|best, next| if next.fences(&best) { next } else { best })
+    }
 }
 
 /// The place of an entry in the log.

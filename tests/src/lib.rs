@@ -32,6 +32,7 @@ pub mod publisher;
 pub mod requirement;
 pub mod seeds;
 pub mod servers;
+mod shared_code;
 pub mod steady;
 pub mod stick;
 pub mod ui;

@@ -2,7 +2,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use tempfile::TempDir;
 
@@ -10,6 +10,7 @@ use crate::command;
 use crate::node::TestNode;
 use crate::paths;
 use crate::publisher::Publisher;
+use crate::shared_code::SharedCode;
 use crate::up::Up;
 
 /// A mesh with its key, a publisher whom its nodes trust, and a temporary folder for all of it.
@@ -30,6 +31,8 @@ pub struct Invite {
 /// The state shared by the nodes of a mesh. It lives until the last of them is dropped.
 #[derive(Debug)]
 pub struct Site {
+    /// Declared before the folder, which it reads when it is dropped.
+    shared_code: Mutex<SharedCode>,
     folder: TempDir,
     mesh_key: PathBuf,
     publisher: Publisher,
@@ -45,7 +48,7 @@ impl TestMesh {
         let args = ["mesh", "init", "--out"].map(Into::into);
         command::wattle(args.into_iter().chain([mesh_key.clone()])).await.ok();
         let publisher = Publisher::new(folder.path().join("publisher.key")).await;
-        Self { site: Arc::new(Site { folder, mesh_key, publisher }) }
+        Self { site: Arc::new(Site { shared_code: Mutex::default(), folder, mesh_key, publisher }) }
     }
 
     /// A node called `name`, to be started.
@@ -96,11 +99,13 @@ impl TestMesh {
         key
     }
 
-    /// The guest `name` signed by that publisher, in the mesh's folder.
+    /// The guest `name` signed by that publisher, in the mesh's folder. Nodes get its compiled code if an earlier test has
+    /// left it. A test that needs a compilation signs with [`Publisher::sign`].
     pub async fn signed(&self, name: &str) -> PathBuf {
         let signed = self.folder().join(format!("{name}.wasm"));
         if !signed.exists() {
             self.publisher().sign(&paths::guest(name), &signed).await;
+            self.site.shared_code().add_guest(name, &signed);
         }
         signed
     }
@@ -125,5 +130,9 @@ impl Site {
 
     pub(crate) fn publisher(&self) -> &Publisher {
         &self.publisher
+    }
+
+    pub(crate) fn shared_code(&self) -> MutexGuard<'_, SharedCode> {
+        self.shared_code.lock().unwrap()
     }
 }

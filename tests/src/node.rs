@@ -35,6 +35,10 @@ impl TestNode {
         Self { process, up, id: String::new() }
     }
 
+    pub(crate) fn up(&self) -> &Up {
+        &self.up
+    }
+
     /// The name that the test gave it.
     pub fn name(&self) -> &str {
         self.up.name()

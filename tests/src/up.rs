@@ -197,6 +197,7 @@ impl Up {
     pub async fn start(self) -> TestNode {
         let mut node = TestNode::new(self);
         node.ready().await;
+        node.up().share_code();
         node
     }
 
@@ -205,8 +206,23 @@ impl Up {
         let mut nodes = nodes.map(TestNode::new);
         for node in &mut nodes {
             node.ready().await;
+            node.up().share_code();
         }
         nodes
+    }
+
+    /// Lets the started node exchange compiled code with other tests.
+    fn share_code(&self) {
+        // Benchmarks, which have no debug assertions, measure compilations too.
+        let is_test = cfg!(debug_assertions);
+        // A disk of the test's own may be nearly full, or hang.
+        let has_usual_disk = self.data == self.site.folder().join(&self.name);
+        let has_usual_compiler =
+            self.program == paths::wattle() && !self.admission.iter().any(|flag| flag == "--dev");
+
+        if is_test && has_usual_disk && has_usual_compiler {
+            self.site.shared_code().add_node(&self.data);
+        }
     }
 
     pub(crate) fn name(&self) -> &str {

@@ -18,7 +18,8 @@ use self::link::OpenLink;
 use self::provider::OpenProvider;
 use super::{
     App, BoundsError, BridgeSpec, ComponentSpec, HttpRoute, LinkSpec, Open, ProviderKind,
-    ProviderSpec, Record, RecordBody, RecordKey, SubscriptionSpec, TimerSpec, Update,
+    ProviderSpec, Record, RecordBody, RecordKey, StoreDeletion, SubscriptionSpec, TimerSpec,
+    Update,
 };
 use crate::id::{AppName, ContractId, IdError, LocalName};
 use crate::provider::KeyValueOperation;
@@ -28,6 +29,9 @@ const KIND: &str = "app";
 
 /// The field with the result of [`Record::declared`].
 const DECLARED: &str = "declared";
+
+/// The field with the result of [`Record::preceding_deletions`].
+const DELETIONS: &str = "after_deletions";
 
 #[derive(Serialize, Deserialize)]
 struct OpenApp {
@@ -45,10 +49,13 @@ struct OpenApp {
     update: Option<Update<OpenApp>>,
 }
 
+/// An app, and the deletions of stores that it follows.
+type Declaration = (App, Vec<StoreDeletion>);
+
 /// A lazily parsed cache of the app or the claims in an extensible record. It matters because every change scans all records.
 #[derive(Default)]
 pub(super) struct ReadApp(
-    OnceLock<Option<Box<App>>>,
+    OnceLock<Option<Box<Declaration>>>,
     pub(super) OnceLock<Option<std::sync::Arc<super::HomeClaims>>>,
 );
 
@@ -56,10 +63,9 @@ impl Record {
     /// The declared app, in either format.
     pub fn app(&self) -> Option<&App> {
         let RecordKey::App(name) = &self.key else { return None };
-        let read = || self.body.app().map(|app| Box::new(app.into_owned()));
         let app = match &self.body {
             RecordBody::App(app) => Some(&**app),
-            RecordBody::Open(_) => self.read.0.get_or_init(read).as_deref(),
+            RecordBody::Open(open) => self.read_open_app(open).map(|(app, _)| app),
             _ => None,
         };
         app.filter(|app| app.name == *name)
@@ -73,6 +79,27 @@ impl Record {
         let all: Value = serde_json::from_slice(&open.bytes).unwrap_or_default();
         let declared = all.get(DECLARED).and_then(|value| super::Version::deserialize(value).ok());
         declared.unwrap_or(self.version)
+    }
+
+    /// The deletions of an app's stores that its declaration follows. Their own records may arrive later.
+    pub fn preceding_deletions(&self) -> &[StoreDeletion] {
+        let (Some(_), RecordBody::Open(open)) = (self.app(), &self.body) else { return &[] };
+        self.read_open_app(open).map(|(_, deletions)| deletions.as_slice()).unwrap_or_default()
+    }
+
+    fn read_open_app(&self, open: &Open) -> Option<&(App, Vec<StoreDeletion>)> {
+        let read = || {
+            let app = self.body.app()?.into_owned();
+            let all: Value = serde_json::from_slice(&open.bytes).unwrap_or_default();
+            let named =
+                all.get(DELETIONS).and_then(|value| Vec::<StoreDeletion>::deserialize(value).ok());
+
+            // The writer may have no right to other apps.
+            let mut deletions = named.unwrap_or_default();
+            deletions.retain(|deletion| deletion.store.app == app.name);
+            Some(Box::new((app, deletions)))
+        };
+        self.read.0.get_or_init(read).as_deref()
     }
 }
 
@@ -121,16 +148,24 @@ impl RecordBody {
 
     /// The same app in the extensible format, with `version` as the result of [`Record::declared`].
     pub fn declared_as(self, version: super::Version) -> Self {
+        self.with_field(DECLARED, version)
+    }
+
+    /// The same app, with `deletions` as the result of [`Record::preceding_deletions`].
+    pub fn after_deletions(self, deletions: &[StoreDeletion]) -> Self {
+        if deletions.is_empty() { self } else { self.with_field(DELETIONS, deletions) }
+    }
+
+    fn with_field(self, name: &str, value: impl Serialize) -> Self {
         let all = match &self {
             Self::App(app) => serde_json::to_value(OpenApp::from(App::clone(app))).ok(),
             Self::Open(open) => serde_json::from_slice(&open.bytes).ok(),
             _ => None,
         };
-        let (Some(Value::Object(mut all)), Ok(version)) = (all, serde_json::to_value(version))
-        else {
+        let (Some(Value::Object(mut all)), Ok(value)) = (all, serde_json::to_value(value)) else {
             return self;
         };
-        all.insert(DECLARED.into(), version);
+        all.insert(name.into(), value);
         Self::Open(Box::new(Open::new(LocalName::fixed(KIND), &all)))
     }
 

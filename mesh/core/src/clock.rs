@@ -8,10 +8,12 @@
 //! node with its clock set to 2100 would drag all others there for good. Only the keys that were written
 //! with such a date keep it ([`Clock::after_record`]).
 
+mod agreed;
 mod others;
 
 use std::time::Duration;
 
+pub use agreed::AgreedTime;
 pub use others::{ClockOff, OtherClocks, WrongClock};
 use wattle_contracts::record::Hlc;
 use wattle_contracts::trust::UnixMillis;

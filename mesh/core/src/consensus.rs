@@ -8,6 +8,7 @@
 mod aside;
 mod convert;
 mod copy;
+mod decisions;
 mod divergence;
 mod lifecycle;
 mod log;
@@ -38,8 +39,9 @@ use wattle_contracts::consensus::{
 use wattle_contracts::id::NodeId;
 
 pub use self::aside::Aside;
+pub use self::decisions::{Action, Cause, Decision};
 use self::log::Log;
-pub use self::placement::{KnownNode, Placement};
+pub use self::placement::{KnownNode, Placement, Seat};
 pub use self::receipts::{Recalled, Receipts, RequestTag};
 pub use self::saved::{DiskWrite, Meta, Saved, Standing};
 pub use self::succession::{Choice, TakeOverError};
@@ -96,8 +98,7 @@ pub struct Replica {
     resumption: Option<succession::Resumption>,
     /// The time until which it answers the leader with an objection.
     objects_until: Time,
-    /// The Raft id under which most voters have objected to its data.
-    outvoted: Option<u64>,
+    decisions: decisions::Decisions,
     out: Vec<Output>,
 }
 
@@ -138,7 +139,7 @@ impl Replica {
             watchdog: watchdog::Watchdog::default(),
             resumption: None,
             objects_until: Time::ZERO,
-            outvoted: None,
+            decisions: decisions::Decisions::default(),
             out: Vec::new(),
             random,
             meta,
@@ -152,6 +153,7 @@ impl Replica {
     /// Does the work that is due, and returns the actions. Call it after inputs, and at [`Self::next_deadline`].
     pub fn poll(&mut self, now: Time) -> Vec<Output> {
         self.tick(now);
+        self.note_election();
         self.watch_disk(now);
         if self.is_active() {
             self.begin_confirmation();

@@ -140,6 +140,7 @@ impl DesiredState {
         for record in records {
             let version = record.version;
             if let Some(app) = record.app() {
+                deletions.extend(record.preceding_deletions().iter().cloned());
                 let mut app = match in_force(app) {
                     Some(in_force) => {
                         let (update, in_force) = AppUpdate::new(app, in_force);
@@ -157,7 +158,7 @@ impl DesiredState {
             }
             claims.add(record);
             offline_sites.add(record);
-            StoreDeletion::of(&record.key).into_iter().for_each(|it| deletions.add(it));
+            deletions.extend(StoreDeletion::of(&record.key));
             match (&record.key, &record.body) {
                 (RecordKey::Link(key), RecordBody::Link(link)) => {
                     links.push((&**key, &**link, version))
@@ -244,8 +245,12 @@ impl DesiredState {
         changed.extend(mixed.map(|(name, _)| name.clone()));
         let is_read =
             |record: &&Record| app_of(&record.key).is_none_or(|app| changed.contains(app));
-        let read =
-            Self::of_node(self.me, records.into_iter().filter(is_read), &self.labels, in_force);
+        let mut preceding = Vec::new();
+        let records = records
+            .into_iter()
+            .inspect(|record| preceding.extend_from_slice(record.preceding_deletions()));
+        let mut read = Self::of_node(self.me, records.filter(is_read), &self.labels, in_force);
+        read.deletions.extend(preceding);
 
         let apps = with_replaced(&self.apps, |name| changed.contains(name), read.apps);
         let links = self.links.with_replaced(&changed, read.links);
@@ -283,7 +288,7 @@ impl DesiredState {
         &self.labels
     }
 
-    /// The recorded deletions of stores.
+    /// The deletions of stores that are recorded, or that a declaration names.
     pub fn deletions(&self) -> &Deletions {
         &self.deletions
     }

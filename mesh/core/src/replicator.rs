@@ -213,6 +213,13 @@ impl<P, C, I> Replicator<P, C, I> {
         }
     }
 
+    /// Makes the records of a restored node count as current.
+    pub fn end_catch_up(&mut self) {
+        if let Some(set) = &mut self.set {
+            set.end_catch_up();
+        }
+    }
+
     /// Queues a local request.
     pub fn handle_put(&mut self, put: Put<P, C, I>) {
         match self.waiting.len() {

@@ -11,8 +11,10 @@ mod epochs;
 mod founding;
 mod holds;
 mod implied;
+mod known_files;
 mod leader_call;
 mod leader_search;
+mod reports;
 #[cfg(test)]
 mod tests;
 
@@ -21,14 +23,16 @@ use wattle_contracts::record::{App, AppVersion, ProviderSpec, Record, RecordKey,
 
 pub use self::admission::{Refusal, Sender};
 pub use self::candidates::Candidates;
-pub use self::deletions::Deletions;
+pub use self::deletions::{Deletions, is_site_unselected, may_merge_back};
 pub use self::epochs::{EpochDirectory, Histories, next_record};
 pub use self::founding::{FoundingWait, LISTEN_TIME, Surroundings};
 pub use self::holds::{DataLedger, StoreHold};
 pub use self::implied::keep_groups;
+pub use self::known_files::{KnownFiles, KnownFolder};
 pub use self::leader_call::{AttemptFailure, LeaderCall};
 pub use self::leader_search::{Leader, LeaderSearch};
-use crate::consensus::{Placement, Standing};
+pub use self::reports::has_lost_entries;
+use crate::consensus::{Placement, Seat, Standing};
 use crate::desired_state::DesiredState;
 
 /// One node's view of one store.
@@ -73,7 +77,7 @@ pub fn earlier_declarations<'a>(
 
 /// Whether a node with `labels` may have a replica that serves `instance`, in either mode.
 pub fn may_serve(instance: &StoreInstance, spec: &ProviderSpec, labels: &Labels) -> bool {
-    Placement::role(instance, spec, labels) == Some(false)
+    Placement::role(instance, spec, labels) == Some(Seat::Replica)
 }
 
 fn declaration_in<'a>(app: &'a App, instance: &StoreInstance) -> Option<&'a ProviderSpec> {

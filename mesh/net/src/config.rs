@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use libp2p::Multiaddr;
@@ -43,8 +44,9 @@ pub struct MeshConfig {
     pub metered: bool,
     /// Whether its invitation is to an offline site. The records say so only after its first bundle.
     pub has_joined_offline: bool,
-    /// Whether the records come from a backup, so that the node must find out when it has caught up.
-    pub is_restored: bool,
+    /// Whether the records come from a backup, so that the node must find out when it has caught up. The node
+    /// clears it once they count as current.
+    pub is_restored: Arc<AtomicBool>,
     /// The directory through which nodes on one machine discover each other.
     pub host_directory: HostDirectory,
     /// The folder in which known peers are saved. Without one, a restarted node must be given them again.
@@ -80,7 +82,7 @@ impl MeshConfig {
             mdns: true,
             metered: false,
             has_joined_offline: false,
-            is_restored: false,
+            is_restored: Arc::default(),
             host_directory: HostDirectory::Default,
             data: None,
             about: About::default(),

@@ -57,6 +57,7 @@ use super::streams::{Opened, StreamError};
 use super::tcp::Dialler;
 use super::view::View;
 use clocks::Clocks;
+pub(crate) use clocks::PeerTimes;
 use connections::{Connections, HostState, StreamEnd};
 use contacts::ContactsFile;
 use dialling::{Dialling, parse, texts};
@@ -146,6 +147,7 @@ pub(super) struct Driver {
     duplicates: Duplicates,
     /// Whether this machine's clock differs from those of others.
     wrong_clock: watch::Sender<Option<WrongClock>>,
+    peer_times: watch::Sender<PeerTimes>,
 }
 
 /// The driver's event sources besides the swarm.

@@ -18,7 +18,7 @@ use wattle_contracts::record::{CausalContext, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::backlog::Backlogs;
-use wattle_mesh_core::clock::WrongClock;
+use wattle_mesh_core::clock::{AgreedTime, WrongClock};
 use wattle_mesh_core::drain::{Drain, DrainStep};
 use wattle_mesh_core::node::SplitCell;
 use wattle_mesh_core::pacer::Pacing;
@@ -34,7 +34,7 @@ use super::body::BodyStream;
 use super::bulk::{BulkPermit, Pacers};
 use super::config::{MeshConfig, Timing, WallClock};
 use super::discovery::JoinTarget;
-use super::driver::{self, Command};
+use super::driver::{self, Command, PeerTimes};
 use super::error::{FetchError, MeshError, PutError, SayError};
 use super::gossip::StatementPublisher;
 use super::line::Lines;
@@ -85,6 +85,7 @@ pub(super) struct Inner {
     pub(super) listening: watch::Receiver<Vec<Multiaddr>>,
     pub(super) view: watch::Receiver<Arc<View>>,
     pub(super) wrong_clock: watch::Receiver<Option<WrongClock>>,
+    pub(super) peer_times: watch::Receiver<PeerTimes>,
     pub(super) records: watch::Receiver<Arc<RecordSnapshot>>,
     pub(super) leaving: AtomicBool,
     pub(super) transfers: Arc<TransferRegistry>,
@@ -125,6 +126,11 @@ impl Mesh {
     /// The addresses that this node listens on.
     pub fn listen_addresses(&self) -> Vec<Multiaddr> {
         self.inner.listening.borrow().clone()
+    }
+
+    /// Compares `wall` with the clocks of those `peers` that are connected, or were the last to be.
+    pub fn agreed_time(&self, wall: UnixMillis, peers: &[NodeId]) -> AgreedTime {
+        self.inner.peer_times.borrow().agreed(wall, peers)
     }
 
     /// Evidence that this machine's clock is wrong, if there is any.
@@ -402,6 +408,19 @@ impl Mesh {
             {
                 return behind;
             }
+            tokio::time::sleep(FIRST_REPORT_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits a few seconds for those of `nodes` that are reachable and whose version is not known yet.
+    pub async fn await_versions(&self, nodes: &[NodeId]) {
+        let begun = Instant::now();
+        let is_pending = || {
+            let view = self.view();
+            let mut known = nodes.iter().filter_map(|node| view.node(self.present(*node)));
+            known.any(|node| node.is_reachable() && !node.has_known_version())
+        };
+        while is_pending() && begun.elapsed() < self.longest_timeout(FIRST_REPORT_TIMEOUT) {
             tokio::time::sleep(FIRST_REPORT_POLL_INTERVAL).await;
         }
     }

@@ -9,6 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::SeedableRng as _;
@@ -72,7 +73,7 @@ pub(super) async fn start(
         replicator: Replicator::new(config.key.clone()),
         shown,
         peer_changes: None,
-        is_restored: config.is_restored,
+        is_restored: Arc::clone(&config.is_restored),
         warned: (Time::ZERO, 0),
     };
     driver.load().await?;
@@ -96,7 +97,7 @@ struct Driver {
     shown: watch::Sender<Arc<RecordSnapshot>>,
     /// The change count of the peer table when the replicator last got it.
     peer_changes: Option<u64>,
-    is_restored: bool,
+    is_restored: Arc<AtomicBool>,
     /// The start of the current warning period, and the number of refusals in it.
     warned: (Time, usize),
 }
@@ -148,6 +149,10 @@ impl Driver {
 
     /// Lets the replicator process its input, and executes its outputs.
     async fn advance(&mut self) {
+        if !self.is_restored.load(Ordering::Acquire) {
+            self.replicator.end_catch_up();
+        }
+
         let changes = Some(self.peers.changes());
         if std::mem::replace(&mut self.peer_changes, changes) != changes {
             self.replicator.handle_peers(self.peers.for_records());
@@ -234,8 +239,11 @@ impl Driver {
         let Some(set) = self.replicator.records() else { return };
         let held_back: Vec<Arc<Record>> = set.held_back().cloned().map(Arc::new).collect();
         let has_caught_up = set.has_caught_up();
+        let has_synced_with_restored = set.has_synced_with_restored();
         let is_shown = |shown: &RecordSnapshot| {
-            shown.held_back == held_back && shown.has_caught_up == has_caught_up
+            shown.held_back == held_back
+                && shown.has_caught_up == has_caught_up
+                && shown.has_synced_with_restored == has_synced_with_restored
         };
         if changed.is_empty() && is_shown(&self.shown.borrow()) {
             return;
@@ -244,6 +252,7 @@ impl Driver {
             let shown = Arc::make_mut(shown);
             shown.held_back = held_back;
             shown.has_caught_up = has_caught_up;
+            shown.has_synced_with_restored = has_synced_with_restored;
             for key in changed {
                 shown.note_change(key.clone());
                 let lost: Vec<_> = set.lost_of(&key).cloned().collect();
@@ -274,7 +283,7 @@ impl Driver {
         });
         let loaded = loading.await.unwrap_or_else(|error| Err(StoreError(error.to_string())));
         let (mut set, mut damaged, out) = loaded?;
-        if self.is_restored {
+        if self.is_restored.load(Ordering::Acquire) {
             set.begin_catch_up();
         }
         let mut writes = Vec::new();

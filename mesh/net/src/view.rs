@@ -11,6 +11,7 @@ use wattle_contracts::audit::Head;
 use wattle_contracts::id::{AppName, CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::Declaration;
 use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::VERSION;
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
@@ -37,6 +38,14 @@ pub struct View {
 }
 
 impl NodeView {
+    /// Whether its version is known. Until then, [`Self::reads`] is that of the oldest release.
+    pub fn has_known_version(&self) -> bool {
+        self.is_self
+            || self.reads > VERSION
+            || !self.about.version.is_empty()
+            || !self.about.labels.is_empty()
+    }
+
     /// Whether calls can be sent to it: directly, or through another node.
     pub fn is_reachable(&self) -> bool {
         self.connected || self.via.is_some()

@@ -6,6 +6,7 @@
 mod base64_wire;
 mod client;
 pub mod from_manifest;
+mod if_known;
 mod json_lines;
 mod names;
 mod rollback;
@@ -17,6 +18,7 @@ pub use base64_wire::{Base64Wire, Base64WireError};
 pub use client::{
     ApiTransport, Client, ClientError, NetworkAddress, NetworkAddressError, USER_AGENT,
 };
+pub use if_known::IfKnown;
 pub use json_lines::json_lines;
 pub use names::Names;
 pub use rollback::RollbackTargets;

@@ -1,15 +1,18 @@
 //! Keeps the node's [`DataLedger`] on disk, and tells which stores it must not serve.
 
+mod files;
+
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
-use wattle_contracts::id::ComponentId;
+use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::store_identity::Incarnation;
 use wattle_mesh_core::desired_state::Target;
@@ -17,7 +20,9 @@ use wattle_mesh_core::stores::{DataLedger, StoreHold};
 use wattle_mesh_net::WallClock;
 use wattle_mesh_net::gossip::was_run_before_0_4;
 use wattle_node_local::data_dir::{DataDir, replace_file};
+use wattle_node_storage::state::ProviderFiles;
 
+pub use self::files::{FileLoss, Survey, lacks_database, missing_files};
 use crate::lock;
 use crate::state::NodeState;
 
@@ -29,33 +34,39 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// The ledger of one data folder.
 pub struct Holds {
-    /// Locked during a change.
-    path: Mutex<PathBuf>,
+    path: PathBuf,
+    /// The ledger as it is on disk. Locked during a change.
+    saved: Mutex<Vec<u8>>,
     ledger: watch::Sender<DataLedger>,
     /// [`DataLedger::may_hold`], which is all that a call usually reads.
     may_hold: AtomicBool,
+    awaits_records: Arc<AtomicBool>,
+    folders: ProviderFiles,
+    survey_due: Notify,
 }
 
 impl Holds {
-    /// Reads the ledger. Call it before the mesh starts, which removes the sign of an earlier release.
+    /// Reads the ledger. Call it before the mesh starts, which removes the sign of an earlier release, and before the
+    /// database is opened, which replaces a lost one.
     pub fn open(data_dir: &DataDir) -> Result<Self> {
-        let path = data_dir.store_ledger();
-        let ledger = match std::fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_else(|error| {
-                tracing::warn!(%error, "{} is damaged, so the data of all stores counts as current", path.display());
-                DataLedger::default()
-            }),
-            Err(error) if error.kind() == ErrorKind::NotFound => DataLedger::default(),
-            Err(error) => return Err(error).context(format!("can't read {}", path.display())),
-        };
+        let folders = ProviderFiles::new(data_dir.providers());
+        let mut ledger = read_ledger(data_dir)?;
+        ledger.files.review(files::lacks(&folders));
 
         let holds = Self {
-            path: Mutex::new(path),
+            path: data_dir.store_ledger(),
+            saved: Mutex::new(serde_json::to_vec(&ledger)?),
             may_hold: AtomicBool::new(ledger.may_hold()),
+            awaits_records: Arc::new(AtomicBool::new(ledger.awaits_records())),
             ledger: watch::Sender::new(ledger),
+            folders,
+            survey_due: Notify::new(),
         };
         if was_run_before_0_4(data_dir.root()) {
             holds.note(DataLedger::follow_earlier_release);
+            holds.adopt_folders();
+        } else if files::is_lost(&data_dir.database()) {
+            holds.change(|ledger| ledger.files.lose_database())?;
         }
         Ok(holds)
     }
@@ -63,6 +74,11 @@ impl Holds {
     /// Whether any store can have a hold.
     pub fn may_hold(&self) -> bool {
         self.may_hold.load(Ordering::Acquire)
+    }
+
+    /// A flag that follows [`DataLedger::awaits_records`].
+    pub fn awaits_records(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.awaits_records)
     }
 
     /// Calls `read` with the ledger.
@@ -88,18 +104,39 @@ impl Holds {
         change: impl FnOnce(&mut DataLedger),
         on_error: fn(anyhow::Error) -> Result<()>,
     ) -> Result<()> {
-        let path = lock(&self.path);
+        let mut saved = lock(&self.saved);
         let mut next = self.read(DataLedger::clone);
         change(&mut next);
-        if self.read(|ledger| *ledger == next) {
-            return Ok(());
+        let has_changed = self.read(|ledger| *ledger != next);
+
+        // This also saves the notes that a full disk has refused before.
+        let bytes = serde_json::to_vec(&next)?;
+        if *saved != bytes {
+            match replace_file(&self.path, &bytes) {
+                Ok(()) => *saved = bytes,
+                Err(error) if has_changed => on_error(error)?,
+                Err(_) => {}
+            }
         }
 
-        replace_file(&path, &serde_json::to_vec(&next)?).or_else(on_error)?;
-        let may_hold = next.may_hold();
-        self.ledger.send_replace(next);
-        self.may_hold.store(may_hold, Ordering::Release);
+        if has_changed {
+            self.ledger.send_replace(next);
+            self.may_hold.store(self.read(DataLedger::may_hold), Ordering::Release);
+            self.awaits_records.store(self.read(DataLedger::awaits_records), Ordering::Release);
+        }
         Ok(())
+    }
+}
+
+fn read_ledger(data_dir: &DataDir) -> Result<DataLedger> {
+    let path = data_dir.store_ledger();
+    match std::fs::read(&path) {
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+            tracing::warn!(%error, "{} is damaged, so the data of all stores counts as current", path.display());
+            DataLedger::default()
+        })),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(DataLedger::default()),
+        Err(error) => Err(error).context(format!("can't read {}", path.display())),
     }
 }
 
@@ -128,6 +165,10 @@ impl NodeState {
         let mut changes = self.holds().ledger.subscribe();
         let begun = Instant::now();
         while let Some(hold) = self.hold_of(store) {
+            if hold == StoreHold::Missing {
+                return Err(hold);
+            }
+
             let is_ending = hold == StoreHold::Deleted || self.has_current_records();
             let until = if is_ending { begun + PATIENCE } else { begun };
             let until = until.max(self.started() + START_PATIENCE);
@@ -161,10 +202,15 @@ impl NodeState {
             return true;
         }
 
-        // Expired certificates count, since the backup lacks their renewals.
+        self.published().is_only_member(self.now(), self.possible_members(), |key| records.get(key))
+    }
+
+    /// The members of a restored node's mesh. Expired certificates count, since the backup lacks their renewals.
+    pub fn possible_members(&self) -> BTreeSet<NodeId> {
+        let Some(mesh) = self.mesh() else { return BTreeSet::new() };
         let certificates = mesh.certificates(WallClock::default().now());
-        let members = certificates.iter().map(|certificate| certificate.node());
-        self.published().is_only_member(self.now(), members, |key| records.get(key))
+        let members = certificates.iter().map(|certificate| mesh.present(certificate.node()));
+        members.filter(|node| *node == self.id() || !self.is_gone(*node)).collect()
     }
 
     /// The instance that this node's data of the declared embedded store `store` belongs to.

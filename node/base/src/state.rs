@@ -187,6 +187,13 @@ impl NodeState {
             || refusals.iter().any(|one| one.knows_mesh && Reason::NodeRevoked.matches(&one.reason))
     }
 
+    /// Waits briefly for the versions of `nodes`, so that a node that has just connected is not refused as too old.
+    pub async fn await_versions(&self, nodes: &[NodeId]) {
+        if let Some(mesh) = self.mesh() {
+            Box::pin(mesh.await_versions(nodes)).await;
+        }
+    }
+
     /// Whether `node` reads a newer protocol than version 0.1 does.
     pub fn reads_more(&self, node: NodeId) -> bool {
         let view = self.view();
@@ -197,6 +204,12 @@ impl NodeState {
     pub fn reads_0_4(&self, node: NodeId) -> bool {
         let reads = self.mesh().and_then(|mesh| Some(mesh.view().node(mesh.present(node))?.reads));
         reads.is_some_and(|reads| reads >= wire::RELEASE_0_4)
+    }
+
+    /// The name of the node that has or had the key `node`, or else its short id.
+    pub fn node_name(&self, node: NodeId) -> String {
+        let name = self.mesh().and_then(|mesh| mesh.view().node(mesh.present(node))?.name.clone());
+        name.unwrap_or_else(|| node.short())
     }
 
     /// The declared apps as they are now.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::Args;
 use futures::StreamExt as _;
-use wattle_node_api::{BackupLine, BackupRequest, Client, ClientError, Progress};
+use wattle_node_api::{BackupLine, BackupRequest, Client, ClientError, IfKnown, Progress};
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_stores::backup::{self, OnDamage};
 
@@ -47,30 +47,31 @@ impl Backup {
     pub(super) async fn run(self) -> Result<()> {
         let to = std::path::absolute(&self.to)?;
         let client = Client::new(&self.data.join("api.sock"), None);
-        let (node, verified) = match client
-            .post_lines("/v1/backup", &BackupRequest { to: to.clone() })
-            .await
-        {
-            Ok(lines) => {
-                let mut lines = Box::pin(lines);
-                loop {
-                    match lines.next().await.transpose()? {
-                        Some(BackupLine::Copied(progress)) => show(progress),
-                        Some(BackupLine::Done { node, verified }) => break (node, verified),
-                        Some(BackupLine::Failed { why }) => bail!("the backup failed: {why}"),
-                        None => bail!("the node stopped during the backup; run this command again"),
+        let (node, verified) =
+            match client.post_lines("/v1/backup", &BackupRequest { to: to.clone() }).await {
+                Ok(lines) => {
+                    let mut lines = Box::pin(lines);
+                    loop {
+                        let Some(IfKnown(line)) = lines.next().await.transpose()? else {
+                            bail!("the node stopped during the backup; run this command again");
+                        };
+                        match line {
+                            Some(BackupLine::Copied(progress)) => show(progress),
+                            Some(BackupLine::Done { node, verified }) => break (node, verified),
+                            Some(BackupLine::Failed { why }) => bail!("the backup failed: {why}"),
+                            None => {}
+                        }
                     }
                 }
-            }
-            // No node runs on the folder, so this process copies it.
-            Err(error) if error.is_nobody() => {
-                (backup::make_of_stopped(&self.data, &to, &mut on_progress)?, true)
-            }
-            Err(error @ ClientError::TooOld { .. }) => {
-                bail!("{error}; or stop the node, and run this command again")
-            }
-            Err(error) => return Err(error.into()),
-        };
+                // No node runs on the folder, so this process copies it.
+                Err(error) if error.is_nobody() => {
+                    (backup::make_of_stopped(&self.data, &to, &mut on_progress)?, true)
+                }
+                Err(error @ ClientError::TooOld { .. }) => {
+                    bail!("{error}; or stop the node, and run this command again")
+                }
+                Err(error) => return Err(error.into()),
+            };
         clear();
         print(&format!("{}\n", to.display()))?;
         eprintln!("backed up {node}; to restore it: wattle restore {}", to.display());

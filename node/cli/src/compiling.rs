@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
-use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_node_api::{AppsReply, Client, CompilingInfo, Names};
 
 use crate::output::shown;
@@ -60,8 +60,10 @@ fn migration_line(reply: &AppsReply, app: &AppName) -> Option<String> {
     let app = reply.apps.iter().find(|info| info.name == *app)?;
     app.update.as_ref().filter(|update| !update.is_done())?;
     app.providers.iter().find_map(|provider| {
-        let (node, step) =
-            provider.failing.iter().find(|(_, why)| Reason::Migrating.matches(why))?;
+        let (node, step) = provider
+            .failing
+            .iter()
+            .find(|(_, why)| ReplicaTrouble::of(why) == ReplicaTrouble::Migrating)?;
         let node = reply.names.short(*node);
         Some(shown(&format!("wattle: `{}` on {node} is {step}", provider.id)))
     })

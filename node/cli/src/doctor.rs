@@ -93,6 +93,7 @@ fn check(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
     findings.extend(machine::clocks(nodes, diagnosis));
     findings.extend(machine::certificates(nodes));
     findings.push(machine::disk(diagnosis.disk_left_bytes));
+    findings.extend(machine::stores(nodes));
     findings.push(machine::versions(nodes));
     findings
 }

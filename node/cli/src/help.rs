@@ -3,11 +3,10 @@
 mod elsewhere;
 mod examples;
 
-use std::ffi::OsStr;
 use std::fmt::Write as _;
 
 use clap::builder::styling::Style;
-use clap::{Command, CommandFactory as _};
+use clap::{Arg, ArgMatches, Command, CommandFactory as _};
 
 pub(super) use elsewhere::explain;
 pub(super) use examples::of as examples_of;
@@ -59,6 +58,15 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// Lines longer than this are hard to read, however wide the terminal is.
 const MAX_WIDTH: usize = 100;
 
+/// Parses the arguments of this process, or exits with help or an error.
+pub(super) fn parse_arguments() -> ArgMatches {
+    // Laying out the overview and the examples would slow every start, so only help and errors get them.
+    without_empty_variables(Cli::command())
+        .try_get_matches()
+        .or_else(|_| command().try_get_matches())
+        .unwrap_or_else(|error| explain(error))
+}
+
 /// The whole command line, with the overview and examples.
 pub(super) fn command() -> Command {
     let command = with_examples(without_empty_variables(Cli::command()), "");
@@ -69,10 +77,23 @@ pub(super) fn command() -> Command {
 
 /// Treats an empty environment variable as unset. clap would parse it as the value of its flag.
 fn without_empty_variables(command: Command) -> Command {
-    let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
+    // Changing the arguments copies all of them.
+    if !uses_empty_variable(&command) {
+        return command;
+    }
+
     command
-        .mut_args(|arg| if arg.get_env().is_some_and(is_empty) { arg.env(None) } else { arg })
+        .mut_args(|arg| if has_empty_variable(&arg) { arg.env(None) } else { arg })
         .mut_subcommands(without_empty_variables)
+}
+
+fn uses_empty_variable(command: &Command) -> bool {
+    command.get_arguments().any(has_empty_variable)
+        || command.get_subcommands().any(uses_empty_variable)
+}
+
+fn has_empty_variable(arg: &Arg) -> bool {
+    arg.get_env().and_then(std::env::var_os).is_some_and(|value| value.is_empty())
 }
 
 fn with_examples(command: Command, path: &str) -> Command {

@@ -206,7 +206,7 @@ enum Verb {
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let matches = help::command().try_get_matches().unwrap_or_else(|error| help::explain(error));
+    let matches = help::parse_arguments();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| help::explain(error));
     // Before any thread starts, so that its limits apply to all of them.
     if let Verb::Compile(verb) = &cli.verb {

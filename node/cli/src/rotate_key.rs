@@ -6,6 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::rotation;
+use wattle_node_stores::backup::check_database;
 
 use super::output::print;
 
@@ -20,6 +21,7 @@ pub(super) struct RotateKey {
 
 impl RotateKey {
     pub(super) fn run(self) -> Result<()> {
+        check_database(&DataDir::open(&self.data)?)?;
         let rotated = rotation::rotate(&self.data)?;
         let (former, node) = (rotated.former, rotated.node);
         print(&format!("{node}\n"))?;

@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use serde::Serialize;
 use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
+use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_node_api::{
     AppInfo, AppsReply, CompilingInfo, ComponentInfo, HealthState, MemberStatus, Names, NodeInfo,
     NodesReply, ProviderInfo, RangeInfo, SiteHealthInfo,
@@ -312,7 +313,7 @@ fn explain_provider(provider: &ProviderInfo, nodes: &[NodeInfo], names: &Names) 
     };
     let away = provider.failing.iter();
     let away = away.map(|(node, why)| {
-        let is_busy = wattle_contracts::wire::reasons::Reason::Migrating.matches(why);
+        let is_busy = ReplicaTrouble::of(why) == ReplicaTrouble::Migrating;
         let state = if is_busy { State::Starts } else { State::Fails };
         Reason { node: *node, state, why: shown(why) }
     });

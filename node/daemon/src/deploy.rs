@@ -2,11 +2,11 @@
 
 mod apply;
 mod downgrade;
-mod drafts;
 mod elected_stores;
 mod groups;
 mod hubs;
 mod migrations;
+mod new_stores;
 mod offline_sites;
 mod overrides;
 mod preconditions;
@@ -15,6 +15,7 @@ mod publishers;
 mod release_gate;
 mod replicated_stores;
 mod secrets;
+mod signer;
 mod store_deletion;
 mod store_move;
 mod stores;
@@ -32,7 +33,7 @@ use wattle_node_base::updates::Updates;
 use wattle_node_stores::admin::StoreAdmin;
 
 pub(crate) use self::apply::ApplyError;
-pub(crate) use self::drafts::drafting;
+pub(crate) use self::signer::{Drafts, Signer};
 pub(crate) use self::versions::counts_versions;
 use crate::apps::Replicas;
 use crate::artifacts::ArtifactLoader;

@@ -102,7 +102,7 @@ async fn probe(
     };
     ProbeInfo {
         address: target.host_and_port(),
-        transport,
+        transport: Some(transport),
         small_mtu: target.mtu_below_quic().filter(|_| transport == Transport::Quic),
         names_cause: outcome.as_ref().is_err_and(names_cause),
         through_proxy: outcome.is_ok_and(|found| found.through_proxy),

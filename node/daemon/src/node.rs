@@ -26,8 +26,7 @@ use wattle_node_providers::backends::processes::{Processes, as_own_users};
 use wattle_node_providers::http::http_client::HttpClient;
 use wattle_node_storage::audit::Audit;
 use wattle_node_storage::state::{
-    ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, ProviderFiles,
-    RecordTable, ReplicaLogs,
+    ArtifactStore, Database, KeyValueTables, KnownDamage, MessageTables, RecordTable, ReplicaLogs,
 };
 use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::StoreAdmin;
@@ -140,6 +139,7 @@ impl Node {
             drain,
             telemetry,
         } = settings;
+        let holds = Holds::open(data_dir)?;
         let database = Database::open(&data_dir.database())?;
         // For secrets that were sealed to this node's previous keys.
         let former = data_dir.other_opening_keys()?.into_iter().map(Arc::new);
@@ -164,10 +164,9 @@ impl Node {
         .context("can't start the WebAssembly engine")?;
 
         let id = data_dir::node_id(key);
-        let state = Arc::new(NodeState::new(id, labels, Holds::open(data_dir)?));
+        let state = Arc::new(NodeState::new(id, labels, holds));
         let artifacts = ArtifactStore::open(data_dir.artifacts())?;
-        let keyvalue = KeyValueTables::new(database.clone())
-            .with_files(ProviderFiles::new(data_dir.providers()));
+        let keyvalue = KeyValueTables::new(database.clone()).with_files(state.provider_files());
         let http_client = HttpClient::new()?;
         let processes =
             Arc::new(Processes::new(process_publishers, data_dir.processes(as_own_users())));
@@ -201,7 +200,7 @@ impl Node {
         let carried = CarriedKeys::open(data_dir.bundles().join("secrets"));
         let secrets =
             Arc::new(SecretService::new(state.clone(), keys, carried, values, audit.clone()));
-        let files = ProviderFiles::new(data_dir.providers());
+        let files = state.provider_files();
         let replica_data = (ReplicaLogs::new(database.clone()), keyvalue.clone(), files);
         let store_replicas = ReplicaHost::new(
             state.clone(),
@@ -218,7 +217,7 @@ impl Node {
             backends,
             processes.clone(),
             keyvalue.clone(),
-            ProviderFiles::new(data_dir.providers()),
+            state.provider_files(),
             running.clone(),
             logs.clone(),
             tracer.clone(),

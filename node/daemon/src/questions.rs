@@ -235,6 +235,7 @@ impl QuestionService {
         if to == self.state.id() {
             return Ok(self.until_stopping(&question.name, self.answer(&question).await?));
         }
+        self.state.await_versions(&[to]).await;
         self.check_answers(to)?;
         let (encoding, payload) = match (self.state.has_operators(), signed) {
             (false, _) => (Encoding::Wave, question.arguments.into_bytes()),
@@ -285,6 +286,9 @@ impl QuestionService {
             Some(node) if !node.is_reachable() => {
                 let status = node.status.name();
                 (ErrorKind::Unreachable, format!("it can't be reached from here now ({status})"))
+            }
+            Some(node) if !node.has_known_version() => {
+                (ErrorKind::Unreachable, "it has not reported its version yet: try again".into())
             }
             Some(node) if node.reads <= wire::VERSION => (
                 ErrorKind::NotLinked,

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{Digest, NodeId};
-use wattle_contracts::record::{App, ReplicationMode};
+use wattle_contracts::record::App;
 use wattle_contracts::wire::{self, RELEASE_0_3, WireError};
 use wattle_mesh_core::desired_state::artifacts_of;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView, Reply, TransferKey, View};
-use wattle_node_api::{AppInfo, TransferInfo, TransfersReply, UpgradeReply};
+use wattle_node_api::{AppInfo, StoreMode, TransferInfo, TransfersReply, UpgradeReply};
 use wattle_node_base::rpc::{self, NodeClient, Protocol};
 
 /// Timeout of the query, on a short line.
@@ -78,8 +78,8 @@ impl TransferSearch {
         let others: Vec<Digest> = artifacts_of(app).filter(|it| !files.contains_key(it)).collect();
         files.extend(others.iter().map(|digest| (*digest, app.name.to_string())));
         let stores = info.providers.iter().filter(|one| one.is_store);
-        let stores = stores
-            .map(|one| (one.id.to_string(), one.replication == Some(ReplicationMode::EachSide)));
+        let stores =
+            stores.map(|one| (one.id.to_string(), one.replication == Some(StoreMode::EachSide)));
 
         let mut nodes: Vec<NodeId> = Vec::new();
         for one in &info.components {
@@ -102,7 +102,7 @@ impl TransferSearch {
         nodes.extend(holders().take(MAX_NODES / 2));
         // A replica is not listed before it serves.
         for store in
-            info.providers.iter().filter(|one| one.replication == Some(ReplicationMode::EachSide))
+            info.providers.iter().filter(|one| one.replication == Some(StoreMode::EachSide))
         {
             let eligible = view.alive().filter(|node| carries(&node.about.labels, &store.on));
             nodes

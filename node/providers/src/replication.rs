@@ -15,6 +15,9 @@ pub use self::tenure::{Deposed, Pending, Request, Tenure};
 use crate::backends::Service;
 use crate::error::BackendError;
 
+/// The folder of a store in which a repair keeps damaged databases, and the log that it could not apply.
+pub const DAMAGED_FOLDER: &str = ".damaged";
+
 /// The data of one replica. It is kept where the embedded backend keeps it, in the same format.
 ///
 /// An effect overwrites, and does not depend on the data, a clock or a version. Replaying the effects from any earlier
@@ -66,8 +69,19 @@ pub trait Machine: Send + Sync {
     /// Ends the tenure: the service fails from now on, and all effects that were not applied are forgotten.
     fn follow(&self) -> BoxFuture<'_, Result<(), BackendError>>;
 
-    /// Whether all effects of the present tenure are known to be applied and flushed. It may run beside any other call.
-    fn is_flushed(&self) -> BoxFuture<'_, Result<bool, BackendError>> {
+    /// Writes those parts of staged transactions again that are among the effects of `log`, in case they are damaged.
+    fn restage(&self, _log: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    /// Applies as much of `log` as the data allows, before a repair drops that log. The data has the effects up to
+    /// `applied`, and had the `lasting_files` then. It is called instead of `open`. Returns whether all was applied.
+    fn salvage(
+        &self,
+        _log: Vec<(u64, Bytes)>,
+        _applied: u64,
+        _lasting_files: Vec<String>,
+    ) -> BoxFuture<'_, Result<bool, BackendError>> {
         Box::pin(std::future::ready(Ok(false)))
     }
 

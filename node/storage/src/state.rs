@@ -23,13 +23,15 @@ pub use database::Database;
 pub(crate) use database::{DamagedPage, catch_damage};
 pub use gate::{GatePass, GateSeal, StoreGate, StoreSealed};
 pub use kept_copies::KeptCopy;
-pub use keyvalue::{Access, Change, ReplicaRows, RowRange};
+pub use keyvalue::{Access, Change, KeyGap, ReplicaRows, RowRange};
 pub use keyvalue::{
     Departure, Handoff, KeyOf, KeyValueTables, MergeRows, MergeSnapshot, MergeStep, MergeTables,
     Outside, Row, Sender, StoreAway, StoreReadError,
 };
 pub use messages::MessageTables;
-pub use provider_files::{CHECKSUM_ATTRIBUTE, FilePiece, FileProbe, PLAIN_FILES, ProviderFiles};
+pub use provider_files::{
+    CHECKSUM_ATTRIBUTE, FilePiece, FileProbe, PLAIN_FILES, ProviderFiles, RemovalObserver,
+};
 pub use records::RecordTable;
 pub use replica_logs::{LogNotes, ReplicaLogs, ReplicaName};
 pub use reserve::Reserve;

@@ -10,6 +10,7 @@ mod group_move;
 mod holds;
 mod home_lookup;
 mod list;
+mod missing_files;
 mod move_recovery;
 mod move_sender;
 mod move_steps;
@@ -17,6 +18,7 @@ mod move_task;
 mod questions;
 mod replica_sets;
 mod requests;
+mod restored_mesh;
 mod sessions;
 mod sweep;
 mod take_over;
@@ -41,6 +43,7 @@ pub use self::election::elect_homes;
 pub use self::group_lookup::FoundReplicas;
 pub use self::holds::end_holds;
 pub use self::home_lookup::find_switched;
+pub use self::missing_files::watch_files;
 pub use self::move_recovery::recover_moves;
 pub use self::requests::{check_moves, keeps_date};
 use self::sessions::StoreSessions;
@@ -65,6 +68,8 @@ pub struct StoreAdmin {
     election: Mutex<HomeElection>,
     /// Notified when a move or a deletion has changed the inputs of the election.
     election_due: Notify,
+    /// Held during a repair that discards data. A second one would replay a log that the first has dropped.
+    repair: Mutex<()>,
 }
 
 impl StoreAdmin {
@@ -82,10 +87,11 @@ impl StoreAdmin {
         known_damage: Arc<KnownDamage>,
         key: Arc<SigningKey>,
     ) -> Self {
-        let provider_files = ProviderFiles::new(data_dir.providers());
+        let provider_files = state.provider_files();
         Self {
             election: Mutex::new(HomeElection::new(state.id())),
             election_due: Notify::new(),
+            repair: Mutex::default(),
             state,
             refresher,
             providers,

@@ -18,7 +18,7 @@ use wattle_node_api::Progress;
 
 pub use self::files::has_digest;
 pub use self::make::make;
-pub use self::make::{make_of_stopped, with_stopped};
+pub use self::make::{check_database, make_of_stopped, with_stopped};
 pub use self::restore::{OnDamage, restore};
 
 /// Receives progress. An error aborts the operation.

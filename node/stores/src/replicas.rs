@@ -2,6 +2,7 @@
 //! [`Replica`](wattle_mesh_core::consensus::Replica).
 
 mod choices;
+mod gaps;
 mod group;
 mod histories;
 mod holdings;
@@ -11,6 +12,7 @@ mod mend;
 mod pieces;
 mod reconcile;
 mod room;
+mod salvage;
 mod task;
 mod transport;
 mod work;

@@ -34,6 +34,29 @@ enum Mutant {
     NoHandover,
 }
 
+/// The reason why a schedule fails.
+#[derive(Debug, thiserror::Error)]
+enum Violation {
+    #[error("a write was refused: {why}")]
+    Refused { why: String },
+    #[error(transparent)]
+    Merge(#[from] MergeError),
+    #[error("replica {0} has a write of another incarnation")]
+    Mixed(usize),
+    #[error("replica {at} has {found:?} for {key}, not {expected:?}")]
+    WrongValue { at: usize, key: usize, found: Option<String>, expected: Option<String> },
+    #[error("the store does not serve after the heal")]
+    Stuck,
+    #[error("the replicas differ after the heal")]
+    Diverged,
+    #[error("write {0} is neither in the store nor set aside")]
+    Lost(usize),
+    #[error("step {0}: {1}")]
+    AtStep(usize, Box<Self>),
+    #[error("after the heal: {0}")]
+    AfterHeal(Box<Self>),
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Rows(BTreeMap<String, Vec<u8>>);
 
@@ -193,7 +216,7 @@ impl Run {
         }
     }
 
-    fn run(mut self) -> Result<(), String> {
+    fn run(mut self) -> Result<(), Violation> {
         // Deletions keep histories short, so half of the schedules have no administration.
         let kinds = if self.rng.random_bool(0.5) { 100 } else { 120 };
         for step in 0..STEPS {
@@ -223,12 +246,12 @@ impl Run {
                 100.. => self.administer(at),
                 _ => {}
             }
-            self.check().map_err(|why| format!("step {step}: {why}"))?;
+            self.check().map_err(|why| Violation::AtStep(step, Box::new(why)))?;
         }
         self.heal()
     }
 
-    fn write(&mut self, at: usize) -> Result<(), String> {
+    fn write(&mut self, at: usize) -> Result<(), Violation> {
         let (key, number) = (self.rng.random_range(0..KEYS), self.rng.random_range(1..1_000_000));
         let text = key.to_string();
         let (effect, operation) = match self.rng.random_range(0..8) {
@@ -243,8 +266,8 @@ impl Run {
         let request = KeyValueRequest { bucket: String::new(), operation };
         let now_millis = 1_000 * index as u64;
         match disk.step(|replica| replica.execute(writer, now_millis, request)) {
-            Ok((KeyValueReply::Failed(why), _)) => return Err(why),
-            Err(error) => return Err(error.to_string()),
+            Ok((KeyValueReply::Failed(why), _)) => return Err(Violation::Refused { why }),
+            Err(error) => return Err(error.into()),
             Ok(_) => {}
         }
         let is_increment = matches!(effect, Effect::Add(_));
@@ -307,7 +330,7 @@ impl Run {
     }
 
     /// Merges along a chain and back, after which all selected replicas must be equal.
-    fn heal(&mut self) -> Result<(), String> {
+    fn heal(&mut self) -> Result<(), Violation> {
         let settle = |disk: &mut Disk| {
             while disk.head().is_merging {
                 disk.merge();
@@ -329,7 +352,7 @@ impl Run {
                 self.receive(to, &message);
             }
             settle(&mut self.disks[to]);
-            self.check().map_err(|why| format!("after the heal: {why}"))?;
+            self.check().map_err(|why| Violation::AfterHeal(Box::new(why)))?;
         }
         let state = |disk: &Disk| {
             let Head { vector, checksum, conflicts, .. } = disk.head();
@@ -338,19 +361,20 @@ impl Run {
         self.check_nothing_is_lost(selected[0])?;
         let is_equal =
             selected.iter().all(|at| state(&self.disks[*at]) == state(&self.disks[selected[0]]));
-        if is_equal { Ok(()) } else { Err("the replicas differ after the heal".into()) }
+        if is_equal { Ok(()) } else { Err(Violation::Diverged) }
     }
 
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), Violation> {
         for (at, disk) in self.disks.iter().enumerate() {
             for (key, known) in disk.known.iter().enumerate() {
                 if known.iter().any(|index| self.history[*index].incarnation != disk.incarnation) {
-                    return Err(format!("replica {at} has a write of another incarnation"));
+                    return Err(Violation::Mixed(at));
                 }
                 let expected = self.expected(known).map(|number| number.to_string());
                 let found = disk.values.get(&name(key)).map(|value| String::from_utf8_lossy(value));
                 if found.as_deref() != expected.as_deref() {
-                    return Err(format!("replica {at} has {found:?} for {key}, not {expected:?}"));
+                    let found = found.map(String::from);
+                    return Err(Violation::WrongValue { at, key, found, expected });
                 }
             }
         }

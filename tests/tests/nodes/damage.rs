@@ -131,3 +131,37 @@ async fn a_check_finds_a_damaged_database_and_artifact_on_another_node() {
     a.verb(["store", "check"]).await.ok();
     sign().await;
 }
+
+#[tokio::test]
+async fn key_value_replicas_with_different_damage_repair_each_other() {
+    let mesh = TestMesh::new().await;
+    let nodes = Up::start_all(["a", "b"].map(|name| mesh.node(name))).await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    let text = "app = \"shop\"\n[provider.keys]\ncontract = \"wasi:keyvalue\"\nreplicas = 2\n\
+                during_partition = \"majority\"\n";
+    nodes[0].apply(&mesh.write("app.toml", text)).await.ok();
+
+    // Each value has a page of its own.
+    let value = |key: &str| format!("{key}-value;").repeat(600);
+    let keys = ["apple", "bread", "cheese", "dates", "eggs"];
+    for key in keys {
+        nodes[0].verb(["kv", "put", "shop/keys", key, value(key).as_str()]).await.ok();
+    }
+    // The comparison waits until both have applied the writes.
+    nodes[0].verb(["store", "check", "shop"]).await.ok();
+
+    for (node, text) in nodes.iter().zip([b"bread-value", b"dates-value"]) {
+        // A commit could otherwise reuse a page between the search and the change.
+        node.process().pause();
+        replace(&node.data().join("state.redb"), text, b"?????");
+        node.process().resume();
+    }
+    eventually("the check finds no more damage", PATIENCE, async || {
+        let answer = nodes[0].verb(["store", "check", "shop"]).await;
+        holds(answer.code == Some(0), answer)
+    })
+    .await;
+    for key in keys {
+        assert!(nodes[1].verb(["kv", "get", "shop/keys", key]).await.ok().contains(&value(key)));
+    }
+}

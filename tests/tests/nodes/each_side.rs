@@ -197,6 +197,7 @@ async fn a_node_that_was_away_while_on_changed_hands_over_its_writes() {
 
     till.restart().await;
     counts(&office, 1).await;
+    till.has_logged("is leaving `counter/counts`: `on` no longer selects it").await;
     lists(&till, |row| row["state"] == "copy" && row["only_copy"] != true).await;
 }
 
@@ -340,6 +341,8 @@ async fn blobs_reach_a_new_node_lost_bytes_are_fetched_and_a_surplus_replica_is_
     };
     assert!(rows.len() == 2 && rows.iter().all(is_whole), "{rows:#?}");
 
+    b.has_logged("is joining `album/photos`: it is chosen").await;
+
     let files = |node: &TestNode| large_files(&node.data().join("providers"), SIZE);
     std::fs::remove_file(&files(&b)[0]).unwrap();
     served(b.http().await, "a", "/old").await;
@@ -361,6 +364,7 @@ async fn blobs_reach_a_new_node_lost_bytes_are_fetched_and_a_surplus_replica_is_
 
     // The other node must not start an empty store while the only replica is down.
     let [mut holder, mut other] = if files(&a).is_empty() { [b, a] } else { [a, b] };
+    other.has_logged("is leaving `album/photos`: it is surplus").await;
     holder.stop(PATIENCE).await;
     other.stop(PATIENCE).await;
     other.restart().await;

@@ -70,6 +70,7 @@ mod messages;
 mod messages_at_sites;
 mod metered;
 mod migrations;
+mod missing_files;
 mod nat;
 mod neighbours;
 mod networks;
@@ -95,6 +96,8 @@ mod returned_nodes;
 mod round_trips;
 mod scaling;
 mod secrets;
+#[cfg(debug_assertions)]
+mod shared_code;
 mod shop;
 mod site_health;
 mod site_stores;

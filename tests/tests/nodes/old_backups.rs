@@ -13,7 +13,7 @@ fn store(name: &str, settings: &str) -> String {
     format!("[provider.{name}]\ncontract = \"wasi:keyvalue\"\n{settings}\n")
 }
 
-async fn restore(node: &mut TestNode, backup: &Path) {
+pub(crate) async fn restore(node: &mut TestNode, backup: &Path) {
     node.kill();
     std::fs::remove_dir_all(node.data()).unwrap();
     node.verb([OsStr::new("restore"), backup.as_os_str()]).await.ok();
@@ -29,7 +29,7 @@ async fn put(node: &TestNode, store: &str, key: &str) {
 }
 
 /// The keys in the first listing that succeeds.
-async fn keys(node: &TestNode, store: &str) -> String {
+pub(crate) async fn keys(node: &TestNode, store: &str) -> String {
     eventually(&format!("{store} serves"), PATIENCE, async || {
         let answer = node.verb(["kv", "ls", store]).await;
         if answer.code == Some(0) { Ok(answer.stdout) } else { Err(answer.stderr) }
@@ -38,7 +38,7 @@ async fn keys(node: &TestNode, store: &str) -> String {
 }
 
 /// Waits until a backup of `node` would know that `other` is a member.
-async fn is_recorded(node: &TestNode, other: &TestNode) {
+pub(crate) async fn is_recorded(node: &TestNode, other: &TestNode) {
     eventually("the membership is recorded", PATIENCE, async || {
         let answer = node.verb(["history", &format!("admitted/{}", other.id())]).await;
         holds(answer.code == Some(0) && !answer.stdout.contains("nothing is known"), answer)
@@ -78,6 +78,101 @@ async fn a_restored_home_serves_only_after_it_has_caught_up_or_on_an_operators_w
     b.restart().await;
     assert_eq!(keys(&a, "shop/moved").await, "first\nsecond\n");
     assert_eq!(keys(&a, "shop/quiet").await, "first\n");
+}
+
+#[tokio::test]
+async fn restored_nodes_release_each_other_only_once_every_member_is_restored() {
+    let mesh = TestMesh::new().await;
+    let [mut a, mut b, mut c] = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
+    meet(&[&a, &b, &c], PATIENCE).await;
+    let data = store("data", "on = { name = \"a\" }");
+    a.apply(&mesh.write("app.toml", format!("app = \"shop\"\n{data}"))).await.ok();
+    put(&a, "shop/data", "old").await;
+    let backup = |name: &str| mesh.folder().join(format!("backup-{name}"));
+    for (node, other) in [(&a, &c), (&b, &c), (&c, &a)] {
+        is_recorded(node, other).await;
+        node.verb([OsStr::new("backup"), backup(node.name()).as_os_str()]).await.ok();
+    }
+
+    b.kill();
+    c.kill();
+    restore(&mut a, &backup("a")).await;
+    restore(&mut b, &backup("b")).await;
+    eventually("the restored nodes meet", PATIENCE, async || {
+        let nodes = a.try_nodes().await?;
+        holds(nodes.get(b.id()).is_some_and(|node| node.is_up()), nodes)
+    })
+    .await;
+    let refused = a.verb(["kv", "ls", "shop/data"]).await.refused();
+    assert!(refused.contains("restored from a backup"), "{refused}");
+
+    restore(&mut c, &backup("c")).await;
+    assert_eq!(keys(&a, "shop/data").await, "old\n");
+}
+
+#[tokio::test]
+async fn a_restored_chain_serves_although_its_shops_do_not_see_each_other() {
+    let mesh = TestMesh::new().await;
+    let node = |name: &str| mesh.node(name).label("cell", name);
+    // The oldest cell is the hub.
+    let office = node("office").start().await;
+    let [north, south] = Up::start_all([node("north"), node("south")]).await;
+    office.sees(&[&north, &south], PATIENCE).await;
+    let data = store("data", "per = \"cell\"");
+    office.apply(&mesh.write("app.toml", format!("app = \"shop\"\n{data}"))).await.ok();
+
+    let mut nodes = [office, north, south];
+    let backup = |node: &TestNode| mesh.folder().join(format!("backup-{}", node.name()));
+    for node in &nodes {
+        put(node, "shop/data", node.name()).await;
+        is_recorded(&nodes[0], node).await;
+        is_recorded(node, &nodes[0]).await;
+    }
+    for node in &nodes {
+        node.verb([OsStr::new("backup"), backup(node).as_os_str()]).await.ok();
+    }
+
+    nodes.iter_mut().for_each(TestNode::kill);
+    for node in &mut nodes {
+        restore(node, &backup(node)).await;
+    }
+    for node in &nodes {
+        assert_eq!(keys(node, "shop/data").await.trim(), node.name());
+    }
+}
+
+#[tokio::test]
+async fn writes_after_a_release_by_an_outdated_peer_end_in_a_listed_copy() {
+    let mesh = TestMesh::new().await;
+    let [mut a, mut b, mut c] = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
+    meet(&[&a, &b, &c], PATIENCE).await;
+    let app = |on: &str| mesh.write("app.toml", format!("app = \"shop\"\n{}", store("data", on)));
+    a.apply(&app("on = { name = \"a\" }")).await.ok();
+    put(&a, "shop/data", "first").await;
+    a.apply(&app("")).await.ok();
+    is_recorded(&a, &b).await;
+    let backup = mesh.folder().join("backup");
+    a.verb([OsStr::new("backup"), backup.as_os_str()]).await.ok();
+
+    c.kill();
+    a.verb(["store", "mv", "shop/data", "--to", b.id()]).await.ok();
+    assert_eq!(keys(&b, "shop/data").await, "first\n");
+    b.kill();
+    restore(&mut a, &backup).await;
+    c.restart().await;
+    put(&a, "shop/data", "meanwhile").await;
+
+    b.restart().await;
+    eventually("the restored data is listed as a copy", PATIENCE, async || {
+        let answer = a.verb(["store", "ls", "--json"]).await;
+        holds(answer.code == Some(0), &answer)?;
+        let rows: Vec<Value> = answer.json();
+        let is_it =
+            |row: &Value| row["node"] == a.id() && row["state"] == "copy" && row["entries"] == 2;
+        holds(rows.iter().any(is_it), rows)
+    })
+    .await;
+    assert_eq!(keys(&a, "shop/data").await, "first\n");
 }
 
 #[tokio::test]

@@ -89,13 +89,6 @@ async fn a_new_shop_gets_one_store_which_moves_within_it_and_outlives_its_app() 
         .await;
     }
 
-    eventually("the office knows the tills' versions", PATIENCE, async || {
-        let reply = office.api("/v1/nodes").await;
-        let nodes = reply["nodes"].as_array().unwrap();
-        holds(nodes.iter().all(|node| node["reads"] == wattle_contracts::wire::NEWEST), &reply)
-    })
-    .await;
-
     let said = office.verb(["store", "mv", STORE, "--to", other.id()]).await.ok();
     assert!(said.contains("moved counter/counts of cell=east to"), "{said}");
     assert_eq!([visit(&one).await, visit(&two).await], [3, 4]);

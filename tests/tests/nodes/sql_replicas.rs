@@ -372,10 +372,14 @@ async fn replicas_move_off_their_leader_and_swap_with_their_tiebreaker() {
     let leader = replicas(&nodes[0]).await["leader"].take();
     nodes.sort_by_key(|node| leader != node.id());
 
-    let [_, staying, c, d] = &nodes;
+    let [former, staying, c, d] = &nodes;
     place(staying, d, c).await;
     staying.has_logged(&format!("{} is now the leader of", staying.name())).await;
+    former.has_logged(&format!("{} is handing `{STORE}` over to", former.name())).await;
+    former.has_logged("no longer selects the leader's node").await;
+    staying.has_logged("the previous leader has handed over").await;
     place(staying, c, d).await;
+    staying.has_logged("no longer selects that node for its role").await;
     assert_eq!(orders(c).await, 1);
 }
 
@@ -410,11 +414,10 @@ async fn two_replicas_with_different_damaged_pages_repair_each_other() {
     assert!(sql(&nodes[1], receipt).await == before);
 }
 
-#[tokio::test]
-async fn an_only_replica_with_a_truncated_database_is_repaired() {
-    let mesh = TestMesh::new().await;
-    let mut node = mesh.node("a").start().await;
-    declare(&mesh, &node, "replicas = 1").await;
+/// Starts a node whose only replica has lost most of its database, which its log can't supply.
+async fn with_a_truncated_only_replica(mesh: &TestMesh) -> TestNode {
+    let node = mesh.node("a").start().await;
+    declare(mesh, &node, "replicas = 1").await;
     first_order(&node).await;
     let stamp = folder(&node).join(".replica/stamp");
     eventually("the files are stamped", PATIENCE, async || holds(stamp.exists(), &stamp)).await;
@@ -426,12 +429,20 @@ async fn an_only_replica_with_a_truncated_database_is_repaired() {
 
     let path = folder(&node).join("default/data.sqlite");
     fs::File::options().write(true).open(path).unwrap().set_len(8192).unwrap();
+    node
+}
+
+#[tokio::test]
+async fn an_only_replica_with_a_truncated_database_is_repaired() {
+    let mesh = TestMesh::new().await;
+    let mut node = with_a_truncated_only_replica(&mesh).await;
     node.verb(["store", "repair", STORE, "--yes"]).await.ok();
     assert!(folder(&node).join(".damaged").exists());
     first_order(&node).await;
     assert_eq!(orders(&node).await, 1);
 
     // The check of a stopped node notices missing files.
+    let stamp = folder(&node).join(".replica/stamp");
     for id in 2..=3 {
         let before = fs::read(&stamp).unwrap();
         insert(&node, id).await;
@@ -441,4 +452,157 @@ async fn an_only_replica_with_a_truncated_database_is_repaired() {
     fs::remove_dir_all(folder(&node)).unwrap();
     let answer = node.verb(["store", "check"]).await;
     assert!(answer.code != Some(0) && format!("{answer:?}").contains("is missing"), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_repair_ends_although_its_command_is_interrupted() {
+    let mesh = TestMesh::new().await;
+    let node = with_a_truncated_only_replica(&mesh).await;
+
+    let mut repair = node.command(["store", "repair", STORE, "--yes"]).spawn().unwrap();
+    node.has_logged("closed for a repair").await;
+    repair.kill().await.unwrap();
+
+    first_order(&node).await;
+    assert_eq!(orders(&node).await, 1);
+}
+
+#[tokio::test]
+async fn checks_during_a_repair_do_not_undo_it() {
+    let mesh = TestMesh::new().await;
+    let node = with_a_truncated_only_replica(&mesh).await;
+
+    // Each check sees that the repair has set the database aside, and asks for the replica to be loaded again.
+    let checks = async {
+        loop {
+            node.verb(["store", "check", "shop"]).await;
+        }
+    };
+    tokio::select! {
+        repaired = node.verb(["store", "repair", STORE, "--yes"]) => repaired.ok(),
+        never = checks => never,
+    };
+
+    first_order(&node).await;
+    assert_eq!(orders(&node).await, 1);
+}
+
+#[tokio::test]
+async fn a_repair_after_a_crash_applies_the_log_to_the_sound_databases() {
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").start().await;
+    declare(&mesh, &node, "").await;
+    first_order(&node).await;
+
+    // The command line creates no second database.
+    node.kill();
+    let archive = folder(&node).join("archive");
+    fs::create_dir(&archive).unwrap();
+    for file in fs::read_dir(folder(&node).join("default")).unwrap().flatten() {
+        fs::copy(file.path(), archive.join(file.file_name())).unwrap();
+    }
+    node.restart().await;
+
+    declare(&mesh, &node, "replicas = 1").await;
+    identical(std::slice::from_ref(&node)).await;
+    first_order(&node).await;
+    node.verb(["sql", STORE, "--database", "archive", "CREATE TABLE old (id)"]).await.ok();
+    let acknowledged = crash_with_an_order_only_in_the_log(&mut node).await;
+
+    fs::remove_dir_all(archive).unwrap();
+    restart_and_repair(&mut node).await;
+    assert_eq!(orders(&node).await, acknowledged);
+}
+
+#[tokio::test]
+async fn an_only_replica_with_a_damaged_log_continues_after_a_repair() {
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").start().await;
+    declare(&mesh, &node, "replicas = 1").await;
+    first_order(&node).await;
+    let acknowledged = crash_with_an_order_only_in_the_log(&mut node).await;
+    damage_last_entry(&node.data().join("state.redb"));
+
+    node.restart().await;
+    node.has_logged("has no usable log").await;
+    let found = node.verb(["store", "check", "shop"]).await;
+    assert!(found.stdout.contains("wattle store repair shop/orders"), "{found:?}");
+    let repaired = node.verb(["store", "repair", STORE, "--yes"]).await.ok();
+    assert!(repaired.contains("its last writes may be missing"), "{repaired}");
+    assert_eq!(orders(&node).await, acknowledged - 1);
+
+    insert(&node, acknowledged).await;
+    node.restart().await;
+    assert_eq!(orders(&node).await, acknowledged);
+    node.verb(["store", "check"]).await.ok();
+}
+
+#[tokio::test]
+async fn a_damaged_log_is_reported_with_a_remedy_if_the_second_replica_has_never_joined() {
+    let mesh = TestMesh::new().await;
+    let mut node = mesh.node("a").start().await;
+    declare(&mesh, &node, "replicas = 2\nduring_partition = \"majority\"").await;
+    first_order(&node).await;
+    let acknowledged = crash_with_an_order_only_in_the_log(&mut node).await;
+    damage_last_entry(&node.data().join("state.redb"));
+
+    node.restart().await;
+    node.has_logged("has no usable log").await;
+    for words in [&["store", "check", "shop"][..], &["store", "repair", STORE, "--yes"]] {
+        let answer = node.verb(words).await;
+        let names_remedy = format!("{answer:?}").contains("apply it with `replicas = 1`");
+        assert!(answer.code == Some(1) && names_remedy, "{answer:?}");
+    }
+
+    let text = "app = \"shop\"\n[provider.orders]\ncontract = \"wattle:sql\"\nreplicas = 1\n";
+    let manifest = mesh.write("app.toml", text);
+    node.verb(["apply", manifest.to_str().unwrap(), "--wait", "0"]).await.ok();
+    node.verb(["store", "repair", STORE, "--yes"]).await.ok();
+    assert_eq!(orders(&node).await, acknowledged - 1);
+}
+
+/// Adds orders to the first, and leaves the files as a power cut before the last flush does. Returns the number of orders.
+async fn crash_with_an_order_only_in_the_log(node: &mut TestNode) -> u32 {
+    let stamp = folder(node).join(".replica/stamp");
+    let database = folder(node).join("default");
+    insert(node, 2).await;
+    for count in 2..20_u32 {
+        eventually("all orders are flushed", PATIENCE, async || {
+            let has_all = file(node).is_some_and(|bytes| bytes.len() > count as usize * 100_000);
+            let is_flushed = !database.join("data.sqlite-unflushed").exists();
+            holds(has_all && is_flushed && stamp.exists(), count)
+        })
+        .await;
+        let paths = ["data.sqlite", "checksums"].map(|name| database.join(name));
+        let files = paths.map(|path| (fs::read(&path).unwrap(), path));
+        let before = fs::read(&stamp).unwrap();
+
+        insert(node, count + 1).await;
+        node.kill();
+        // The log drops an entry only after a new stamp.
+        if fs::read(&stamp).unwrap() == before {
+            files.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+            return count + 1;
+        }
+        node.restart().await;
+    }
+    panic!("every order was flushed before the crash");
+}
+
+/// Gives the last entry of the log in the database at `path` a page of its own, and damages that.
+fn damage_last_entry(path: &Path) {
+    use redb::ReadableTable as _;
+
+    let database = redb::Database::open(path).unwrap();
+    let transaction = database.begin_write().unwrap();
+    let logs = redb::TableDefinition::<&str, &[u8]>::new("replicas");
+    let mut table = transaction.open_table(logs).unwrap();
+    let keys = table.iter().unwrap().map(|row| row.unwrap().0.value().to_owned());
+    let last = keys.filter(|key| key.contains("\0e")).max().unwrap();
+    table.insert(last.as_str(), "last-entry;".repeat(1000).as_bytes()).unwrap();
+    drop(table);
+    transaction.commit().unwrap();
+    drop(database);
+
+    crate::damage::replace(path, b"last-entry;", b"?????");
 }

@@ -1,7 +1,9 @@
 //! The backup of single stores, and their restore under other names in another mesh.
 
 use std::fs;
+use std::path::PathBuf;
 
+use serde_json::Value;
 use wattle_tests::command::Answer;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
@@ -9,6 +11,8 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
 use crate::blobs::{get, put};
+
+const COUNTS: &str = "counter/counts";
 
 /// More than one part of an upload.
 const PHOTO_BYTES: usize = 2_200_000;
@@ -123,4 +127,97 @@ async fn each_kind_of_store_is_restored_under_another_name_into_replicas_of_anot
     assert!(
         a.verb(["store", "backup", "new/photos", &file("again")]).await.ok().contains("2 objects")
     );
+}
+
+/// The manifest of an app whose key-value store has these `settings`.
+async fn counter(mesh: &TestMesh, settings: &str) -> PathBuf {
+    let text = ManifestText::of_example("counter")
+        .with("[provider.counts]", &format!("[provider.counts]\n{settings}"));
+    text.write(mesh, "app.toml").await
+}
+
+/// Repeats a command until it succeeds.
+async fn succeeds(node: &TestNode, args: &[&str]) -> Answer {
+    eventually("the command succeeds", PATIENCE, async || {
+        let answer = node.verb(args.to_vec()).await;
+        if answer.code == Some(0) { Ok(answer) } else { Err(answer.stderr) }
+    })
+    .await
+}
+
+/// Waits until three nodes each have this number of keys on their own disk, and the store is complete.
+async fn all_replicas_have(node: &TestNode, keys: u64) {
+    eventually("all replicas have the keys", PATIENCE, async || {
+        let rows: Vec<Value> = succeeds(node, &["store", "ls", "--json"]).await.json();
+        let current = rows.iter().filter(|row| row["state"] == "replica" && row["entries"] == keys);
+        let count = current.count();
+        let stores = node.api("/v1/stores").await;
+        holds(count == 3 && stores[0]["replication"]["complete"] == true, rows)
+    })
+    .await;
+}
+
+async fn restore_while_a_replica_is_away(mode: &str) {
+    let mesh = TestMesh::new().await;
+    let [a, b, mut c] = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name).http())).await;
+    meet(&[&a, &b, &c], PATIENCE).await;
+    a.apply(&counter(&mesh, &format!("replicas = 3\nduring_partition = {mode:?}")).await)
+        .await
+        .ok();
+    let file = mesh.folder().join("backup");
+    let file = file.to_str().unwrap();
+
+    succeeds(&a, &["kv", "put", COUNTS, "price", "old"]).await;
+    all_replicas_have(&a, 1).await;
+    a.verb(["store", "backup", COUNTS, file]).await.ok();
+    for key in ["price", "later"] {
+        c.verb(["kv", "put", COUNTS, key, "new"]).await.ok();
+    }
+    all_replicas_have(&a, 2).await;
+
+    c.stop(PATIENCE).await;
+    succeeds(&a, &["store", "restore", file, COUNTS, "--replace"]).await;
+    c.restart().await;
+
+    all_replicas_have(&a, 1).await;
+    for node in [&a, &c] {
+        assert_eq!(succeeds(node, &["kv", "get", COUNTS, "price"]).await.ok(), "old");
+    }
+    eventually("the restore is recorded", PATIENCE, async || {
+        let stores = c.api("/v1/stores").await;
+        holds(stores[0]["restored"].is_u64(), stores)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_majority_replica_that_was_away_does_not_undo_a_restore() {
+    restore_while_a_replica_is_away("majority").await;
+}
+
+#[tokio::test]
+async fn an_each_side_replica_that_was_away_does_not_undo_a_restore() {
+    restore_while_a_replica_is_away("each-side").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_a_deleted_store_is_recognised_by_its_successor() {
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").http().start().await;
+    let app = counter(&mesh, "").await;
+    let file = mesh.folder().join("backup");
+    let file = file.to_str().unwrap();
+    let restore = ["store", "restore", file, COUNTS, "--replace"];
+
+    node.apply(&app).await.ok();
+    succeeds(&node, &["kv", "put", COUNTS, "price", "old"]).await;
+    node.verb(["store", "backup", COUNTS, file]).await.ok();
+    let note = succeeds(&node, &restore).await.stderr;
+    assert!(!note.contains("another store"), "{note}");
+
+    node.verb(["rm", "counter"]).await.ok();
+    succeeds(&node, &["store", "rm", COUNTS, "--yes"]).await;
+    node.apply(&app).await.ok();
+    let note = succeeds(&node, &restore).await.stderr;
+    assert!(note.contains("another store: a deleted `counter/counts`"), "{note}");
 }

@@ -1,9 +1,12 @@
 //! The copy with which a store continues after take-overs, lost machines and a hung disk.
 
+use std::fs;
+use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::timeout;
+use wattle_tests::clock::{Clock, HOUR};
 use wattle_tests::disk::SmallDisk;
 use wattle_tests::network::{Network, Shape};
 use wattle_tests::node::meet;
@@ -87,6 +90,11 @@ async fn forks_on_both(nodes: [&TestNode; 2]) -> [String; 2] {
     nodes.map(|node| on(&store["forks"], node, "kept_as")[0].as_str().unwrap().to_owned())
 }
 
+/// Makes `node` the store's leader.
+async fn lead(node: &TestNode) {
+    insist(node, &["store", "mv", STORE, "--to", node.id()]).await;
+}
+
 async fn lose(mesh: &TestMesh, office: &TestNode, mut node: TestNode) {
     node.kill();
     let key = mesh.key().to_str().unwrap();
@@ -168,11 +176,13 @@ async fn on_selects_between_the_copies_of_one_name() {
         put(node, name).await;
         node.kill();
     }
-    for node in nodes.iter_mut().rev() {
-        node.restart().await;
-    }
+    // The first node sets its own history aside, and later that of the second.
+    nodes[1].restart().await;
+    nodes[0].restart().await;
+    fork_on(&nodes[0]).await;
+    nodes[2].restart().await;
     meet(&nodes.each_ref(), PATIENCE).await;
-    listed(&nodes[0], "two are forks", |it| is_whole(it, 3) && it["forks"][1].is_object()).await;
+    listed(&nodes[0], "three are forks", |it| is_whole(it, 3) && it["forks"][2].is_object()).await;
 
     for name in ["b", "a", "b"] {
         let with_copy = format!(
@@ -182,6 +192,18 @@ async fn on_selects_between_the_copies_of_one_name() {
         assert_eq!(insist(&nodes[0], &["kv", "get", "shop/data-fenced-1", "receipts"]).await, name);
         declare(&mesh, &nodes[0], "wasi:keyvalue", "replicas = 3").await;
     }
+
+    // The status tells them apart, and its commands work.
+    let status = eventually("the status has each copy", PATIENCE, async || {
+        let status = nodes[0].verb(["status", "shop"]).await.ok();
+        holds(status.matches("to keep the serving one: ").count() == 3, &status).map(|()| status)
+    })
+    .await;
+    for advice in status.lines().filter_map(|line| line.split_once("serving one: wattle ")) {
+        let words: Vec<&str> = advice.1.split_whitespace().chain(["--yes"]).collect();
+        insist(&nodes[0], &words).await;
+    }
+    listed(&nodes[0], "no fork is left", |store| store["forks"] == json!([])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -272,6 +294,8 @@ async fn an_office_moves_a_sites_store_and_its_tiebreaker_outlasts_new_stores_an
         }
     }
 
+    a.has_logged("an operator is moving the store").await;
+
     let before = listed(&office, "the tiebreaker has it", |store| is_whole(store, 3)).await;
     lose(&mesh, &office, a).await;
     lose(&mesh, &office, b).await;
@@ -323,6 +347,8 @@ async fn a_store_on_a_relabelled_node_names_the_remedy_that_lets_it_move() {
     }
     listed(&new, "it has moved", |store| store["replication"]["leader"] == new.id()).await;
     assert_eq!(get(&new).await, "5");
+    old.has_logged("fewer replicas on selected nodes than declared").await;
+    old.has_logged("that node has caught up").await;
 }
 
 #[tokio::test]
@@ -374,5 +400,72 @@ async fn a_leader_whose_disk_hangs_gives_up_the_lead() {
     .await;
 
     drop(frozen);
+    nodes[leader].has_logged("the leader's disk does not respond").await;
     listed(other, "the former leader has caught up", |store| is_whole(store, 3)).await;
+}
+
+#[tokio::test]
+async fn a_leader_that_two_disk_images_have_left_behind_keeps_its_writes_as_a_fork() {
+    let mesh = TestMesh::new().await;
+    let mut nodes = Up::start_all(["a", "b", "c"].map(|name| mesh.node(name))).await;
+    meet(&nodes.each_ref(), PATIENCE).await;
+    declare(&mesh, &nodes[0], "wasi:keyvalue", "replicas = 3").await;
+    put(&nodes[0], "5").await;
+    listed(&nodes[0], "all have it", |store| is_whole(store, 3)).await;
+    lead(&nodes[0]).await;
+
+    let image = |node: &TestNode| node.data().with_extension("image");
+    for node in &mut nodes[1..] {
+        node.stop(PATIENCE).await;
+        let copy = Command::new("cp").arg("-a").arg(node.data()).arg(image(node)).status();
+        assert!(copy.unwrap().success());
+        node.restart().await;
+        listed(node, "it is back", |store| is_whole(store, 3)).await;
+    }
+    // With the second write, the leader saves that the first is committed.
+    put(&nodes[0], "999").await;
+    put(&nodes[0], "1000").await;
+    listed(&nodes[0], "all have the later writes", |store| is_whole(store, 3)).await;
+    nodes[0].kill();
+
+    let [left_behind, imaged @ ..] = &mut nodes;
+    for node in imaged.iter_mut() {
+        node.kill();
+        fs::remove_dir_all(node.data()).unwrap();
+        fs::rename(image(node), node.data()).unwrap();
+    }
+    for node in imaged.iter_mut() {
+        node.restart().await;
+    }
+    put(&imaged[0], "6").await;
+
+    left_behind.restart().await;
+    let store = listed(left_behind, "its writes are a fork", |store| {
+        is_whole(store, 3) && store["forks"][0]["node"] == left_behind.id()
+    })
+    .await;
+    assert_eq!(get(left_behind).await, "6");
+    insist(left_behind, &["store", "check", "shop"]).await;
+
+    let fork = store["forks"][0]["kept_as"].as_str().unwrap();
+    insist(left_behind, &["store", "take-over", STORE, "--from", fork, "--yes"]).await;
+    assert_eq!(get(&imaged[0]).await, "1000");
+}
+
+#[tokio::test]
+async fn a_leader_whose_clock_is_ahead_expires_no_key() {
+    if !Clock::is_available("a_leader_whose_clock_is_ahead_expires_no_key") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let clock = Clock::new(mesh.folder(), "a");
+    let [a, b, c] =
+        Up::start_all([mesh.node("a").clock(&clock), mesh.node("b"), mesh.node("c")]).await;
+    meet(&[&a, &b, &c], PATIENCE).await;
+    declare(&mesh, &b, "wasi:keyvalue", "replicas = 3").await;
+    insist(&b, &["kv", "put", STORE, "receipts", "valid", "--ttl", "1h"]).await;
+    lead(&a).await;
+
+    clock.set_offset(2 * HOUR);
+    assert_eq!(get(&b).await, "valid");
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use wattle_contracts::id::{CellName, LabelSelector, Labels, LocalName, NodeId};
 use wattle_contracts::record::App;
 
-use super::role::{CellWork, MAX_HUBS, Workloads};
+use super::role::{CellWork, MAX_HUBS, Workloads, is_lone_group};
 
 /// A part of an app would make too many hubs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -50,10 +50,9 @@ impl KnownCells<'_> {
         for (name, on, part) in components.chain(providers) {
             let mut workloads = Workloads::default();
             workloads.add(&part);
-            let has_home = part
-                .providers
-                .values()
-                .any(|spec| spec.node.is_some() && spec.replication.is_none());
+            let has_home = part.providers.values().any(|spec| {
+                is_lone_group(spec) || (spec.node.is_some() && spec.replication.is_none())
+            });
             let is_promoted = |_: &&CellName, nodes: &mut Vec<(NodeId, &Labels)>| {
                 workloads.work_of(nodes.iter().copied()) >= CellWork::Home
             };

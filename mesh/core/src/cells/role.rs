@@ -5,9 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels, NodeId};
+use wattle_contracts::id::{
+    CellName, ComponentId, LabelCondition as _, LabelSelector, Labels, NodeId,
+};
 use wattle_contracts::record::{
-    App, OfflineSite, ProviderSpec, Record, RecordBody, RecordKey, Replication, Summary,
+    App, OfflineSite, ProviderSpec, Record, RecordBody, RecordKey, Replication, ReplicationMode,
+    Summary,
 };
 
 /// The hidden label in which a summary states its cell's role. The encoding of a summary can't gain a field.
@@ -77,6 +80,8 @@ pub struct Workloads {
     shared: BTreeSet<LabelSelector>,
     per_cell: BTreeSet<LabelSelector>,
     homes: BTreeMap<NodeId, CellWork>,
+    /// The [lone groups](is_lone_group). They move without a record, so only announcements tell where they are.
+    lone_groups: BTreeMap<ComponentId, CellWork>,
 }
 
 impl Workloads {
@@ -108,11 +113,16 @@ impl Workloads {
     /// Adds an app, with its previous version, to which any node may roll back.
     pub fn add(&mut self, app: &App) {
         let previous = app.update.iter().map(|update| &*update.previous);
-        for app in std::iter::once(app).chain(previous) {
-            for spec in app.components.values() {
+        for version in std::iter::once(app).chain(previous) {
+            for spec in version.components.values() {
                 self.add_part(spec.per.as_deref(), &spec.on);
             }
-            for spec in app.providers.values() {
+            for (name, spec) in &version.providers {
+                // A rollback keeps the replication of the newer version.
+                if let Some(newer) = app.providers.get(name).filter(|it| is_lone_group(it)) {
+                    self.add_lone_group(ComponentId::new(app.name.clone(), name.clone()), newer);
+                    continue;
+                }
                 if let Some(replication) = &spec.replication {
                     self.add_replicas(spec, replication);
                     continue;
@@ -136,6 +146,12 @@ impl Workloads {
             self.add_part(spec.per.as_deref(), &spec.on);
         }
         replication.tiebreaker.iter().for_each(|on| self.add_part(None, on));
+        spec.node.into_iter().for_each(|founder| self.add_home(founder, CellWork::Home));
+    }
+
+    fn add_lone_group(&mut self, store: ComponentId, spec: &ProviderSpec) {
+        let work = if spec.on.is_empty() { CellWork::Home } else { CellWork::Shared };
+        self.lone_groups.insert(store, work);
         spec.node.into_iter().for_each(|founder| self.add_home(founder, CellWork::Home));
     }
 
@@ -170,6 +186,21 @@ impl Workloads {
         };
         nodes.into_iter().map(work).max().unwrap_or(CellWork::Idle)
     }
+
+    /// The work that a cell has beyond [`Self::work_of`], because one of its nodes `announces` a replica.
+    pub fn announced_work(&self, announces: impl Fn(&ComponentId) -> bool) -> CellWork {
+        let held = self.lone_groups.iter().filter(|(store, _)| announces(store));
+        held.map(|(_, work)| *work).max().unwrap_or(CellWork::Idle)
+    }
+}
+
+/// Whether `spec` is an implied group of one in place of a store with a recorded home. Like that store, it needs a hub
+/// only where its data is, since a hub reaches every node to which it may move.
+pub(super) fn is_lone_group(spec: &ProviderSpec) -> bool {
+    spec.per.is_none()
+        && spec.node.is_some()
+        && spec.replication_mode() == Some(ReplicationMode::Majority)
+        && spec.stated_replication().is_none()
 }
 
 /// Another cell that states that it is a hub.
@@ -222,7 +253,8 @@ impl RoleInputs<'_> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use wattle_contracts::record::{CellMember, ProviderKind, ReplicationMode};
+    use wattle_contracts::record::{CellMember, Hlc, ProviderKind, Update, UpdatePolicy};
+    use wattle_contracts::trust::UnixMillis;
 
     use super::CellWork::{Home, Idle, PerCell, Shared};
     use super::*;
@@ -307,6 +339,34 @@ mod tests {
         assert_eq!([work(shop, till), work(shop, "cell=hq")], [PerCell, Shared]);
         assert_eq!(work((3, None, "role=till"), till), Shared);
         assert_eq!(work((Replication::ALL, None, ""), till), Idle);
+    }
+
+    #[test]
+    fn an_implied_group_of_one_makes_hubs_only_of_its_founder_and_its_holder() {
+        let app = |replication| {
+            let spec = ProviderSpec {
+                node: Some(node(1)),
+                replication: Some(Box::new(replication)),
+                ..ProviderSpec::new(ProviderKind::KeyValue)
+            };
+            let providers = [("stock".parse().unwrap(), spec)].into();
+            App { providers, ..App::new("chain".parse().unwrap()) }
+        };
+        let previous = app(Replication { replicas: 3, is_implied: false, ..Replication::IMPLIED });
+        let update = Update::new(
+            "one".into(),
+            previous,
+            Hlc::default(),
+            UpdatePolicy::default(),
+            UnixMillis(0),
+        );
+        let mut all = Workloads::default();
+        all.add(&App { update: Some(Box::new(update)), ..app(Replication::IMPLIED) });
+
+        let labels: Labels = pairs("cell=north");
+        assert_eq!([1, 2].map(|id| all.work_of([(node(id), &labels)])), [Home, Idle]);
+        assert_eq!(all.announced_work(|store| store.name.as_str() == "stock"), Home);
+        assert_eq!(all.announced_work(|_| false), Idle);
     }
 
     /// One decision of the cell `at`, where cells are ordered by age and reach each other.

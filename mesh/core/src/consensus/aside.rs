@@ -62,7 +62,7 @@ impl Aside {
     /// Whether it is a history with writes that the greatest of the `known` lineages may lack.
     pub fn is_fork(&self, known: &[Lineage]) -> bool {
         let all = known.iter().chain(&self.successor).chain(&self.lineage).copied();
-        let current = all.reduce(|best, next| if next.fences(&best) { next } else { best });
+        let current = Lineage::greatest(all);
         self.lineage.is_some() && current.is_some_and(|current| !self.is_part_of(current, known))
     }
 

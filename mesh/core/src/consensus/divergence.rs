@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use wattle_contracts::consensus::{Body, Lineage, Position, RaftKind, RaftMessage};
 
-use super::{Replica, Standing};
+use super::{Cause, Replica, Standing};
 use crate::time::Time;
 
 /// The time for which a replica whose data does not fit an effect objects, before it asks for a new copy. The others try
@@ -43,6 +43,7 @@ impl Replica {
 
     /// Leaves the lineage to the other replicas, and keeps the data as one that it outranks.
     pub(super) fn diverge(&mut self) {
+        self.note_step_down(Cause::Diverged);
         let theirs = self.meta.lineage;
         let began = theirs.began.saturating_add(1);
         self.meta.lineage = Lineage { id: self.new_id(), began, parent: None, ..theirs };
@@ -51,6 +52,7 @@ impl Replica {
 
     /// An effect does not fit this replica's sound data. Either that or the leader's is wrong, so the majority decides.
     pub(super) fn object(&mut self, now: Time) {
+        self.note_step_down(Cause::Diverged);
         let leader = self.leader().zip(Some(self.raft.raft.leader_id));
         // As after a restore, the rest of the log must never be applied to this data.
         self.meta.standing = Standing::Detached { has_data: self.has_data(), is_restored: true };
@@ -66,12 +68,8 @@ impl Replica {
             self.membership.voters().filter(|it| self.members.objectors.contains(&it.id));
         if 2 * objectors.count() > self.membership.voters().count() {
             self.diverge();
-            self.outvoted = Some(self.meta.id);
+            // It has the longest log, so a take-over would choose it for as long as it is a replica.
+            self.leave();
         }
-    }
-
-    /// Whether it can take over. An outvoted leader has the longest log, but its data is only to be kept as a fork.
-    pub(super) fn can_take_over(&self) -> bool {
-        self.has_data() && !self.data.is_missing() && self.outvoted != Some(self.meta.id)
     }
 }

@@ -8,7 +8,7 @@ use wattle_contracts::consensus::{
 };
 use wattle_contracts::id::NodeId;
 
-use super::{Aside, Meta, Replica, Standing, convert, log};
+use super::{Aside, Cause, Meta, Replica, Standing, convert, log};
 use crate::time::Time;
 
 /// The minimum interval of probes of one node. Its response may cause the next one.
@@ -31,6 +31,7 @@ impl Replica {
 
     /// Ends the replica. Any data is set aside, also that of an unreplicated store.
     pub fn leave(&mut self) {
+        self.note_step_down(Cause::Ended);
         let sets_aside = match self.meta.standing {
             Standing::Leaving { .. } => return,
             Standing::Absent | Standing::Dissolved => {
@@ -128,6 +129,7 @@ impl Replica {
 
     /// Gives up the Raft id for good.
     pub(super) fn give_up(&mut self, is_sound: bool) {
+        self.note_step_down(Cause::Unsound);
         let has_data = is_sound && self.has_data();
         let is_restored = match self.meta.standing {
             // It has nothing to take over with, and may know no member that could tell it to leave.
@@ -141,6 +143,7 @@ impl Replica {
 
     /// Notes a lineage that fences this replica's.
     pub(super) fn fence(&mut self, by: Lineage) {
+        self.note_step_down(Cause::Fenced);
         self.meta.fenced_by = Some(by);
         self.give_up(true);
         self.save();
@@ -213,6 +216,7 @@ impl Replica {
 
     /// Deletes the data of a replica that its group has removed, which it does only once those that stay have the data.
     pub(super) fn discard(&mut self) {
+        self.note_step_down(Cause::Ended);
         self.enter(Standing::Leaving { sets_aside: false });
     }
 

@@ -8,7 +8,7 @@ use wattle_contracts::consensus::{Body, EntryKind, Member, Membership};
 use wattle_contracts::id::NodeId;
 
 use super::planner::{Planner, Seen, Step};
-use super::{Placement, Replica, Standing, convert, ready};
+use super::{Action, Cause, Placement, Replica, Seat, Standing, convert, ready};
 use crate::time::Time;
 
 /// The interval of invitations at first, and after a node has ignored them for `INVITE_TIME`.
@@ -101,15 +101,15 @@ impl Replica {
             && self.membership.get(id).is_some_and(|member| !member.is_voter)
     }
 
-    /// Passes the leadership to the member `to`, if that is a current voter. For reasons that only the driver knows.
-    pub fn step_down_for(&mut self, now: Time, to: u64) {
+    /// Passes the leadership to the member `to`, if that is a current voter. Only the driver knows the `cause`.
+    pub fn step_down_for(&mut self, now: Time, to: u64, cause: Cause) {
         let is_able =
             self.others().iter().any(|one| one.id == to && one.is_voter && !one.is_tiebreaker)
                 && self.matched(to) + MAX_LAG >= self.committed
                 && self.matched(to) >= self.log().base().index;
         if self.is_leader() && is_able && !self.tenure.is_handing_over() {
             self.wake(now);
-            self.hand_over(now, to);
+            self.hand_over(now, to, cause);
         }
     }
 
@@ -145,7 +145,7 @@ impl Replica {
         self.members.reconsider();
         // A new leader may commit its own removal, which its predecessor had proposed. Raft would let it go on.
         if self.is_leader() && self.membership.get(self.meta.id).is_none_or(|me| !me.is_voter) {
-            self.step_down();
+            self.step_down(Cause::NoVote);
         }
         if self.is_leader() {
             self.members.changed = Some(now);
@@ -177,7 +177,8 @@ impl Replica {
         if self.tenure.is_handing_over() {
             return;
         }
-        if self.shuns_lead() && self.hand_over_to_best(now) || !is_free {
+        if self.why_shun_lead().is_some_and(|cause| self.hand_over_to_best(now, cause)) || !is_free
+        {
             return;
         }
         self.members.is_busy = false;
@@ -195,13 +196,16 @@ impl Replica {
         let steps: Vec<_> = planner.steps().collect();
         for step in steps {
             match step {
-                Step::Invite(node, is_tiebreaker) => {
-                    return self.invite(now, (node, is_tiebreaker), invitation);
+                Step::Invite(node, is_tiebreaker, cause) => {
+                    return self.invite(now, (node, is_tiebreaker), invitation, cause);
                 }
-                Step::Change(members) => return self.propose_members(now, members),
-                Step::HandOver if !self.hand_over_to_best(now) => continue,
-                Step::HandOver => {}
-                Step::HandOverTo(id) => self.hand_over(now, id),
+                Step::Change(members, action, cause) => {
+                    self.note_decision(action, cause);
+                    return self.propose_members(now, members);
+                }
+                Step::HandOver(cause) if !self.hand_over_to_best(now, cause) => continue,
+                Step::HandOver(_) => {}
+                Step::HandOverTo(id, cause) => self.hand_over(now, id, cause),
             }
             self.members.is_busy = true;
             return self.wake(now);
@@ -243,7 +247,7 @@ impl Replica {
     }
 
     /// Begins a handover to the replica that can lead soonest, if there is one.
-    fn hand_over_to_best(&mut self, now: Time) -> bool {
+    fn hand_over_to_best(&mut self, now: Time, cause: Cause) -> bool {
         let placement = self.members.placement.as_ref();
         let candidate = |one: &Member| placement.and_then(|known| known.candidate(one.node));
         let able = self.others().into_iter().filter(|one| {
@@ -254,9 +258,9 @@ impl Replica {
                 && self.matched(one.id) >= self.log().base().index
                 && candidate(one).is_none_or(|candidate| candidate.is_alive)
         });
-        let fits = |one: &Member| candidate(one).is_none_or(|it| it.as_tiebreaker == Some(false));
+        let fits = |one: &Member| candidate(one).is_none_or(|it| it.seat == Some(Seat::Replica));
         let best = able.max_by_key(|one| (fits(one), self.matched(one.id)));
-        best.inspect(|best| self.hand_over(now, best.id)).is_some()
+        best.inspect(|best| self.hand_over(now, best.id, cause)).is_some()
     }
 
     fn invite(
@@ -264,6 +268,7 @@ impl Replica {
         now: Time,
         (node, is_tiebreaker): (NodeId, bool),
         last: Option<Invitation>,
+        cause: Cause,
     ) {
         let last = last.filter(|last| (last.node, last.is_tiebreaker) == (node, is_tiebreaker));
         let mut invitation =
@@ -273,6 +278,7 @@ impl Replica {
             ignoring.retain(|other| *other != node);
             let learner = Member { id, node, is_voter: false, is_tiebreaker };
             let members = self.membership.members.iter().copied().chain([learner]).collect();
+            self.note_decision(Action::Add(node), cause);
             return self.propose_members(now, members);
         }
         if now.since(invitation.began) >= INVITE_TIME {
@@ -288,6 +294,7 @@ impl Replica {
             invitation.next =
                 now.plus(if is_slow { SLOW_INVITE_INTERVAL } else { INVITE_INTERVAL });
             self.send((node, 0), Body::Invite { is_tiebreaker });
+            self.note_decision(Action::Invite(node), cause);
         }
         self.members.invitation = Some(invitation);
     }

@@ -14,6 +14,27 @@ pub struct KnownNode<'a> {
     pub is_alive: bool,
 }
 
+/// The place in a group for which a node's labels qualify it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Seat {
+    /// It may serve the store.
+    Replica,
+    /// It only votes.
+    Tiebreaker,
+}
+
+impl Seat {
+    /// The seat that the flag in a member or an invitation stands for.
+    pub fn of(is_tiebreaker: bool) -> Self {
+        if is_tiebreaker { Self::Tiebreaker } else { Self::Replica }
+    }
+
+    /// The flag for a member in this seat.
+    pub fn is_tiebreaker(self) -> bool {
+        self == Self::Tiebreaker
+    }
+}
+
 /// The declaration of a store, applied to the known nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Placement {
@@ -29,8 +50,8 @@ pub struct Placement {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub(super) node: NodeId,
-    /// Whether it is eligible as a tiebreaker or as a replica; `None` if as neither.
-    pub(super) as_tiebreaker: Option<bool>,
+    /// `None` if it is not eligible.
+    pub(super) seat: Option<Seat>,
     pub(super) is_alive: bool,
     /// Its value of the label `spread`.
     pub(super) zone: Option<String>,
@@ -49,17 +70,16 @@ impl Placement {
         let spread = replication.and_then(|replication| replication.spread.as_ref());
         let candidate = |node: KnownNode<'_>| Candidate {
             node: node.id,
-            as_tiebreaker: match replication {
-                None => (Some(node.id) == home).then_some(false),
+            seat: match replication {
+                None => (Some(node.id) == home).then_some(Seat::Replica),
                 Some(_) => Self::role(instance, spec, node.labels),
             },
             is_alive: node.is_alive,
             zone: spread.and_then(|label| node.labels.get(label)).cloned(),
         };
         // Other nodes are left out, so that their coming and going does not change the placement.
-        let is_relevant = |one: &Candidate| {
-            members.contains(&one.node) || (one.is_alive && one.as_tiebreaker.is_some())
-        };
+        let is_relevant =
+            |one: &Candidate| members.contains(&one.node) || (one.is_alive && one.seat.is_some());
         let mut nodes: Vec<_> = known.map(candidate).filter(is_relevant).collect();
         nodes.retain(|one| !is_revoked(one.node));
         let seed = mix(0, instance.to_string().as_bytes());
@@ -73,12 +93,12 @@ impl Placement {
         }
     }
 
-    /// Whether a node with `labels` is eligible as a tiebreaker of `instance`, or as a replica; `None` if as neither.
-    pub fn role(instance: &StoreInstance, spec: &ProviderSpec, labels: &Labels) -> Option<bool> {
+    /// The seat in `instance` for which a node with `labels` is eligible.
+    pub fn role(instance: &StoreInstance, spec: &ProviderSpec, labels: &Labels) -> Option<Seat> {
         if instance.is_used_by(labels) && spec.on.matches(labels) {
-            return Some(false);
+            return Some(Seat::Replica);
         }
-        spec.replication.as_ref()?.tiebreaker.as_ref()?.matches(labels).then_some(true)
+        spec.replication.as_ref()?.tiebreaker.as_ref()?.matches(labels).then_some(Seat::Tiebreaker)
     }
 
     pub(super) fn candidate(&self, node: NodeId) -> Option<&Candidate> {

@@ -5,7 +5,8 @@
 use wattle_contracts::consensus::Member;
 use wattle_contracts::id::NodeId;
 
-use super::placement::{Candidate, Placement};
+use super::placement::{Candidate, Placement, Seat};
+use super::{Action, Cause};
 
 /// A member, as the leader sees it.
 #[derive(Debug, Clone, Copy)]
@@ -23,12 +24,13 @@ pub(super) struct Seen {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
     /// Invite the node, as a tiebreaker or not.
-    Invite(NodeId, bool),
-    Change(Vec<Member>),
+    Invite(NodeId, bool, Cause),
+    /// Propose these members, which differ from the present ones by the action.
+    Change(Vec<Member>, Action, Cause),
     /// Pass the leadership to another replica.
-    HandOver,
+    HandOver(Cause),
     /// Pass it to the member with this id.
-    HandOverTo(u64),
+    HandOverTo(u64, Cause),
 }
 
 pub(super) struct Planner<'a> {
@@ -48,7 +50,7 @@ impl Planner<'_> {
     pub(super) fn steps(&self) -> impl Iterator<Item = Step> {
         let Placement { replicas, has_tiebreaker, .. } = *self.placement;
         let target = self.target.and_then(|node| self.placement.candidate(node));
-        let target = target.filter(|it| it.is_alive && it.as_tiebreaker == Some(false));
+        let target = target.filter(|it| it.is_alive && it.seat == Some(Seat::Replica));
         let additions = [
             self.invite(false, replicas),
             self.invite(true, has_tiebreaker.into()),
@@ -56,7 +58,7 @@ impl Planner<'_> {
         ];
         let addition = additions.into_iter().flatten().next();
         let steps = [
-            self.members.iter().filter(|one| self.is_gone(one)).find_map(|one| self.remove(one)),
+            self.members.iter().find_map(|one| self.remove(one, self.why_gone(one)?)),
             self.kind(false).filter(|one| !one.member.is_voter).find_map(|one| self.promote(one)),
             self.kind(true).find_map(|one| self.adjust_vote(one)),
             target
@@ -76,27 +78,43 @@ impl Planner<'_> {
     fn fits(&self, one: &Seen) -> bool {
         let Member { node, is_tiebreaker, .. } = one.member;
         match self.placement.candidate(node) {
-            Some(candidate) => candidate.as_tiebreaker == Some(is_tiebreaker),
+            Some(candidate) => candidate.seat == Some(Seat::of(is_tiebreaker)),
             None => self.placement.pinned_to.is_none_or(|home| home == node),
         }
     }
 
-    fn is_gone(&self, one: &Seen) -> bool {
+    fn why_gone(&self, one: &Seen) -> Option<Cause> {
         let Member { id, node, is_voter, is_tiebreaker } = one.member;
         let is_replaceable = !is_voter && one.is_stalled && self.best(is_tiebreaker).is_some();
-        id != self.me && (one.is_lost || self.placement.revoked.contains(&node) || is_replaceable)
+        if id == self.me {
+            None
+        } else if self.placement.revoked.contains(&node) {
+            Some(Cause::Revoked)
+        } else if one.is_lost {
+            Some(Cause::Lost)
+        } else {
+            is_replaceable.then_some(Cause::Stalled)
+        }
     }
 
     fn promote(&self, one: &Seen) -> Option<Step> {
-        let is_ready = one.is_current && one.is_responsive && self.fits(one);
-        self.change(one, Some(true)).filter(|_| is_ready)
+        // A tiebreaker without its labels stays until another node can replace it, so it needs its vote back.
+        let stays = one.member.is_tiebreaker
+            && self.placement.has_tiebreaker
+            && self.best(true).is_none()
+            && !self.kind(true).any(|other| self.fits(other));
+        let is_ready = one.is_current && one.is_responsive && (self.fits(one) || stays);
+        let cause = if one.member.is_tiebreaker { Cause::EvenVoters } else { Cause::CaughtUp };
+        self.change(one, Some(true), cause).filter(|_| is_ready)
     }
 
     /// A tiebreaker votes only beside an even number of voters. Beside one, the store would stop with its line.
     fn adjust_vote(&self, one: &Seen) -> Option<Step> {
         let voters = self.kind(false).filter(|other| other.member.is_voter).count();
         match (one.member.is_voter, voters % 2 == 0) {
-            (true, false) if one.member.id != self.me => self.change(one, Some(false)),
+            (true, false) if one.member.id != self.me => {
+                self.change(one, Some(false), Cause::OddVoters)
+            }
             (false, true) if self.kind(true).all(|other| !other.member.is_voter) => {
                 self.promote(one)
             }
@@ -118,19 +136,25 @@ impl Planner<'_> {
         if staying.count() < wanted && !is_useless {
             return None;
         }
-        if worst.member.id == self.me { Some(Step::HandOver) } else { self.remove(worst) }
+
+        match (worst.member.id == self.me, self.fits(worst)) {
+            (true, true) => Some(Step::HandOver(Cause::Surplus)),
+            (true, false) => Some(Step::HandOver(Cause::LeaderNotSelected)),
+            (false, true) => self.remove(worst, Cause::Surplus),
+            (false, false) => self.remove(worst, Cause::NotSelected),
+        }
     }
 
     /// The next step of a move to `node`, unless it waits for the copy.
     fn approach(&self, node: NodeId) -> Option<Step> {
         let Some(one) = self.members.iter().find(|one| one.member.node == node) else {
-            return Some(Step::Invite(node, false));
+            return Some(Step::Invite(node, false, Cause::Moved));
         };
         if one.member.is_tiebreaker {
-            return self.remove(one);
+            return self.remove(one, Cause::Moved);
         }
         let is_ready = one.member.is_voter && one.is_current && one.is_responsive;
-        is_ready.then_some(Step::HandOverTo(one.member.id))
+        is_ready.then_some(Step::HandOverTo(one.member.id, Cause::Moved))
     }
 
     /// A node may refuse the messages of a leader without the store's labels, so that one makes way.
@@ -140,7 +164,8 @@ impl Planner<'_> {
             one.member.is_voter && one.is_current && one.is_responsive && self.fits(one)
         };
         let must_go = self.placement.pinned_to.is_none() && !self.fits(me);
-        (must_go && self.kind(false).any(is_successor)).then_some(Step::HandOver)
+        (must_go && self.kind(false).any(is_successor))
+            .then_some(Step::HandOver(Cause::LeaderNotSelected))
     }
 
     /// Removes a tiebreaker whose node is needed for a replica. A member can't change its role, so it is then invited again.
@@ -153,15 +178,16 @@ impl Planner<'_> {
             let candidate = self.placement.candidate(one.member.node);
             one.member.id != self.me
                 && one.is_responsive
-                && candidate.is_some_and(|it| it.as_tiebreaker == Some(false))
+                && candidate.is_some_and(|it| it.seat == Some(Seat::Replica))
         };
-        self.kind(true).filter(is_needed).find_map(|one| self.remove(one))
+        self.kind(true).filter(is_needed).find_map(|one| self.remove(one, Cause::NeededAsReplica))
     }
 
     fn invite(&self, is_tiebreaker: bool, wanted: usize) -> Option<Step> {
         let best = self.best(is_tiebreaker)?;
         let fitting = self.kind(is_tiebreaker).filter(|one| self.fits(one)).count();
-        (fitting < wanted).then_some(Step::Invite(best.node, is_tiebreaker))
+        let cause = if is_tiebreaker { Cause::NoTiebreaker } else { Cause::TooFewReplicas };
+        (fitting < wanted).then_some(Step::Invite(best.node, is_tiebreaker, cause))
     }
 
     /// The node to invite: one that answers, in the zone with the fewest replicas.
@@ -174,17 +200,17 @@ impl Planner<'_> {
         let is_free =
             |one: &&Candidate| self.members.iter().all(|seen| seen.member.node != one.node);
         let nodes = self.placement.nodes.iter();
-        let nodes = nodes.filter(|one| one.is_alive && one.as_tiebreaker == Some(is_tiebreaker));
+        let nodes = nodes.filter(|one| one.is_alive && one.seat == Some(Seat::of(is_tiebreaker)));
         let ignored = |one: &Candidate| self.ignoring.iter().position(|node| *node == one.node);
         nodes.filter(is_free).min_by_key(|one| (ignored(one), sharing(one)))
     }
 
-    fn remove(&self, one: &Seen) -> Option<Step> {
-        self.change(one, None)
+    fn remove(&self, one: &Seen, cause: Cause) -> Option<Step> {
+        self.change(one, None, cause)
     }
 
     /// Gives a member a vote, takes it, or removes the member. Refused if no majority would respond afterwards.
-    fn change(&self, changed: &Seen, is_voter: Option<bool>) -> Option<Step> {
+    fn change(&self, changed: &Seen, is_voter: Option<bool>, cause: Cause) -> Option<Step> {
         let next = self.members.iter().filter_map(|one| {
             let is_changed = one.member.id == changed.member.id;
             let is_voter = if is_changed { is_voter? } else { one.member.is_voter };
@@ -193,6 +219,65 @@ impl Planner<'_> {
         let next: Vec<_> = next.collect();
         let voters = || next.iter().filter(|(member, _)| member.is_voter);
         let has_quorum = 2 * voters().filter(|(_, responds)| *responds).count() > voters().count();
-        has_quorum.then(|| Step::Change(next.iter().map(|(member, _)| *member).collect()))
+
+        let action = match is_voter {
+            Some(true) => Action::Promote(changed.member.node),
+            Some(false) => Action::Demote(changed.member.node),
+            None => Action::Remove(changed.member.node),
+        };
+        has_quorum
+            .then(|| Step::Change(next.iter().map(|(member, _)| *member).collect(), action, cause))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: u8) -> NodeId {
+        NodeId::from_bytes([id; 32])
+    }
+
+    /// The first step for two voters and a tiebreaker without a vote, on the first three of the nodes with `seats`.
+    fn first_step(seats: &[Seat]) -> Option<Step> {
+        let candidate = |(id, seat): (u8, &Seat)| Candidate {
+            node: node(id),
+            seat: Some(*seat),
+            is_alive: true,
+            zone: None,
+        };
+        let nodes = (1..).zip(seats).map(candidate).collect();
+        let placement =
+            Placement { replicas: 2, has_tiebreaker: true, nodes, ..Default::default() };
+        let members = [1, 2, 3].map(|id: u8| Seen {
+            member: Member {
+                id: id.into(),
+                node: node(id),
+                is_voter: id != 3,
+                is_tiebreaker: id == 3,
+            },
+            is_responsive: true,
+            is_current: true,
+            is_lost: false,
+            is_stalled: false,
+        });
+        let planner = Planner {
+            placement: &placement,
+            me: 1,
+            members: &members,
+            ignoring: &[],
+            predecessor: 0,
+            target: None,
+        };
+        planner.steps().next()
+    }
+
+    #[test]
+    fn a_tiebreaker_without_its_labels_gets_its_vote_back_unless_it_can_be_replaced() {
+        let step = first_step(&[Seat::Replica; 3]);
+        assert!(matches!(step, Some(Step::Change(_, Action::Promote(it), _)) if it == node(3)));
+
+        let step = first_step(&[Seat::Replica, Seat::Replica, Seat::Replica, Seat::Tiebreaker]);
+        assert_eq!(step, Some(Step::Invite(node(4), true, Cause::NoTiebreaker)));
     }
 }

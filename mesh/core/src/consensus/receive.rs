@@ -4,7 +4,7 @@ use wattle_contracts::consensus::{Body, Message, RaftKind, RaftMessage};
 use wattle_contracts::id::NodeId;
 
 use super::convert::{self, MAX_NUMBER};
-use super::{Replica, Standing};
+use super::{Action, Cause, Replica, Standing};
 use crate::time::Time;
 
 /// The maximum number of senders that are remembered.
@@ -147,9 +147,19 @@ impl Replica {
             self.note_responder(from);
         }
         self.note_message(now, from, &message);
+
+        let was_leader = self.is_leader();
+        let term_before = self.raft.raft.term;
         if let Some(message) = convert::message_to_raft(message, from, self.meta.id) {
             // Raft refuses responses from replicas that are no members.
             _ = self.raft.step(message);
+        }
+        if was_leader && !self.is_leader() {
+            self.note_decision_in(term_before, Action::StepDown, Cause::LaterTerm);
+        }
+        // Raft ignores a handover that comes late.
+        if kind == RaftKind::TimeoutNow && self.raft.raft.term > term_before {
+            self.decisions.candidacy = Some(Cause::HandedOver);
         }
         self.check_tenure();
     }

@@ -1,9 +1,11 @@
 //! The state of a replica on disk.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use wattle_contracts::consensus::{Base, Entry, Lineage};
+use wattle_contracts::consensus::{Base, Entry, EntryKind, Lineage};
 
 use super::Timeline;
+use super::work::joined;
 
 /// All that a replica has on disk, apart from the data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -137,6 +139,34 @@ impl Meta {
 }
 
 impl Saved {
+    /// Whether this is a store's only replica, and its log continues its data. All entries then count as committed.
+    pub fn is_only_replica(&self) -> bool {
+        let latest = self.entries.iter().rev().find_map(|entry| match &entry.kind {
+            EntryKind::Members(members) => Some(members),
+            _ => None,
+        });
+        let members = latest.unwrap_or(&self.meta.base.membership.members);
+        matches!(members.as_slice(), [only] if only.id == self.meta.id)
+            && self.meta.fenced_by.is_none()
+            && self.meta.standing.relies_on_data()
+    }
+
+    /// The effects in the log, each with its index.
+    pub fn effects(&self) -> Vec<(u64, Bytes)> {
+        let mut effects = Vec::new();
+        let mut parts = Vec::new();
+        for entry in &self.entries {
+            match entry.kind {
+                EntryKind::Part => parts.push(&*entry.data),
+                EntryKind::Effect => {
+                    effects.push((entry.position.index, joined(&mut parts, &entry.data)));
+                }
+                _ => parts.clear(),
+            }
+        }
+        effects
+    }
+
     /// Makes the change that `write` describes.
     pub fn apply(&mut self, write: DiskWrite) {
         let end = write.entries.first().map_or(write.last + 1, |first| first.position.index);

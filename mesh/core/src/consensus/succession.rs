@@ -4,7 +4,7 @@ use wattle_contracts::consensus::{Base, Entry, EntryKind, Lineage, Member, Membe
 use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::UnixMillis;
 
-use super::{Aside, Meta, Replica, Standing, convert};
+use super::{Action, Aside, Cause, Meta, Replica, Standing, convert};
 use crate::time::Time;
 
 /// The reason why a replica can't take over its store.
@@ -75,12 +75,20 @@ impl Replica {
         Ok(lineage)
     }
 
-    /// Lets a store's only replica continue with the files that it could not open, as after a take-over.
+    /// Whether it waits for a new copy although it knows no other member, as after the loss of its log.
+    pub fn is_stranded(&self) -> bool {
+        matches!(self.meta.standing, Standing::Detached { has_data: false, .. })
+            && self.meta.fenced_by.is_none()
+            && matches!(self.latest_members().as_slice(), [only] if only.id == self.meta.id)
+    }
+
+    /// Lets a store's only replica continue with its data, as after a take-over, if it could not open that or is stranded.
     ///
     /// Effects would corrupt older or foreign files, so the log is dropped.
     pub fn accept_files(&mut self, now: Time, choice: Choice) -> Result<Lineage, TakeOverError> {
         let is_only = self.latest_members().len() == 1 && self.meta.fenced_by.is_none();
-        if self.data.is_open() || !is_only || !self.has_data() {
+        let has_other_files = is_only && self.has_data() && !self.data.is_open();
+        if !has_other_files && !self.is_stranded() {
             return Err(TakeOverError::NoData);
         }
         self.drop_log_after(self.log().last());
@@ -122,6 +130,10 @@ impl Replica {
         (self.is_leader() && self.disk.written >= self.disk.barrier).then_some(self.meta.lineage)
     }
 
+    pub(super) fn can_take_over(&self) -> bool {
+        self.has_data() && !self.data.is_missing()
+    }
+
     pub(super) fn handle_restored(&mut self, now: Time) {
         if let Some(Resumption { lineage, last, is_tiebreaker, .. }) = self.resumption.take() {
             self.begin_alone(now, lineage, last, is_tiebreaker);
@@ -131,6 +143,12 @@ impl Replica {
     /// Continues without the only other voter. All committed entries needed this replica, so nothing is lost.
     pub(super) fn outlive(&mut self, now: Time) {
         if self.has_data() {
+            for other in self.others().into_iter().filter(|one| one.is_voter) {
+                let is_lost = self.members.lost.contains(&other.id);
+                let cause = if is_lost { Cause::Lost } else { Cause::Revoked };
+                self.note_decision(Action::Remove(other.node), cause);
+            }
+
             let Lineage { id, began, .. } = self.meta.lineage;
             let parent = Some((id, self.log().last()));
             let lineage = self.new_lineage(self.known_epoch().continued(), began, parent);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
 use wattle_contracts::consensus::EntryKind;
 
-use super::{Output, Replica, convert};
+use super::{Cause, Output, Replica, convert};
 use crate::time::Time;
 
 /// The size of the parts of a large effect, in bytes.
@@ -109,7 +109,17 @@ impl Replica {
 
     /// Whether another replica should lead.
     pub(super) fn shuns_lead(&self) -> bool {
-        self.meta.is_tiebreaker || self.tenure.is_stopping || self.data.problem().is_some()
+        self.why_shun_lead().is_some()
+    }
+
+    pub(super) fn why_shun_lead(&self) -> Option<Cause> {
+        if self.meta.is_tiebreaker {
+            Some(Cause::Tiebreaker)
+        } else if self.tenure.is_stopping {
+            Some(Cause::Stopping)
+        } else {
+            self.data.problem().map(|_| Cause::FailingData)
+        }
     }
 
     fn last_proposed(&self) -> u64 {
@@ -222,7 +232,8 @@ impl Replica {
         }
     }
 
-    pub(super) fn step_down(&mut self) {
+    pub(super) fn step_down(&mut self, cause: Cause) {
+        self.note_step_down(cause);
         let term = self.raft.raft.term;
         self.raft.raft.become_follower(term, raft::INVALID_ID);
         self.check_tenure();
@@ -242,7 +253,7 @@ impl Replica {
     }
 
     /// Begins to pass the leadership to the member `to`.
-    pub(super) fn hand_over(&mut self, now: Time, to: u64) {
+    pub(super) fn hand_over(&mut self, now: Time, to: u64, cause: Cause) {
         if now < self.tenure.next_handover {
             return;
         }
@@ -254,13 +265,17 @@ impl Replica {
                 Some(Handover::Draining(to))
             }
         };
+        if self.tenure.is_handing_over() {
+            self.note_handover(to, cause);
+        }
         self.advance_tenure(now);
     }
 
     /// Passes the leadership to the member `to` without waiting for requests, which may never end.
-    pub(super) fn abdicate(&mut self, now: Time, to: u64) {
+    pub(super) fn abdicate(&mut self, now: Time, to: u64, cause: Cause) {
         let is_under_way = matches!(self.tenure.handover, Some(Handover::Transferring(_)));
         if !is_under_way && now >= self.tenure.next_handover {
+            self.note_handover(to, cause);
             self.transfer(now, to);
         }
     }

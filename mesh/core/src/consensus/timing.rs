@@ -7,7 +7,7 @@ use rand::Rng as _;
 use rand::rngs::SmallRng;
 use wattle_contracts::consensus::{Body, Position, RaftKind, RaftMessage};
 
-use super::{Replica, Standing, convert};
+use super::{Cause, Replica, Standing, convert};
 use crate::time::Time;
 
 const TICK: Duration = Duration::from_millis(50);
@@ -201,6 +201,8 @@ impl Replica {
         let is_needed = self.timing.is_needed || now.since(self.timing.last_led) > VACANCY;
         let is_able = is_voter && self.is_log_synced() && !self.is_stalled();
         if is_able && (!self.shuns_lead() || is_needed || is_alone) {
+            self.decisions.candidacy =
+                Some(if is_alone { Cause::OnlyVoter } else { Cause::NoLeader });
             _ = self.raft.campaign();
         } else {
             self.ping_members();
@@ -214,7 +216,7 @@ impl Replica {
         self.timing.leading_since.get_or_insert(now);
         self.timing.note_leader(now);
         if self.has_listened(now) && !self.has_quorum(now) {
-            return self.step_down();
+            return self.step_down(Cause::NoQuorum);
         }
         // Raft's own check of the quorum would come after one lease, which is too early on a slow line.
         self.raft.raft.election_elapsed = 0;

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Output, Replica, Work};
+use super::{Cause, Output, Replica, Work};
 use crate::time::Time;
 
 /// The time for a write, and the rate in bytes per second at which a large one gets more.
@@ -119,7 +119,7 @@ impl Replica {
         if 2 * able.len() > self.membership.voters().count()
             && let Some(successor) = able.iter().find(|one| !one.is_tiebreaker)
         {
-            self.abdicate(now, successor.id);
+            self.abdicate(now, successor.id, Cause::HungDisk);
         }
     }
 

@@ -187,6 +187,11 @@ impl Data {
 }
 
 impl Replica {
+    /// The index up to which the data has all effects.
+    pub fn applied(&self) -> u64 {
+        self.data.applied
+    }
+
     /// Lowers the size of the log that is kept for a member that lags, so that a simulation needs copies with little data.
     pub fn limit_log(&mut self, bytes: usize) {
         self.data.max_log_bytes = bytes.min(MAX_LOG_BYTES);
@@ -471,7 +476,7 @@ impl Replica {
 }
 
 /// Joins the parts of an effect.
-fn joined<'a>(parts: &mut Vec<&'a [u8]>, last: &'a Bytes) -> Bytes {
+pub(super) fn joined<'a>(parts: &mut Vec<&'a [u8]>, last: &'a Bytes) -> Bytes {
     if parts.is_empty() {
         return last.clone();
     }

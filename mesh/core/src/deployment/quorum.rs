@@ -1,7 +1,8 @@
 //! The quorum of a replicated store, estimated from the nodes' statements.
 //!
 //! Only the replicas know the store's members, so each of them announces whether it reaches a majority. A tiebreaker
-//! announces nothing, and any node with its labels may be the one. The rules for counting are those of [`StoreStatus`].
+//! announces nothing, and any node with its labels may be the one. This module estimates the voters, and
+//! [`StoreStatus`] decides whether they are enough.
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::ReplicationMode;
@@ -11,30 +12,27 @@ use super::{
     VoterCondition,
 };
 
-impl<'a> PartInstance<'a> {
-    /// The trouble that `node` announces for this store, with its text.
-    pub fn trouble(&self, node: NodeId) -> Option<(ReplicaTrouble, &'a str)> {
+impl PartInstance<'_> {
+    /// The trouble that `node` announces for this store.
+    fn trouble(&self, node: NodeId) -> Option<ReplicaTrouble> {
         let (_, why) = self.failing.iter().find(|(other, _)| other.id == node)?;
-        Some((ReplicaTrouble::of(why), why))
+        Some(ReplicaTrouble::of(why))
     }
 
     fn condition(&self, node: NodeId) -> VoterCondition {
-        self.trouble(node).map_or(VoterCondition::Sound, |(_, why)| VoterCondition::of(why))
-    }
-
-    fn has_trouble(&self, node: NodeId, kind: ReplicaTrouble) -> bool {
-        self.trouble(node).is_some_and(|(found, _)| found == kind)
+        self.trouble(node).map_or(VoterCondition::Sound, ReplicaTrouble::condition)
     }
 }
 
-/// The working voters of a replicated store, and the number of them that it needs.
+/// The working voters of a replicated store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quorum {
     /// The replicas that can serve it.
     pub replicas: Vec<NodeId>,
     /// The nodes of which one is its tiebreaker.
     pub tiebreakers: Vec<NodeId>,
-    needed: usize,
+    /// The number of all voters; `None` if each replica serves alone.
+    voters: Option<usize>,
 }
 
 impl Quorum {
@@ -49,36 +47,45 @@ impl Quorum {
         let up = instance.serving.iter().filter(|node| is_up(node)).map(|node| node.id);
         let replicas: Vec<NodeId> =
             up.filter(|node| instance.condition(*node) != VoterCondition::Down).collect();
-        let says = |kind| replicas.iter().filter(|node| instance.has_trouble(**node, kind)).count();
+        let troubles = || replicas.iter().map(|node| instance.trouble(*node));
+        let lacks_quorum = troubles().all(|trouble| trouble == Some(ReplicaTrouble::NoQuorum));
+
         let count = instance.serving.len();
         let has_tie = replication.tiebreaker.is_some() && count.is_multiple_of(2);
-        let counts = has_tie && says(ReplicaTrouble::Degraded) == 0;
+        let counts = has_tie && !troubles().flatten().any(ReplicaTrouble::is_warning);
         let tiebreakers = part.tiebreakers.iter().filter(|node| counts && is_up(node));
         let tiebreakers: Vec<NodeId> =
             tiebreakers.map(|node| node.id).filter(|node| !replicas.contains(node)).collect();
+
         let working = replicas.len() + usize::from(!tiebreakers.is_empty());
-        let needed = match replication.mode {
-            _ if says(ReplicaTrouble::NoQuorum) == replicas.len() => working + 1,
-            ReplicationMode::EachSide => 1,
-            // After a take-over, nodes that are no longer members still seem to be.
-            ReplicationMode::Majority => {
-                working.min(StoreStatus::majority(count + usize::from(has_tie)))
-            }
+        let voters = match replication.mode {
+            // The replicas know better: at least half of the voters are missing.
+            _ if lacks_quorum => Some(2 * working),
+            ReplicationMode::EachSide => None,
+            // After a take-over, former members still seem to be voters. The store serves, so fewer than half are missing.
+            ReplicationMode::Majority => Some((count + usize::from(has_tie)).min(2 * working - 1)),
         };
-        Some(Self { replicas, tiebreakers, needed })
+        Some(Self { replicas, tiebreakers, voters })
     }
 
     /// Whether the store serves with only the nodes for which `remains` holds.
     pub fn holds(&self, remains: impl Fn(NodeId) -> bool) -> bool {
-        let breaks_tie =
-            !self.tiebreakers.is_empty() && self.tiebreakers.iter().all(|node| remains(*node));
-        let replicas =
-            self.replicas.iter().filter(|node| remains(**node)).take(self.needed).count();
-        replicas > 0 && replicas + usize::from(breaks_tie) >= self.needed
+        // Any candidate may be the tiebreaker, so the first stands for it only if all remain.
+        let breaks_tie = self.tiebreakers.iter().all(|node| remains(*node));
+        let tiebreaker = self.tiebreakers.first().filter(|_| breaks_tie);
+        let mut replicas = self.replicas.iter().filter(|node| remains(**node)).peekable();
+        replicas.peek().is_some() && self.serves_with(replicas.chain(tiebreaker).copied())
     }
 
     /// Whether it survives the loss of any `count` nodes, as far as the number of its replicas shows.
     pub fn survives(&self, count: usize) -> bool {
-        self.replicas.len() >= self.needed + count
+        self.serves_with(self.replicas.iter().skip(count).copied())
+    }
+
+    fn serves_with(&self, mut working: impl Iterator<Item = NodeId>) -> bool {
+        match self.voters {
+            Some(total) => StoreStatus::estimated(working, total).serves(),
+            None => working.next().is_some(),
+        }
     }
 }

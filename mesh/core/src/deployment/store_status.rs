@@ -1,17 +1,19 @@
-//! The status of a `majority` store whose members are known: whether it serves, and which nodes it can spare.
+//! The status of a `majority` store: whether it serves, and which nodes it can spare.
 //!
-//! A node that knows only the statements, and not the members, estimates a [`Quorum`](super::Quorum) instead.
+//! A node that knows only the statements, and not the members, estimates the voters in a [`Quorum`](super::Quorum).
 
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::wire::reasons::Reason;
 
-use crate::statement::Runs;
+use crate::statement::{Runs, StartFailure};
 
 /// The voters of a replicated store, each with its condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreStatus {
     voters: Vec<(NodeId, VoterCondition)>,
+    /// The number of further voters, which are down and whose nodes are unknown.
+    missing: usize,
 }
 
 /// The condition of one voter.
@@ -28,7 +30,7 @@ pub enum VoterCondition {
 impl StoreStatus {
     /// The status of a store with these voters.
     pub fn new(voters: impl IntoIterator<Item = (NodeId, VoterCondition)>) -> Self {
-        Self { voters: voters.into_iter().collect() }
+        Self { voters: voters.into_iter().collect(), missing: 0 }
     }
 
     /// The same, if it is only known whether each voter works.
@@ -36,6 +38,12 @@ impl StoreStatus {
         Self::new(voters.into_iter().map(|(node, works)| {
             (node, if works { VoterCondition::Sound } else { VoterCondition::Down })
         }))
+    }
+
+    /// The status of a store with `total` voters, of which only the `working` ones are known.
+    pub(super) fn estimated(working: impl Iterator<Item = NodeId>, total: usize) -> Self {
+        let known = Self::new(working.map(|node| (node, VoterCondition::Sound)));
+        Self { missing: total.saturating_sub(known.voters.len()), ..known }
     }
 
     /// The status of `store` as the `replica` on the node `me` sees it.
@@ -62,7 +70,7 @@ impl StoreStatus {
                 Some(runs) => runs
                     .failing
                     .get(store)
-                    .map_or(VoterCondition::Sound, |failure| VoterCondition::of(&failure.why)),
+                    .map_or(VoterCondition::Sound, |failure| failure.trouble().condition()),
             };
             (node, condition)
         }))
@@ -88,11 +96,6 @@ impl StoreStatus {
             && successors.any(|node| node != me && is_alive(node))
     }
 
-    /// The number of working voters that a store with so many `voters` needs.
-    pub(super) fn majority(voters: usize) -> usize {
-        voters / 2 + 1
-    }
-
     /// The nodes of all voters.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
         self.voters.iter().map(|(node, _)| *node)
@@ -105,13 +108,13 @@ impl StoreStatus {
 
     /// Whether a majority of the voters works.
     pub fn serves(&self) -> bool {
-        self.working() >= Self::majority(self.voters.len())
+        self.working() >= self.majority()
     }
 
     /// Whether a sound majority remains without `node`.
     pub fn can_spare(&self, node: NodeId) -> bool {
         let sound = self.others(node).filter(|condition| *condition == VoterCondition::Sound);
-        sound.count() >= Self::majority(self.voters.len())
+        sound.count() >= self.majority()
     }
 
     /// Whether `node` may restart. One or two voters can never spare one, so there it is enough that the rest is sound.
@@ -120,49 +123,74 @@ impl StoreStatus {
             || self.others(node).all(|condition| condition == VoterCondition::Sound)
     }
 
+    fn majority(&self) -> usize {
+        (self.voters.len() + self.missing) / 2 + 1
+    }
+
     fn others(&self, node: NodeId) -> impl Iterator<Item = VoterCondition> {
         self.voters.iter().filter(move |(other, _)| *other != node).map(|(_, condition)| *condition)
     }
 }
 
-impl VoterCondition {
-    /// The condition of a live replica that announces the failure `why`.
-    pub(super) fn of(why: &str) -> Self {
-        let detail = Reason::Degraded.detail_in(why).unwrap_or_default();
-        match ReplicaTrouble::of(why) {
-            ReplicaTrouble::Degraded if Reason::LogFailed.matches(detail) => Self::Unsettled,
-            ReplicaTrouble::Degraded => Self::Sound,
-            ReplicaTrouble::NoQuorum | ReplicaTrouble::Migration => Self::Unsettled,
-            ReplicaTrouble::Unusable => Self::Down,
-        }
-    }
-}
-
-/// The meaning of a failure that a node announces for a replicated store.
+/// The meaning of a failure that a node announces for a store. It travels as text, which only this type interprets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaTrouble {
     /// The replica works, and reaches no majority.
     NoQuorum,
     /// The store serves, and needs an operator.
     Degraded,
-    /// The store's migrations run, or have failed.
-    Migration,
-    /// The replica neither serves nor votes.
+    /// The store serves, but this replica can't write its log.
+    LogFailed,
+    /// The store's migrations run.
+    Migrating,
+    /// The store's migrations have failed.
+    MigrationFailed,
+    /// The node's data is damaged.
+    Damaged,
+    /// The replica neither serves nor votes, for another reason.
     Unusable,
 }
 
 impl ReplicaTrouble {
     /// Classifies the announced text `why`.
     pub fn of(why: &str) -> Self {
-        if Reason::NoQuorum.matches(why) {
-            Self::NoQuorum
-        } else if Reason::Degraded.matches(why) {
-            Self::Degraded
-        } else if Reason::Migrating.matches(why) || Reason::MigrationFailed.matches(why) {
-            Self::Migration
-        } else {
-            Self::Unusable
+        match Self::warning_in(why) {
+            Some(warning) if Reason::LogFailed.matches(warning) => Self::LogFailed,
+            Some(_) => Self::Degraded,
+            None if Reason::NoQuorum.matches(why) => Self::NoQuorum,
+            None if Reason::Migrating.matches(why) => Self::Migrating,
+            None if Reason::MigrationFailed.matches(why) => Self::MigrationFailed,
+            None if Reason::Damaged.matches(why) => Self::Damaged,
+            None => Self::Unusable,
         }
+    }
+
+    /// The words for the operator in `why`, if it announces a warning.
+    pub(crate) fn warning_in(why: &str) -> Option<&str> {
+        Reason::Degraded.detail_in(why)
+    }
+
+    /// Whether the replica says that its store still serves.
+    pub fn is_warning(self) -> bool {
+        matches!(self, Self::Degraded | Self::LogFailed)
+    }
+
+    /// The condition of a live voter with this trouble.
+    pub(super) fn condition(self) -> VoterCondition {
+        match self {
+            Self::Degraded => VoterCondition::Sound,
+            Self::NoQuorum | Self::LogFailed | Self::Migrating | Self::MigrationFailed => {
+                VoterCondition::Unsettled
+            }
+            Self::Damaged | Self::Unusable => VoterCondition::Down,
+        }
+    }
+}
+
+impl StartFailure {
+    /// The meaning of this failure for a store.
+    pub fn trouble(&self) -> ReplicaTrouble {
+        ReplicaTrouble::of(&self.why)
     }
 }
 
@@ -173,7 +201,6 @@ mod tests {
 
     use super::*;
     use crate::deployment::fixture::id;
-    use crate::statement::StartFailure;
 
     fn node(number: u8) -> NodeId {
         NodeId::from_bytes([number; 32])
@@ -271,6 +298,27 @@ mod tests {
         assert!(!awaits(&replica, 2));
         replica.leader = Some(node(2));
         assert!(!awaits(&replica, 3));
+    }
+
+    #[test]
+    fn each_released_text_has_its_trouble() {
+        for (why, trouble) in [
+            ("no quorum: x", ReplicaTrouble::NoQuorum),
+            ("degraded: damaged: x", ReplicaTrouble::Degraded),
+            ("degraded: the replica can't keep its log: x", ReplicaTrouble::LogFailed),
+            ("migrating: x", ReplicaTrouble::Migrating),
+            ("migration failed: x", ReplicaTrouble::MigrationFailed),
+            ("damaged: x", ReplicaTrouble::Damaged),
+            ("x", ReplicaTrouble::Unusable),
+        ] {
+            assert_eq!(ReplicaTrouble::of(why), trouble);
+        }
+    }
+
+    #[test]
+    fn voters_on_unknown_nodes_count_as_down() {
+        let serves = |total| StoreStatus::estimated((0..2).map(node), total).serves();
+        assert_eq!([2, 3, 4].map(serves), [true, true, false]);
     }
 
     #[test]

@@ -2,11 +2,12 @@
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ReplicationMode::Majority;
-use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Starting, Waiting, Warning};
 use super::{HealthFinding, list};
-use crate::deployment::{DataLocation, Deployment, ObservedNode, PartInstance, PartSpec};
+use crate::deployment::{
+    DataLocation, Deployment, ObservedNode, PartInstance, PartSpec, ReplicaTrouble,
+};
 use crate::membership::NodeStatus;
 
 /// The reason why `instance` can't be called; `None` if it can.
@@ -89,7 +90,7 @@ pub(super) fn no_machine(id: &ComponentId, spec: PartSpec<'_>) -> HealthFinding 
 
 /// The finding about a failure that `node` reports.
 pub(super) fn fails_on(id: &ComponentId, node: &ObservedNode<'_>, error: &str) -> HealthFinding {
-    if Reason::Migrating.matches(error) {
+    if ReplicaTrouble::of(error) == ReplicaTrouble::Migrating {
         return HealthFinding::new(Starting, format!("{id} is busy on {}", node.display_name()))
             .with_error(error);
     }

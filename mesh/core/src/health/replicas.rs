@@ -2,7 +2,6 @@
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{Replication, StoreInstance, StoreSite};
-use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Warning};
 use super::HealthFinding;
@@ -16,20 +15,21 @@ pub(super) fn obstacle<'a>(
     part: &DeployedPart<'a>,
     instance: &PartInstance<'a>,
 ) -> Option<HealthFinding> {
-    let reporting = |kind| {
+    let reporting = |kinds: &[ReplicaTrouble]| {
         let mut failing = instance.failing.iter().copied();
-        failing.find(|(node, why)| node.is_alive() && ReplicaTrouble::of(why) == kind)
+        failing.find(|(node, why)| node.is_alive() && kinds.contains(&ReplicaTrouble::of(why)))
     };
     if Quorum::of(part, instance, ObservedNode::is_alive)?.holds(|_| true) {
-        return reporting(ReplicaTrouble::Migration).map(|(node, why)| fails_on(id, node, why));
+        return reporting(&[ReplicaTrouble::Migrating, ReplicaTrouble::MigrationFailed])
+            .map(|(node, why)| fails_on(id, node, why));
     }
-    if let Some((node, why)) = reporting(ReplicaTrouble::NoQuorum) {
+    if let Some((node, why)) = reporting(&[ReplicaTrouble::NoQuorum]) {
         let site = part.spec.per().and_then(|label| StoreSite::of(label, node.labels));
         let command = StoreInstance { store: id.clone(), site }.take_over_command();
         let text = format!("{id} has {why}; to continue without the missing nodes: {command}");
         return Some(HealthFinding::new(Failure, text));
     }
-    Some(match reporting(ReplicaTrouble::Unusable) {
+    Some(match reporting(&[ReplicaTrouble::Damaged, ReplicaTrouble::Unusable]) {
         Some((node, why)) => fails_on(id, node, why),
         None => HealthFinding::new(
             Failure,
@@ -57,7 +57,7 @@ pub(super) fn warnings<'a>(
     let troubled = instance.failing.iter().filter(|(node, _)| node.is_alive());
     let troubled = troubled.map(|(node, why)| {
         let text = format!("the replica of {id} on {} needs attention", node.display_name());
-        match Reason::Degraded.detail_in(why) {
+        match ReplicaTrouble::warning_in(why) {
             Some(detail) => (Some(*node), warning(format!("{id}: {detail}"))),
             None => (Some(*node), warning(text).with_error(*why)),
         }

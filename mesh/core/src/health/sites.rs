@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{App, ComponentSpec, Hlc};
 use wattle_contracts::trust::UnixMillis;
-use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Info, Starting, Waiting, Warning};
 use super::availability::{cut_off, fails_on, no_machine, obstacle};
 use super::{AppHealth, HealthFinding, HealthObserver, ServiceState, SiteHealth, list, replicas};
 use crate::deployment::{
-    DataLocation, DeployedPart, Deployment, ObservedNode, PartInstance, PartSpec, SiteRef,
+    DataLocation, DeployedPart, Deployment, ObservedNode, PartInstance, PartSpec, ReplicaTrouble,
+    SiteRef,
 };
 use crate::membership::NodeStatus;
 use crate::placement::{Candidate, rank};
@@ -427,8 +427,10 @@ fn is_recorded(instance: &PartInstance<'_>, error: &str) -> bool {
 /// A failed migration changes nothing, so the components that run go on with their database, whichever versions they
 /// announce. One that can't start has a failure of its own.
 fn behind_migrations(finding: HealthFinding) -> HealthFinding {
-    let is_migration =
-        finding.error.as_ref().is_some_and(|why| Reason::MigrationFailed.matches(why));
+    let is_migration = finding
+        .error
+        .as_ref()
+        .is_some_and(|why| ReplicaTrouble::of(why) == ReplicaTrouble::MigrationFailed);
     if is_migration { HealthFinding { level: Warning, ..finding } } else { finding }
 }
 

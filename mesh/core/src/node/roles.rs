@@ -182,17 +182,28 @@ impl<C: Copy + Ord> MeshNode<C> {
         let hubs = hubs.map(|(cell, summary)| {
             let members = || summary.members.iter();
             let oldest = members().map(|member| joined(member.node)).min().unwrap_or(u64::MAX);
+            let announced =
+                workloads.announced_work(|store| members().any(|it| it.serves.contains_key(store)));
             OtherHub {
-                work: workloads.work_of(members().map(|member| (member.node, &member.labels))),
+                work: workloads
+                    .work_of(members().map(|member| (member.node, &member.labels)))
+                    .max(announced),
                 is_older: (oldest, cell) < age,
                 is_reached: self.cell_plan().cells.get(cell).copied().unwrap_or(false),
             }
         });
         let hubs: Vec<OtherHub> = hubs.collect();
         let linked = || self.remote_peers().map(|peer| (joined(peer), self.cell_of(peer)));
+        let announced = workloads.announced_work(|store| {
+            own.iter()
+                .filter_map(|node| self.runs(*node))
+                .any(|it| it.components.contains_key(store))
+        });
         let inputs = RoleInputs {
             current: stated,
-            work: workloads.work_of(own.iter().map(|node| (*node, self.labels(*node)))),
+            work: workloads
+                .work_of(own.iter().map(|node| (*node, self.labels(*node))))
+                .max(announced),
             allows_leaves,
             hubs: &hubs,
             is_oldest_linked: hubs.is_empty() && linked().min().is_some_and(|other| age < other),

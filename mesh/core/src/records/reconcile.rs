@@ -17,6 +17,7 @@ use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::record::Hlc;
 use wattle_contracts::trust::UnixMillis;
 
+use super::catch_up::{NO_ROOT, RESTORED_ROOT, Source};
 use super::ranges::{self, Element};
 use super::{
     FAST_ROUND_DELAY, FRESH_BYTES, MAX_UNPRODUCTIVE_ROUNDS, MAX_WANTED, Output,
@@ -75,9 +76,20 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
+        if root == RESTORED_ROOT {
+            self.note_restored(from);
+            return;
+        }
+        // Both nodes keep asking, so one that gave way to the other's request would never get a response.
+        if root == NO_ROOT && self.is_catching_up() {
+            Self::announce_restored(from, out);
+            self.describe_ranges(from, vec![ranges::ALL], rng, out);
+            return;
+        }
+
         if root == self.set.compared_mut().root() {
             self.metered.agrees(now, from);
-            self.note_complete();
+            self.note_complete(Source::Current);
             // The partition has healed, so the peers on its other side no longer need priority.
             if self.fresh.contains(&from) {
                 self.fresh.clear();
@@ -152,7 +164,7 @@ impl Records {
         let (mut differ, mut lines) = (Vec::new(), Vec::new());
         for theirs in theirs {
             let ours = self.set.compared_mut().hashes(theirs.range);
-            self.note_equal_parts(&ours, theirs);
+            self.note_equal_parts(from, &ours, theirs);
             let parts = ranges::parts(theirs.range).zip(ours.parts.iter().zip(&theirs.parts));
             for (part, (ours, theirs)) in parts.filter(|(_, (ours, theirs))| ours != theirs) {
                 match *theirs {
@@ -220,9 +232,13 @@ impl Records {
         let (mut too_long, mut lines, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let (mut missing_there, mut room) = (Vec::new(), FRESH_BYTES);
         for theirs in theirs {
+            let source = (theirs.range == ranges::ALL).then(|| self.take_source(from));
             if self.set.compared().count(theirs.range)
                 > MAX_COMPARED_TAGS.max(2 * theirs.tags.len())
             {
+                if source == Some(Source::Restored) && self.is_catching_up() {
+                    Self::announce_restored(from, out);
+                }
                 too_long.push(theirs.range);
                 continue;
             }
@@ -241,8 +257,8 @@ impl Records {
             }
             if !tags.is_empty() {
                 unknown.push(RangeTags { range: theirs.range, tags: tags.into_iter().collect() });
-            } else if theirs.range == ranges::ALL {
-                self.note_complete();
+            } else if let Some(source) = source {
+                self.note_complete(source);
             }
         }
         let is_equal = too_long.is_empty() && missing_there.is_empty() && unknown.is_empty();

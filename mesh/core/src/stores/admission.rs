@@ -8,7 +8,7 @@ use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode};
 
 use super::StoreFacts;
-use crate::consensus::{Placement, Standing};
+use crate::consensus::{Placement, Seat, Standing};
 
 /// Another node, as far as admission depends on it.
 #[derive(Debug, Clone, Copy)]
@@ -81,7 +81,8 @@ impl StoreFacts<'_> {
 
         match message.body {
             Body::Invite { is_tiebreaker }
-                if !self.standing.owns_data() && self.own_role() != Some(is_tiebreaker) =>
+                if !self.standing.owns_data()
+                    && self.own_role() != Some(Seat::of(is_tiebreaker)) =>
             {
                 Err(Refusal::NotWanted)
             }
@@ -110,7 +111,7 @@ impl StoreFacts<'_> {
     /// Whether the local replica is a tiebreaker on a node that should serve. It can't change its role, so in a take-over it
     /// leaves, and the node continues with the data that it has set aside.
     pub fn outgrows(&self, own: &ReplicaStatus) -> bool {
-        own.is_tiebreaker && own.has_data && self.own_role() == Some(false)
+        own.is_tiebreaker && own.has_data && self.own_role() == Some(Seat::Replica)
     }
 
     fn trusts(&self, sender: Sender<'_>) -> bool {
@@ -121,15 +122,15 @@ impl StoreFacts<'_> {
         sender.labels.is_some_and(|labels| Placement::role(self.instance, spec, labels).is_some())
     }
 
-    /// Whether this node may become a tiebreaker, or a replica; `None` if neither.
-    pub fn own_role(&self) -> Option<bool> {
+    /// The seat that this node may take.
+    pub fn own_role(&self) -> Option<Seat> {
         let spec = self.spec?;
         match spec.replication_mode() {
             Some(ReplicationMode::Majority) => Placement::role(self.instance, spec, self.labels),
             Some(ReplicationMode::EachSide) => None,
             // Wattle 0.3 has declared a group without replicas, so its callers go to the home. A home that never had a
             // replica serves its own data.
-            None => (self.is_home && *self.standing == Standing::Retired).then_some(false),
+            None => (self.is_home && *self.standing == Standing::Retired).then_some(Seat::Replica),
         }
     }
 }

@@ -4,7 +4,7 @@ use wattle_contracts::consensus::Member;
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
 
-use crate::consensus::{KnownNode, Placement};
+use crate::consensus::{KnownNode, Placement, Seat};
 
 /// The known nodes that have a replica of one store, or could have one.
 pub struct Candidates<'a> {
@@ -86,6 +86,6 @@ impl<'a> Candidates<'a> {
     }
 
     fn fits(&self, node: &KnownNode<'_>, is_tiebreaker: bool) -> bool {
-        Placement::role(self.instance, self.spec, node.labels) == Some(is_tiebreaker)
+        Placement::role(self.instance, self.spec, node.labels) == Some(Seat::of(is_tiebreaker))
     }
 }

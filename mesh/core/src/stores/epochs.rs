@@ -73,8 +73,7 @@ impl<'a> Histories<'a> {
 
     /// The lineage that outranks the others. A store that has one is a group.
     pub fn current(self) -> Option<Lineage> {
-        let all = self.lineages().map(|(_, lineage)| lineage);
-        all.reduce(|best, next| if next.fences(&best) { next } else { best })
+        Lineage::greatest(self.lineages().map(|(_, lineage)| lineage))
     }
 
     /// Whether any record names `lineage`.

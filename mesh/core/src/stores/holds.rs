@@ -1,28 +1,31 @@
-//! Decides whether the data on a node may be served: it may be that of a deleted store, or come from a backup.
+//! Decides whether the data on a node may be served: it may be that of a deleted store, come from a backup, or be missing.
 //!
 //! A node notes each deletion before it stores the record, and again once the old data is out of the way. A deletion in its
 //! records that it has not noted was therefore stored by an earlier release. That release has ignored it, and may have
 //! created the next store's data, so it counts as carried out. A lost ledger has the same result: live data stays live.
+//!
+//! Records arrive in any order, so a declaration names the deletions that it follows. That holds the store, but only a
+//! deletion's own record sets data aside: an operator signs a declaration without checking that list.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::record::{Hlc, ProviderSpec, ReplicationMode, StoreDeletion, StoreInstance};
+use wattle_contracts::record::{
+    ProviderSpec, Record, ReplicationMode, StoreDeletion, StoreInstance,
+};
 use wattle_contracts::store_identity::Incarnation;
 
-use super::{Deletions, Histories, declaration};
+use super::{Deletions, Histories, KnownFiles, declaration};
 use crate::desired_state::DesiredState;
-
-/// The maximum number of stores whose beginning is remembered. Only recent ones matter.
-const MAX_BEGINNINGS: usize = 1024;
 
 /// The reason why a node does not serve its data of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StoreHold {
     /// The node has not carried out a recorded deletion yet.
     #[error(
-        "the node is setting aside its data of a deleted store of this name; if that does not end, see its log"
+        "the node is setting aside its data of a deleted store of this name, or waits for the record of that deletion; \
+         if that does not end, see its log, and apply the app with --new-stores on a node that serves the store"
     )]
     Deleted,
     /// The store may have continued elsewhere since the node's backup.
@@ -31,6 +34,12 @@ pub enum StoreHold {
          others, or continue with the backup's data by `wattle store take-over` on it"
     )]
     Restored,
+    /// The store has had files on the node that are gone, or its folder is another store's.
+    #[error(
+        "its files are missing or belong to another store: stop its node and put them back, or accept what is there with \
+         `wattle store repair`, after which `wattle store restore` can load a backup"
+    )]
+    Missing,
 }
 
 /// A node's on-disk record of the origin of its stores' data.
@@ -39,12 +48,15 @@ pub enum StoreHold {
 pub struct DataLedger {
     received: Deletions,
     carried_out: Deletions,
-    /// The latest declaration of each store that has found no data on the node.
-    beginnings: BTreeMap<ComponentId, Hlc>,
+    /// The deletions that declarations name. They are read from the records at each start.
+    #[serde(skip)]
+    expected: Deletions,
     /// From a restore until the records are current: the stores that are served nevertheless.
     restored_except: Option<BTreeSet<ComponentId>>,
     /// After that: the restored stores that have become groups since the backup.
     outdated: BTreeSet<ComponentId>,
+    /// The files of the unreplicated stores.
+    pub files: KnownFiles,
 }
 
 impl DataLedger {
@@ -59,6 +71,10 @@ impl DataLedger {
             return Some(StoreHold::Deleted);
         }
 
+        if self.files.is_missing(&instance.store) {
+            return Some(StoreHold::Missing);
+        }
+
         // Merging brings old data up to date.
         let mode = declaration(desired, instance).and_then(ProviderSpec::replication_mode);
         (self.is_restored(&instance.store) && mode != Some(ReplicationMode::EachSide))
@@ -67,12 +83,21 @@ impl DataLedger {
 
     /// Whether any store can have a hold.
     pub fn may_hold(&self) -> bool {
+        self.has_temporary_holds()
+            || self.expected.all().any(|deletion| !self.carried_out.includes(&deletion))
+            || self.files.missing().next().is_some()
+    }
+
+    /// Whether any store can have a hold that the node ends by itself.
+    pub fn has_temporary_holds(&self) -> bool {
         self.has_restored() || self.pending(&self.received).next().is_some()
     }
 
-    /// Notes that an earlier release has run last. It has served whatever data a deletion had left.
+    /// Notes that an earlier release has run last. It has served whatever data a deletion had left, and may have
+    /// moved or deleted any files.
     pub fn follow_earlier_release(&mut self) {
         self.received = self.carried_out.clone();
+        self.files = KnownFiles::default();
     }
 
     /// Notes a deletion among the records on disk.
@@ -87,9 +112,11 @@ impl DataLedger {
         self.received.add(deletion);
     }
 
-    /// Those of the `recorded` deletions that the node has yet to carry out.
+    /// Those of the `recorded` deletions that the node has received, and has yet to carry out.
     pub fn pending(&self, recorded: &Deletions) -> impl Iterator<Item = StoreDeletion> {
-        recorded.all().filter(move |deletion| !self.carried_out.includes(deletion))
+        recorded.all().filter(move |deletion| {
+            self.received.includes(deletion) && !self.carried_out.includes(deletion)
+        })
     }
 
     /// Notes that the node has no data from before `deletion` any more.
@@ -98,23 +125,16 @@ impl DataLedger {
         self.carried_out.add(deletion);
     }
 
-    /// Notes that the node has no data of `store` when it gets a declaration of the date `declared`.
-    pub fn begin(&mut self, store: ComponentId, declared: Hlc) {
-        self.beginnings.insert(store, declared);
-        if self.beginnings.len() > MAX_BEGINNINGS {
-            let oldest = self.beginnings.values().min().copied();
-            self.beginnings.retain(|_, at| Some(*at) != oldest);
-        }
-    }
-
-    /// Whether the unreplicated data of `store` is newer than a deletion of the date `deleted`. Records arrive in any order.
-    pub fn has_begun_after(&self, store: &ComponentId, deleted: Hlc) -> bool {
-        self.beginnings.get(store).is_some_and(|declared| *declared > deleted)
+    /// Notes the deletions that `record` follows, before it takes effect.
+    pub fn expect_deletions(&mut self, record: &Record) {
+        self.expected.extend(record.preceding_deletions().iter().cloned());
     }
 
     /// Notes that the node was restored. Its `replicas` prove their data to their groups instead.
     pub fn restore(&mut self, replicas: BTreeSet<ComponentId>) {
         self.restored_except = Some(replicas);
+        // A backup copies the ledger later than the stores, and a restore may skip damaged files.
+        self.files = KnownFiles::default();
     }
 
     /// Whether the node's records may still be those of its backup.
@@ -154,6 +174,9 @@ impl DataLedger {
 
 #[cfg(test)]
 mod tests {
+    use wattle_contracts::key::SigningKey;
+    use wattle_contracts::record::{App, Hlc, ProviderKind, RecordBody, RecordKey};
+
     use super::*;
 
     fn instance(store: &str) -> StoreInstance {
@@ -178,14 +201,51 @@ mod tests {
     }
 
     #[test]
-    fn data_that_began_under_a_later_declaration_outlasts_a_late_deletion() {
-        let store = instance("shop/data").store;
-        let at = |millis| Hlc { millis, counter: 0 };
-        let mut ledger = DataLedger::default();
-        assert!(!ledger.has_begun_after(&store, at(1)));
+    fn a_declaration_holds_its_own_store_until_the_deletion_before_it_has_arrived() {
+        let [data, foreign] = ["shop/data", "bank/data"].map(instance);
+        let deletion = Deletions::default().next(&data.store, None).unwrap();
+        let mut app = App::new(data.store.app.clone());
+        app.providers.insert(data.store.name.clone(), ProviderSpec::new(ProviderKind::KeyValue));
+        let mut named = Deletions::from(vec![deletion.clone()]).preceding(&app);
+        named.extend(Deletions::default().next(&foreign.store, None));
 
-        ledger.begin(store.clone(), at(2));
-        assert!(ledger.has_begun_after(&store, at(1)) && !ledger.has_begun_after(&store, at(3)));
+        // A move rewrites the record like this.
+        let body = RecordBody::of_app(app.clone()).after_deletions(&named).with_app(app);
+        let signer = SigningKey::from_seed([1; 32]).unwrap();
+        let key = RecordKey::App(data.store.app.clone());
+        let record = Record::sign(&signer, key, Hlc { millis: 1, counter: 0 }, body).unwrap();
+        let desired = DesiredState::new([&record]);
+
+        let mut ledger = DataLedger::default();
+        ledger.expect_deletions(&record);
+        assert!(ledger.may_hold() && !ledger.has_temporary_holds());
+        assert_eq!(ledger.hold(&desired, &data), Some(StoreHold::Deleted));
+        assert_eq!(ledger.hold(&desired, &foreign), None);
+        assert_eq!(ledger.pending(desired.deletions()).count(), 0);
+
+        ledger.receive(deletion.clone());
+        assert_eq!(ledger.pending(desired.deletions()).count(), 1);
+
+        ledger.carry_out(deletion);
+        assert!(!ledger.may_hold() && ledger.hold(&desired, &data).is_none());
+    }
+
+    #[test]
+    fn missing_files_hold_a_store_unless_a_restore_or_an_earlier_release_explains_them() {
+        let data = instance("shop/data");
+        let explanations: [fn(&mut DataLedger); 2] =
+            [DataLedger::follow_earlier_release, |ledger| ledger.restore(BTreeSet::new())];
+        for explain in explanations {
+            let mut ledger = DataLedger::default();
+            ledger.files.note(&data.store, Vec::new());
+            ledger.files.review(|_, _| true);
+            assert_eq!(ledger.hold(&DesiredState::default(), &data), Some(StoreHold::Missing));
+            assert!(ledger.may_hold() && !ledger.has_temporary_holds());
+
+            explain(&mut ledger);
+            ledger.files.review(|_, _| true);
+            assert!(!ledger.files.is_missing(&data.store));
+        }
     }
 
     #[test]

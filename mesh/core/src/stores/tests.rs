@@ -312,6 +312,22 @@ fn a_former_member_keeps_its_copy_until_all_replicas_are_current() {
 }
 
 #[test]
+fn a_restarted_member_with_a_shorter_log_than_its_leader_expects_has_lost_entries() {
+    let leader = leader();
+    for (follows, last, lag, has_lost) in [
+        (None, 7, Some(0), true),
+        (None, 7, Some(3), false),
+        (None, 7, None, false),
+        (None, 10, Some(0), false),
+        (leader.leader, 7, Some(0), false),
+    ] {
+        let member = MemberStatus { member: leader.members[1].member, lag };
+        let own = ReplicaStatus { leader: follows, last: at(last), ..leader.clone() };
+        assert_eq!(has_lost_entries(&leader, &member, &own), has_lost, "{own:?}, {lag:?}");
+    }
+}
+
+#[test]
 fn a_timeline_with_another_term_at_the_last_write_refutes_a_copy() {
     let timeline = Timeline::from(vec![at(1), Position { term: 2, index: 10 }]);
     assert!(!aside(9).is_refuted_by(&timeline));

@@ -176,8 +176,12 @@ fn two_objectors_of_three_depose_the_leader_and_one_of_them_can_take_over() {
     group.nodes[2].value = 7;
     group.write();
     assert!(group.nodes.iter().all(|node| !node.replica.is_leader()));
-    assert_eq!(group.values(), [2, 7, 7]);
+    assert_eq!(group.values(), [0, 7, 7]);
+    assert_eq!(group.nodes[0].kept.iter().map(|(_, value)| *value).collect::<Vec<_>>(), [2]);
 
+    // A restart does not make the outvoted data a candidate again.
+    let Node { id, saved, .. } = &group.nodes[0];
+    group.nodes[0].replica = Replica::new(group.now, *id, saved.clone(), 9).unwrap();
     assert_eq!(group.nodes[0].replica.take_over(group.now, CHOICE), Err(TakeOverError::NoData));
     group.nodes[1].replica.take_over(group.now, CHOICE).unwrap();
     group.run_for_a_minute();

@@ -1,12 +1,12 @@
 //! The wall clocks of the other nodes, and the report to the operator if this machine's is wrong.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use wattle_contracts::control::Control;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::clock::{OtherClocks, WrongClock};
+use wattle_mesh_core::clock::{AgreedTime, OtherClocks, WrongClock};
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
@@ -30,6 +30,21 @@ pub(super) struct Clocks {
     sent: Option<(Time, UnixMillis)>,
     wrong_since: Option<Time>,
     is_logged: bool,
+}
+
+/// The clocks of the peers, at the last moment at which there were any.
+#[derive(Debug, Default)]
+pub(crate) struct PeerTimes {
+    at: Option<Instant>,
+    readings: BTreeMap<NodeId, UnixMillis>,
+}
+
+impl PeerTimes {
+    pub(crate) fn agreed(&self, wall: UnixMillis, peers: &[NodeId]) -> AgreedTime {
+        let elapsed = self.at.map_or(Duration::ZERO, |at| at.elapsed());
+        let readings = peers.iter().filter_map(|peer| self.readings.get(peer));
+        AgreedTime::new(wall, readings.map(|reading| reading.plus(elapsed)))
+    }
 }
 
 impl Driver {
@@ -61,6 +76,15 @@ impl Driver {
         let machine = &self.machine;
         self.clocks.others.retain(|node| !machine.connections_to(node).is_empty());
         self.check_clock(now, wall);
+
+        // A node that is far ahead takes its peers' certificates for expired, and disconnects. Their clocks still count.
+        if !self.clocks.others.is_empty() {
+            let offsets = self.clocks.others.offsets(now, wall);
+            let readings = offsets
+                .map(|(peer, by)| (peer, UnixMillis(wall.0.saturating_add_signed(by))))
+                .collect();
+            self.peer_times.send_replace(PeerTimes { at: Some(Instant::now()), readings });
+        }
     }
 
     pub(super) fn check_clock(&mut self, now: Time, wall: UnixMillis) {

@@ -178,6 +178,7 @@ pub(crate) async fn start(
         clocks: Clocks::default(),
         duplicates: Duplicates::default(),
         wrong_clock: watch::channel(None).0,
+        peer_times: watch::Sender::default(),
         registry: registry.clone(),
         config,
     };
@@ -246,6 +247,7 @@ pub(crate) async fn start(
         listening: driver.listening.subscribe(),
         view: driver.view.subscribe(),
         wrong_clock: driver.wrong_clock.subscribe(),
+        peer_times: driver.peer_times.subscribe(),
         records,
         leaving: AtomicBool::new(false),
         transfers,

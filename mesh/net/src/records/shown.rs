@@ -17,6 +17,7 @@ pub struct RecordSnapshot {
     pub(super) lost: BTreeMap<RecordKey, Vec<Arc<Record>>>,
     pub(super) held_back: Vec<Arc<Record>>,
     pub(super) has_caught_up: bool,
+    pub(super) has_synced_with_restored: bool,
     changes: u64,
     /// The keys of the most recent changes, oldest first.
     changed: VecDeque<RecordKey>,
@@ -41,9 +42,14 @@ impl RecordSnapshot {
         self.changes += 1;
     }
 
-    /// Whether this node was restored, and has had all records of a peer since it started.
+    /// Whether this node was restored, and has had all records of a peer that awaits none itself.
     pub fn has_caught_up(&self) -> bool {
         self.has_caught_up
+    }
+
+    /// Whether this node was restored, and has had all records of a peer that was restored too.
+    pub fn has_synced_with_restored(&self) -> bool {
+        self.has_synced_with_restored
     }
 
     /// The number of changes so far.

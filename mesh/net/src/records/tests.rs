@@ -48,7 +48,7 @@ fn driver(store: Arc<Disk>) -> Driver {
     let certificate = NodeCertificate::issue(&authority, me, UnixMillis(1), None).unwrap();
     let cells = Arc::new(CellDirectory::new(Default::default()));
     Driver {
-        is_restored: false,
+        is_restored: Arc::default(),
         me,
         registry: Arc::new(MemberRegistry::new(&MeshConfig::new(key.clone(), certificate), cells)),
         clock: WallClock::default(),

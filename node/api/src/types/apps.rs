@@ -8,7 +8,7 @@ use wattle_contracts::id::{
 };
 use wattle_contracts::record::HttpRoute;
 
-use crate::{AppHealthInfo, CallStatsView, Names, TimerOutcome, UpdateState};
+use crate::{AppHealthInfo, CallStatsView, Names, StoreMode, TimerOutcome, UpdateState};
 
 /// The declared apps.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -168,6 +168,7 @@ pub struct ComponentInfo {
     /// The nodes that should run it and can't, and why.
     pub failing: BTreeMap<NodeId, String>,
     /// Its status on the responding node, if it is placed there.
+    #[serde(default, deserialize_with = "crate::if_known::field")]
     pub here: Option<Status>,
     /// The autoscaling range. `replicas` is the current target within it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -228,7 +229,7 @@ pub struct ProviderInfo {
     pub is_store: bool,
     /// The mode of replication, if it is a replicated store. It has no home once it has replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replication: Option<wattle_contracts::record::ReplicationMode>,
+    pub replication: Option<StoreMode>,
     /// The nodes that have a replica, or had one at the last contact, at all sites. Tiebreakers are left out.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replicas: Vec<NodeId>,

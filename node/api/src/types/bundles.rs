@@ -157,7 +157,7 @@ pub struct CheckReply {
 }
 
 /// The relation of a bundle to the last one that was taken.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BundleArrival {
     /// It is newer.
@@ -169,6 +169,9 @@ pub enum BundleArrival {
         /// The time at which the last one was packed, in milliseconds since the Unix epoch.
         last: u64,
     },
+    /// A value that this version does not know.
+    #[serde(untagged)]
+    Other(serde_json::Value),
 }
 
 /// The response to `POST /v1/bundles/take`, whose body is like that of a check, with all parts.

@@ -74,6 +74,9 @@ pub enum RestoreStep {
         size: u64,
         /// Whether the store's data may be deleted.
         replace: bool,
+        /// Whether the client reads a [`DataLine::StoreId`].
+        #[serde(default)]
+        wants_id: bool,
     },
     /// Sends the next bytes.
     Part {
@@ -88,9 +91,6 @@ pub enum RestoreStep {
         upload: u64,
         /// The digest of all its bytes.
         digest: Digest,
-        /// Whether the client reads a [`DataLine::StoreId`].
-        #[serde(default)]
-        wants_id: bool,
     },
 }
 

@@ -10,6 +10,7 @@ pub struct ApiError {
     pub error: String,
     /// The kind of failure, if a call failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::if_known::field")]
     pub kind: Option<ErrorKind>,
 }
 

@@ -63,8 +63,9 @@ pub struct PeerDiagnosis {
 pub struct ProbeInfo {
     /// The address, as `HOST:PORT`.
     pub address: String,
-    /// The tested transport.
-    pub transport: Transport,
+    /// The tested transport; `None` if this version does not know it.
+    #[serde(deserialize_with = "crate::if_known::field")]
+    pub transport: Option<Transport>,
     /// Why it failed; `None` if the expected node responded.
     pub error: Option<String>,
     /// Whether the error names a cause other than a closed port.

@@ -164,6 +164,7 @@ pub struct NodeInfo {
     pub connected: bool,
     /// The transport of that connection.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "crate::if_known::field")]
     pub transport: Option<Transport>,
     /// Whether that connection is metered.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -2,15 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::ReplicationMode;
 
-use crate::{KeptCopyInfo, ReplicaRole};
+use crate::{KeptCopyInfo, ReplicaRole, StoreMode};
 
 /// The replicas of one store at one site, as they report themselves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSet {
     /// The behaviour during a partition.
-    pub mode: ReplicationMode,
+    pub mode: StoreMode,
     /// The number of replicas that it should have, without a tiebreaker: as declared, or the eligible nodes for `"all"`.
     pub declared: u32,
     /// The node that serves it. An each-side store has none.

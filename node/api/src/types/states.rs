@@ -3,6 +3,7 @@
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use wattle_contracts::record::ReplicationMode;
 use wattle_mesh_core::health::ServiceState;
 use wattle_mesh_core::links::Origin;
 use wattle_mesh_core::membership::NodeStatus;
@@ -253,6 +254,35 @@ open_enum! {
 }
 
 open_enum! {
+    /// The behaviour of a replicated store during a partition.
+    StoreMode {
+        /// Only the side with a majority of the voters serves.
+        Majority = "majority",
+        /// Every replica serves, and they merge afterwards.
+        EachSide = "each-side",
+    }
+}
+
+impl From<ReplicationMode> for StoreMode {
+    fn from(value: ReplicationMode) -> Self {
+        match value {
+            ReplicationMode::Majority => Self::Majority,
+            ReplicationMode::EachSide => Self::EachSide,
+        }
+    }
+}
+
+impl PartialEq<ReplicationMode> for StoreMode {
+    fn eq(&self, other: &ReplicationMode) -> bool {
+        matches!(
+            (self, other),
+            (Self::Majority, ReplicationMode::Majority)
+                | (Self::EachSide, ReplicationMode::EachSide)
+        )
+    }
+}
+
+open_enum! {
     /// The role of a replica.
     #[derive(PartialOrd, Ord)]
     ReplicaRole {
@@ -306,6 +336,17 @@ mod tests {
         let info: StoreInfo = from_value(sent.clone()).unwrap();
         assert_eq!(info.state, StoreState::Other("archived".into()));
         assert_eq!(json!(info), sent);
+    }
+
+    #[test]
+    fn a_mode_has_its_released_word_and_an_unknown_one_equals_no_other() {
+        let unknown: StoreMode = from_value(json!("mirror")).unwrap();
+        for mode in [ReplicationMode::Majority, ReplicationMode::EachSide] {
+            let known = StoreMode::from(mode);
+            assert_eq!(json!(known), json!(mode));
+            assert_eq!(known, mode);
+            assert_ne!(unknown, mode);
+        }
     }
 
     #[test]

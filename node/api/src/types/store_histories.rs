@@ -51,6 +51,20 @@ pub struct KeptCopyInfo {
     pub temporary: bool,
 }
 
+impl KeptCopyInfo {
+    /// Whether one decision covers both copies: they are of one epoch of a store, or of a store that was deleted.
+    pub fn has_history_of(&self, other: &Self) -> bool {
+        let is_same_epoch = match (self.log, other.log) {
+            (Some((own, ..)), Some((theirs, ..))) => own == theirs,
+            // Without a log, nothing relates the data to that of another node.
+            (own, theirs) => own == theirs && self.node == other.node,
+        };
+        self.of == other.of
+            && self.of_deleted == other.of_deleted
+            && (self.of_deleted || is_same_epoch)
+    }
+}
+
 /// `last write 2026-01-31T09:30:00Z`, for a time in milliseconds since the Unix epoch.
 pub fn last_write_text(at: Option<u64>) -> String {
     format!("last write {}", at.map_or_else(|| "unknown".into(), rfc3339))

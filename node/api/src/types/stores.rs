@@ -110,6 +110,9 @@ pub struct Findings {
     /// The stores that this node leads, each with a node whose replica differed from the others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differing: Vec<(String, NodeId)>,
+    /// Statements of a repair about the writes that it could not apply.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 impl Findings {
@@ -275,6 +278,11 @@ pub enum DeletionPlan {
         deletion: StoreDeletion,
         /// Whether an app has declared the store, and no deletion was recorded after that app's last change.
         is_due: bool,
+    },
+    /// The store is declared, but for no node of the site. The deletion can be recorded, and they then set its data aside.
+    Unselected {
+        /// The content of its record.
+        deletion: StoreDeletion,
     },
     /// A version of the app that is in force declares the store.
     Declared,

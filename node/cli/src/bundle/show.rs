@@ -225,14 +225,15 @@ impl Description {
         }
         text += &labelled("left out", &self.omitted);
         let Some(here) = &self.here else { return text };
-        let verdict = match here.arrival {
+        let verdict = match &here.arrival {
             BundleArrival::New => {
                 format!("new; it changes {} of the declarations", here.changes.len())
             }
             BundleArrival::Repeated => "taken before".into(),
             BundleArrival::Outdated { last } => {
-                format!("older than the last one, packed at {}", rfc3339(last))
+                format!("older than the last one, packed at {}", rfc3339(*last))
             }
+            BundleArrival::Other(value) => value.to_string(),
         };
         text + &format!("on this node: {verdict}\n")
             + &labelled("its revocations drop", &here.dropped)

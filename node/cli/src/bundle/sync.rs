@@ -172,12 +172,24 @@ pub(super) fn addressed(
 
 pub(super) async fn take(client: &Client, bundle: &Bundle) -> Result<TakeReport> {
     let arrival = bundle.check(client).await?.arrival;
-    if arrival == BundleArrival::New {
-        return bundle.take(client).await;
+    let report = if arrival == BundleArrival::New {
+        bundle.take(client).await?
+    } else {
+        TakeReport {
+            from: bundle.index.from.clone(),
+            packed: bundle.index.packed.0,
+            arrival,
+            contents: Vec::new(),
+            failures: Vec::new(),
+            warnings: Vec::new(),
+        }
+    };
+
+    // It must neither count as taken nor be answered.
+    if let BundleArrival::Other(value) = &report.arrival {
+        bail!("the node reports it as {value}, which is unknown here: upgrade the command line");
     }
-    let (from, packed) = (bundle.index.from.clone(), bundle.index.packed.0);
-    let (contents, failures, warnings) = Default::default();
-    Ok(TakeReport { from, packed, arrival, contents, failures, warnings })
+    Ok(report)
 }
 
 /// Waits until this machine has the declarations of a bundle that its site has taken. If another machine took it, they
@@ -207,7 +219,7 @@ pub(super) fn text(report: &TakeReport) -> String {
     let outcome = match report.arrival {
         BundleArrival::New => format!("took {bundle}: {}\n", listed(&report.contents)),
         BundleArrival::Repeated => format!("{bundle} was taken before\n"),
-        BundleArrival::Outdated { .. } => String::new(),
+        BundleArrival::Outdated { .. } | BundleArrival::Other(_) => String::new(),
     };
     outcome + &labelled("warning", &report.warnings)
 }

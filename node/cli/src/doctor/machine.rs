@@ -1,4 +1,4 @@
-//! The checks of machines: clocks, certificates, disk space and versions.
+//! The checks of machines: clocks, certificates, disk space, stores and versions.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -87,6 +87,13 @@ pub(super) fn disk(left: Option<u64>) -> Finding {
         1..MIN_DISK_BYTES => Finding::warning("disk", format!("only {text}"), remedy),
         _ => Finding::ok("disk", text),
     }
+}
+
+pub(super) fn stores(nodes: &NodesReply) -> Option<Finding> {
+    let own = nodes.nodes.iter().find(|node| node.is_self && !node.damaged.is_empty())?;
+    let stores: Vec<String> = own.damaged.iter().map(ToString::to_string).collect();
+    let text = format!("data is damaged or missing: {}", stores.join(", "));
+    Some(Finding::problem("stores", text, "run wattle store check"))
 }
 
 pub(super) fn versions(nodes: &NodesReply) -> Finding {

@@ -27,7 +27,9 @@ fn peer(nodes: &NodesReply, tested: &PeerDiagnosis) -> Finding {
         (Some(join), _) => format!("join address {join}"),
         (None, node) => node.map(|node| names.short(node)).unwrap_or_default(),
     };
-    let probes = |transport| tested.probes.iter().filter(move |one| one.transport == transport);
+    let probes = |transport: Transport| {
+        tested.probes.iter().filter(move |one| one.transport == Some(transport))
+    };
     let working = |transport| probes(transport).find(|one| one.error.is_none());
     let errors = |transport| probes(transport).filter_map(error).collect::<Vec<_>>();
     let is_tested = |transport: &Transport| probes(*transport).next().is_some();
@@ -123,7 +125,7 @@ fn way(tcp: &ProbeInfo) -> &'static str {
 }
 
 fn error(probe: &ProbeInfo) -> Option<String> {
-    Some(format!("{} {}: {}", probe.transport, probe.address, probe.error.as_ref()?))
+    Some(format!("{} {}: {}", probe.transport?, probe.address, probe.error.as_ref()?))
 }
 
 /// The faults of membership that look like those of a network.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_node_api::{
-    ClientError, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine, OfflineLogQuery,
+    ClientError, IfKnown, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine, OfflineLogQuery,
 };
 
 use super::{NodeLine, Wanted};
@@ -44,8 +44,9 @@ impl OfflineSites {
         };
         let query = OfflineLogQuery { nodes: Some([].into()), ..OfflineLogQuery::default() };
         let question = asker.question(here.id, &wanted.target, OFFLINE_LOGS_QUESTION, &query)?;
-        let (lines, _) = asker.gather(vec![question], COPIES_TIMEOUT).await;
-        let sites = lines.into_iter().filter_map(|(_, line)| match line {
+        let (lines, _) =
+            asker.gather::<IfKnown<OfflineLogLine>>(vec![question], COPIES_TIMEOUT).await;
+        let sites = lines.into_iter().filter_map(|(_, line)| match line.0? {
             OfflineLogLine::Site { cell, via } => Some((cell, via)),
             _ => None,
         });
@@ -83,13 +84,19 @@ impl OfflineSites {
         let keepers = nodes.nodes.iter().filter(|node| is_office(&node.cell));
         let questions = keepers
             .map(|node| asker.question(node.id, &wanted.target, OFFLINE_LOGS_QUESTION, query));
+        let questions = questions.collect::<Result<_, _>>()?;
         let (answers, failed) =
-            asker.gather(questions.collect::<Result<_, _>>()?, COPIES_TIMEOUT).await;
+            asker.gather::<IfKnown<OfflineLogLine>>(questions, COPIES_TIMEOUT).await;
         let names = nodes.names();
         name_unanswered("the copies of offline sites' logs on the disks", &failed, &names);
+        if answers.iter().any(|(_, answer)| answer.0.is_none()) {
+            eprintln!(
+                "left out: offline sites' lines of an unknown kind; upgrade the command line"
+            );
+        }
 
         let (mut lines, mut arrived) = (Vec::new(), Arrived::new());
-        for (_, answer) in answers {
+        for answer in answers.into_iter().filter_map(|(_, answer)| answer.0) {
             match answer {
                 OfflineLogLine::Line { node, line } => lines.push(NodeLine { node, line }),
                 OfflineLogLine::Copy { cell, node, complete_at } => {

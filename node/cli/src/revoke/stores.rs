@@ -2,9 +2,11 @@
 
 use anyhow::Result;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{ReplicationMode, StoreInstance};
+use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::deployment::StoreStatus;
-use wattle_node_api::{AppsReply, Client, HOME_IS_GONE, NodesReply, ReplicaInfo, ReplicaSet};
+use wattle_node_api::{
+    AppsReply, Client, HOME_IS_GONE, NodesReply, ReplicaInfo, ReplicaSet, StoreMode,
+};
 
 use crate::deploy::{confirm, is_interactive};
 use crate::output::shown;
@@ -118,10 +120,11 @@ impl Holdings {
 fn serves_without(set: &ReplicaSet, node: NodeId) -> bool {
     let works = |one: &ReplicaInfo| one.reachable && one.role.works();
     match set.mode {
-        ReplicationMode::EachSide => set.members.iter().any(|one| one.node != node && works(one)),
-        ReplicationMode::Majority => {
+        StoreMode::EachSide => set.members.iter().any(|one| one.node != node && works(one)),
+        StoreMode::Majority => {
             let voters = set.members.iter().filter(|one| one.voter);
             StoreStatus::of_working(voters.map(|one| (one.node, works(one)))).can_spare(node)
         }
+        StoreMode::Other(_) => false,
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::id::NodeId;
-use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_node_api::{
     ComponentInfo, DeclaredStore, HealthState, MemberStatus, Names, NodeInfo, ProviderInfo,
     SiteHealthInfo,
@@ -137,7 +137,8 @@ impl PartsView<'_> {
         let failing = failing.filter(|_| provider.replicas.is_empty());
         let failing = failing.take(MAX_LISTED);
         let failing = failing.map(|(node, why)| {
-            let state = if Reason::Migrating.matches(why) { "busy" } else { "fails" };
+            let state =
+                if ReplicaTrouble::of(why) == ReplicaTrouble::Migrating { "busy" } else { "fails" };
             format!("; {state} on {}: {why}", self.names.short(*node))
         });
         let failing: String = failing.collect();

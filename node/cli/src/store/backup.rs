@@ -120,7 +120,9 @@ impl Restore {
         })?;
 
         let unit = unit(&self.at, store).await?;
-        let (upload, _) = self.step(RestoreStep::Begin { size, replace: self.replace }).await?;
+        let (upload, id) =
+            self.step(RestoreStep::Begin { size, replace: self.replace, wants_id: true }).await?;
+
         let (mut sent, mut progress) = (0, Progress::new());
         for part in parts(&file, size).with_context(failed)? {
             let data = Base64Bytes(part.with_context(failed)?);
@@ -132,8 +134,7 @@ impl Restore {
             }
         }
         progress.end();
-        let (entries, id) =
-            self.step(RestoreStep::Finish { upload, digest, wants_id: true }).await?;
+        let (entries, _) = self.step(RestoreStep::Finish { upload, digest }).await?;
         if let Some(other) = other_store(&file, store, id.as_deref()) {
             eprintln!("note: the backup is of another store: {other}");
         }

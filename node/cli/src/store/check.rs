@@ -303,6 +303,7 @@ fn conclude(reports: &[NodeReport], names: &Names, json: bool) -> Result<()> {
             lines.push("  it gets a new copy by itself; check its disk".into());
             damaged.push(store);
         }
+        lines.extend(findings.notes.iter().map(|note| format!("on {node}, {note}")));
         let unchecked = findings.unchecked.iter();
         lines.extend(
             unchecked.map(|(store, why)| format!("{store} on {node} was not checked: {why}")),

@@ -9,7 +9,7 @@ use wattle_contracts::id::{ComponentId, LinkName, NodeId};
 use wattle_contracts::record::{LinkKey, StoreSite};
 use wattle_mesh_core::desired_state::Target;
 use wattle_node_api::{
-    ApiError, Client, ClientError, CopyPlan, CopyStatus, CopyStore, LinkInfo, LinkRequest,
+    ApiError, Client, ClientError, CopyPlan, CopyStatus, CopyStore, IfKnown, LinkInfo, LinkRequest,
     LinksReply, Names, NodesReply, OpenStatus, OpenStore, PlanCopy, SettingOrigin,
 };
 
@@ -108,10 +108,12 @@ impl Copy {
         };
         let (delete, switch) = (self.delete, self.switch);
         let request = CopyStore { to: self.to.clone(), node: plan.to, session, delete, switch };
-        let lines = asker.ask::<CopyStatus, _>(plan.from, &self.from, "copy-store", &request);
+        let lines =
+            asker.ask::<IfKnown<CopyStatus>, _>(plan.from, &self.from, "copy-store", &request);
         let mut lines = Box::pin(lines.await.map_err(|error| refused(error, plan.from, names))?);
         let mut progress = Progress::new();
-        while let Some(Ok(line)) = lines.next().await {
+        while let Some(Ok(IfKnown(line))) = lines.next().await {
+            let Some(line) = line else { continue };
             match line {
                 CopyStatus::Comparing { entries } => {
                     progress.tell(|| format!("{entries} entries of {} compared", self.to));

@@ -10,7 +10,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
-use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_node_api::{
     AppsReply, ClientError, DeclaredStore, KeptCopyInfo, MemberStatus, Names, NodesReply,
     OfficeCopy, STORES_OF_ALL, StoreIdentity, StoreInfo, StoreState, last_write_text,
@@ -124,7 +124,8 @@ impl Ls {
             let nothing = is_known.then_some(0);
             rows.push(Row {
                 reachable: is_known,
-                damaged: failure.is_some_and(|why| Reason::Damaged.matches(why)),
+                damaged: failure
+                    .is_some_and(|why| ReplicaTrouble::of(why) == ReplicaTrouble::Damaged),
                 entries: nothing,
                 bytes: nothing,
                 ..Row::unknown(StoreInstance { store: store.clone(), site }, home, StoreState::Home)

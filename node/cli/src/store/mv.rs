@@ -7,7 +7,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordKey};
 use wattle_node_api::signing::{Asked, sign_draft};
 use wattle_node_api::{
-    Base64Wire, Draft, MovePlan, MoveStatus, MoveStore, NodesReply, PlanMove, with_home,
+    Base64Wire, Draft, IfKnown, MovePlan, MoveStatus, MoveStore, NodesReply, PlanMove, with_home,
 };
 use wattle_node_local::data_dir;
 
@@ -51,10 +51,13 @@ impl Mv {
         let request = MoveStore { to, record };
         let asker = Asker::new(&self.node, &nodes)?;
         let mut lines = Box::pin(
-            asker.ask::<MoveStatus, _>(plan.home, &self.store, "move-store", &request).await?,
+            asker
+                .ask::<IfKnown<MoveStatus>, _>(plan.home, &self.store, "move-store", &request)
+                .await?,
         );
         let mut progress = Progress::new();
-        while let Some(Ok(line)) = lines.next().await {
+        while let Some(Ok(IfKnown(line))) = lines.next().await {
+            let Some(line) = line else { continue };
             match line {
                 MoveStatus::Copying { sent, of } => progress.show(sent, Some(of)),
                 MoveStatus::Failed { why } => {

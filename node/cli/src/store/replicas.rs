@@ -24,7 +24,7 @@ impl ReplicaRow {
         Self {
             role: member.role.clone(),
             lag: member.lag,
-            replication: ReplicaSet { members, kept: Vec::new(), ..*set },
+            replication: ReplicaSet { mode: set.mode.clone(), members, kept: Vec::new(), ..*set },
             text,
         }
     }

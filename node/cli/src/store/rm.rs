@@ -60,6 +60,9 @@ impl Rm {
             scope.add_replicated(&client, Some(&self.store.app)).await?;
         }
         let plan = self.plan(&client, &scope).await?;
+        if matches!(plan, DeletionPlan::Unselected { .. }) && !self.copies && self.on.is_none() {
+            return self.end_at_site(&client, &scope, &nodes).await;
+        }
         let rows = self.select(&scope, &nodes, &plan).await?;
 
         // Without any data, the record may be all that an earlier attempt has left to do.
@@ -72,7 +75,15 @@ impl Rm {
             "no node that can be reached has data of `{}` to delete",
             self.store
         );
-        self.confirm(&rows, &nodes.names())?;
+        let names = nodes.names();
+        self.confirm(&format!("deletes `{}` permanently", self.store), &rows, &names)?;
+        for row in rows.iter().filter(|row| row.only_copy && self.yes) {
+            eprintln!(
+                "deleting the only copy of writes that `{}` may lack, on node {}",
+                self.store,
+                names.short(row.node)
+            );
+        }
 
         let deleted = self.delete(&rows, &nodes).await?;
         let unrecorded = "the reachable data is deleted, but the deletion is not recorded, so a returning node or \
@@ -97,6 +108,60 @@ impl Rm {
         }
     }
 
+    /// Ends a declared store at a site for which it is no longer meant. Components there may still write to it, so its
+    /// nodes set the data aside.
+    async fn end_at_site(
+        &self,
+        client: &Client,
+        scope: &StoreScope,
+        nodes: &NodesReply,
+    ) -> Result<()> {
+        let (mut rows, failed) = self.find(scope, nodes).await?;
+        let is_of_site = |row: &Row| row.store == self.store && row.site == scope.site;
+        rows.retain(is_of_site);
+        name_left_out(scope, nodes, &failed);
+        ensure!(
+            !rows.is_empty(),
+            "no node that can be reached has data of `{}` to delete",
+            self.store
+        );
+        let effect = format!("ends `{}` at this site, and sets its data aside", self.store);
+        self.confirm(&effect, &rows, &nodes.names())?;
+        ensure!(self.record(client, scope).await?, "nothing was deleted");
+
+        let holders: BTreeSet<NodeId> = rows.iter().map(|row| row.node).collect();
+        let until = Instant::now() + REMOVAL_TIME;
+        loop {
+            let (left, failed) = self.find(scope, nodes).await?;
+            if !left.iter().any(is_of_site)
+                && failed.iter().all(|(node, _)| !holders.contains(node))
+            {
+                break;
+            }
+            ensure!(
+                Instant::now() < until,
+                "the deletion of `{}` is recorded, but not all nodes have carried it out yet; see: wattle store ls",
+                self.store
+            );
+            sleep(POLL_INTERVAL).await;
+        }
+
+        eprintln!(
+            "note: any data is kept as `{}-fenced-N` until you delete that too; see: wattle store ls",
+            self.store
+        );
+        if self.node.json {
+            print_json(&json!({
+                "store": self.store,
+                "deleted_on": [],
+                "set_aside_on": holders,
+                "recorded": true,
+            }))
+        } else {
+            print(&format!("recorded the deletion of {}\n", self.store))
+        }
+    }
+
     /// The data to delete. Fails if an app declares the store, or if its name is ambiguous.
     async fn select(
         &self,
@@ -106,7 +171,7 @@ impl Rm {
     ) -> Result<Vec<Row>> {
         let is_unused =
             |row: &Row| matches!(row.state, StoreState::Undeclared | StoreState::Fenced);
-        let is_removed = !matches!(plan, DeletionPlan::Declared);
+        let is_removed = !matches!(plan, DeletionPlan::Declared | DeletionPlan::Unselected { .. });
         let until = Instant::now() + REMOVAL_TIME;
         let (mut rows, failed) = loop {
             let (rows, failed) = self.find(scope, nodes).await?;
@@ -119,7 +184,8 @@ impl Rm {
         ensure!(
             self.copies || (is_removed && rows.iter().all(is_unused)),
             "an app declares `{0}`: take it out of the app first, or remove the app (wattle rm \
-             {1}); to delete copies on nodes other than its home, use --copies",
+             {1}); to delete copies on nodes other than its home, use --copies. One site's store can be deleted with --cell or \
+             --site once `on` selects no node there, they run Wattle 0.4, and `wattle nodes` lists all members",
             self.store,
             self.store.app
         );
@@ -127,6 +193,10 @@ impl Rm {
 
         if let Some(node) = &self.on {
             let id = find_node(nodes, node)?.id;
+            ensure!(
+                is_there(nodes, id),
+                "node {node} can't be reached, so nothing was deleted: start it first"
+            );
             rows.retain(|row| row.node == id);
             ensure!(
                 self.is_kept_copy(&rows),
@@ -215,7 +285,8 @@ impl Rm {
     /// Records the deletion. Returns false, and says why, if the mesh can't have such a record.
     async fn record(&self, client: &Client, scope: &StoreScope) -> Result<bool> {
         let mut plan = self.plan(client, scope).await?;
-        if let DeletionPlan::Ready { deletion, .. } = &plan {
+        if let DeletionPlan::Ready { deletion, .. } | DeletionPlan::Unselected { deletion } = &plan
+        {
             // The node only chooses the number.
             let site = scope.site.clone();
             let wanted = StoreDeletion {
@@ -229,7 +300,7 @@ impl Rm {
         }
 
         match plan {
-            DeletionPlan::Ready { .. } => Ok(true),
+            DeletionPlan::Ready { .. } | DeletionPlan::Unselected { .. } => Ok(true),
             DeletionPlan::Declared => bail!("`{}` was declared again meanwhile", self.store),
             DeletionPlan::Unsupported { why } => {
                 eprintln!(
@@ -256,11 +327,14 @@ impl Rm {
         rows.retain(|row| self.covers(row));
         let others: BTreeSet<NodeId> =
             rows.iter().flat_map(|row| &row.other_replicas).copied().collect();
-        // A site's tiebreaker is outside the site.
-        let is_outside = |node| others.contains(&node) && !scope.has_node(node);
+        // A site's tiebreaker is outside the site, and so is a node that has an old copy and other labels now.
+        let is_outside = |node| (self.copies || others.contains(&node)) && !scope.has_node(node);
         let (mut outside, unanswered) = stored(&self.node, nodes, app, is_outside).await?;
         outside.retain(|row| self.covers(row) && scope.has_data(row.site.as_ref(), None));
-        rows.extend(outside);
+        // The office of an offline site was asked already.
+        let place = |row: &Row| (row.node, row.store.clone(), row.kept_as.clone());
+        let found: BTreeSet<_> = rows.iter().map(place).collect();
+        rows.extend(outside.into_iter().filter(|row| !found.contains(&place(row))));
         failed.extend(unanswered);
         let is_away =
             |node: &NodeId| !is_there(nodes, *node) || failed.iter().any(|(id, _)| id == node);
@@ -275,16 +349,9 @@ impl Rm {
         Ok((rows, failed))
     }
 
-    /// Prompts for confirmation on a terminal; otherwise `--yes` is required.
-    fn confirm(&self, rows: &[Row], names: &Names) -> Result<()> {
+    /// Prompts for confirmation of the `effect` on a terminal; otherwise `--yes` is required.
+    fn confirm(&self, effect: &str, rows: &[Row], names: &Names) -> Result<()> {
         if self.yes {
-            for row in rows.iter().filter(|row| row.only_copy) {
-                eprintln!(
-                    "deleting the only copy of writes that `{}` may lack, on node {}",
-                    self.store,
-                    names.short(row.node)
-                );
-            }
             return Ok(());
         }
         let what: Vec<String> = rows
@@ -311,7 +378,7 @@ impl Rm {
         } else {
             what.join(", ")
         };
-        let what = format!("this deletes `{}` permanently: {what}", self.store);
+        let what = format!("this {effect}: {what}");
         ensure!(std::io::stdin().is_terminal(), "{what}; confirm with --yes");
         eprint!("{what}. Continue? [y/N] ");
         let mut answer = String::new();
@@ -323,15 +390,13 @@ impl Rm {
     }
 }
 
-/// Whether one decision covers all `copies`: they are of one epoch of a store, or of a store that was deleted. Wattle 0.3
-/// states no origin, so its copies match only each other.
-fn are_one_history<'a>(copies: impl Iterator<Item = Option<&'a KeptCopyInfo>>) -> bool {
-    let history = |copy: &'a KeptCopyInfo| {
-        // Without a log, nothing relates the data to that of another node.
-        let epoch_or_node = copy.log.map(|(epoch, ..)| epoch).ok_or(copy.node);
-        (&copy.of, (!copy.of_deleted).then_some(epoch_or_node))
-    };
-    copies.map(|copy| copy.map(history)).collect::<BTreeSet<_>>().len() <= 1
+/// Whether one decision covers all `copies`. Wattle 0.3 states no origin, so its copies match only each other.
+fn are_one_history<'a>(mut copies: impl Iterator<Item = Option<&'a KeptCopyInfo>>) -> bool {
+    let Some(first) = copies.next() else { return true };
+    copies.all(|copy| match (first, copy) {
+        (Some(first), Some(copy)) => first.has_history_of(copy),
+        (first, copy) => first.is_none() && copy.is_none(),
+    })
 }
 
 /// Tells apart the copies that were set aside.

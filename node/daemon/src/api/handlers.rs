@@ -34,7 +34,7 @@ use super::caller::Caller;
 use crate::artifacts::ArtifactLoader;
 use crate::bundles::Bundles;
 use crate::calls::CallRouter;
-use crate::deploy::{ApplyError, Deployer};
+use crate::deploy::{ApplyError, Deployer, Signer};
 use crate::exporters::{self, MetricSources};
 use crate::node::Node;
 use crate::outbox::OutboxAdmin;
@@ -240,6 +240,7 @@ async fn artifact(
 
 async fn apply(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     State(providers): State<Arc<ProviderHost>>,
     State(state): State<Arc<NodeState>>,
     Extension(caller): Extension<Caller>,
@@ -249,7 +250,7 @@ async fn apply(
         Ok(Json(request)) => request,
         Err(error) => return failure(error.status(), error.body_text()),
     };
-    match deployer.apply(&request, |app| caller.covers(app)).await {
+    match deployer.apply(&signer, &request, |app| caller.covers(app)).await {
         Ok((app, mut notes)) => {
             notes.extend(deployer.overrides_of(&app));
             // A draft is not signed yet, and connecting to its backends uses the app's secrets.
@@ -264,12 +265,16 @@ async fn apply(
     }
 }
 
-async fn remove(State(deployer): State<Arc<Deployer>>, Path(name): Path<String>) -> Response {
+async fn remove(
+    State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
+    Path(name): Path<String>,
+) -> Response {
     let name: AppName = match name.parse() {
         Ok(name) => name,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
-    match deployer.remove(&name).await {
+    match deployer.remove(&signer, &name).await {
         Ok(notes) => Json(ApplyReply { app: name, notes }).into_response(),
         Err(error) => apply_failure(&error),
     }

@@ -75,6 +75,7 @@ impl CallRouter {
                 }
             }
         };
+        self.state.await_versions(&[to]).await;
         self.check_runs_commands(to, target)?;
         let header = call_header(&context, target, &contract, RUN, encoding);
         let stdin = Some(stdin).filter(|stdin| !stdin.is_empty()).map(BodyStream::from_bytes);
@@ -90,7 +91,7 @@ impl CallRouter {
             return Ok(());
         }
         let message = format!(
-            "`{target}` runs on {}, whose version 0.1 of Wattle can't run components as commands; \
+            "`{target}` runs on {}, which is not known to run Wattle 0.2 or later, as commands need; \
              update that node",
             node.short()
         );

@@ -194,11 +194,11 @@ impl CallRouter {
         // Only a home can run version 0.1, which can't read the declaration of any other store.
         if let RemoteNode::Home(home) = to
             && size > most
-            && !self.streams_values(home)
+            && !self.streams_values(home).await
         {
             let message = format!(
-                "{size} bytes are too much for the store on {}, which runs version 0.1: its limit \
-                 is {most} per request",
+                "{size} bytes are too much for the store on {}, which is not known to run Wattle 0.2 \
+                 or later: its limit is {most} per request",
                 home.short()
             );
             return Err(CallError::new(ErrorKind::Overloaded, message));
@@ -208,7 +208,8 @@ impl CallRouter {
 
     /// Whether `node` takes the values of a store as a body, where they are too long for one frame. Version 0.1 does
     /// not.
-    fn streams_values(&self, node: NodeId) -> bool {
+    async fn streams_values(&self, node: NodeId) -> bool {
+        self.state.await_versions(&[node]).await;
         self.state.reads_more(node)
     }
 
@@ -258,7 +259,7 @@ impl CallRouter {
             outcome => encode(provider, &outcome)?,
         };
         drop(permit);
-        if reply.len() > MAX_PAYLOAD && !self.streams_values(caller) {
+        if reply.len() > MAX_PAYLOAD && !self.streams_values(caller).await {
             return Ok(Reply { payload: reply, body: None });
         }
         Ok(reply_in_parts(reply))

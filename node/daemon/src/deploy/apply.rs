@@ -9,6 +9,7 @@ use wattle_contracts::manifest::{ComponentInterfaces, Manifest, ManifestComponen
 use wattle_contracts::record::{
     App, Hlc, ImportSpec, ProviderKind, RecordBody, RecordKey, Version,
 };
+use wattle_contracts::wire::RELEASE_0_4;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::app_versions::is_same_version;
 use wattle_mesh_core::authorization::sockets::SOCKETS;
@@ -25,7 +26,7 @@ use wattle_runtime::{Actor, ActorConfig, Component, Interface, is_host_contract}
 use super::downgrade::VERSION_NOT_KEPT;
 use super::release_gate::ReleaseError;
 use super::stores::StoreChangeError;
-use super::{Deployer, drafts, unserved};
+use super::{Deployer, Signer, unserved};
 use crate::apps::link_check;
 use crate::artifacts::{Adapters, check_provider_file, file_named_by, limits, load};
 
@@ -100,6 +101,7 @@ impl Deployer {
     /// Connecting to its backends uses the app's secrets, so that is done only if the caller `has_rights_to` the app.
     pub(crate) async fn apply(
         &self,
+        signer: &Signer,
         request: &ApplyRequest,
         has_rights_to: impl Fn(&AppName) -> bool,
     ) -> Result<(App, Notes), ApplyError> {
@@ -186,11 +188,15 @@ impl Deployer {
         }
         let providers = manifest.providers.iter().map(|(name, declared)| (name, &declared.kind));
         notes.extend(shared_data_warnings(&manifest.app, providers, desired.apps()));
-        let stores = self.plan_stores(&manifest, request, &mut notes).await?;
+        // An earlier command line would take implied replication or a deletion in its drafts for a forgery.
+        let signs_0_4 = !signer.is_operator() || request.reads >= RELEASE_0_4;
+        let stores = self.plan_stores(&manifest, request, signs_0_4, &mut notes).await?;
         let mut app = from_manifest::app(&manifest, found.collect(), &stores.homes);
-        keep_groups(&mut app, self.state.desired().app(&manifest.app), |name| {
-            stores.groups.contains(name)
-        });
+        if signs_0_4 {
+            keep_groups(&mut app, self.state.desired().app(&manifest.app), |name| {
+                stores.groups.contains(name)
+            });
+        }
         self.check_releases(&app, request).await?;
         let links = self.links_with(&app);
         for (name, declared) in &manifest.components {
@@ -218,22 +224,26 @@ impl Deployer {
         // Loading its components may have taken minutes.
         let _one_by_one = self.declaring.lock().await;
         self.check_preconditions(&preconditions, &app.http).await?;
-        drafts::require(preconditions);
-        let (app, unguarded) = self.updating(app, &manifest.update, request).await?;
+        signer.require(preconditions);
+        let (app, unguarded) = self.updating(signer, app, &manifest.update, request).await?;
         notes.extend(unguarded);
-        let body = RecordBody::of_app(app.clone());
+        let mut deletions = stores.deletions;
+        if request.new_stores && signs_0_4 {
+            deletions.extend(self.dropped_deletions(&app, &mut notes).await);
+        }
+        let body = self.body_after_deletions(signer, &app, &deletions);
         if !(request.at_once && self.allows_downgrade_after(&body)) {
-            self.keep_version(&app.name, Some(&app)).await;
+            self.keep_version(signer, &app.name, Some(&app)).await;
         } else if self.state.desired().app(&app.name).is_some_and(|old| !is_same_version(old, &app))
         {
             notes.push(VERSION_NOT_KEPT.into());
         }
-        // After the app's record, a deletion would also hit what the new store has accepted by then.
-        for deletion in &stores.deletions {
+        // The app's record names these, and its stores wait for them.
+        for deletion in &deletions {
             let (key, body) = deletion.to_record();
-            self.put(key, body).await?;
+            self.put(signer, key, body).await?;
         }
-        self.put(RecordKey::App(app.name.clone()), body).await?;
+        self.put(signer, RecordKey::App(app.name.clone()), body).await?;
         Ok((app, notes))
     }
 
@@ -257,7 +267,11 @@ impl Deployer {
     }
 
     /// Removes an app. The notes report the data that stays.
-    pub(crate) async fn remove(&self, name: &AppName) -> Result<Notes, ApplyError> {
+    pub(crate) async fn remove(
+        &self,
+        signer: &Signer,
+        name: &AppName,
+    ) -> Result<Notes, ApplyError> {
         if self.state.desired().app(name).is_none() {
             return Err(ApplyError::NoSuchApp(name.clone()));
         }
@@ -265,8 +279,8 @@ impl Deployer {
         let mut notes = self.check_stores_for_removal(name)?;
         notes.extend(self.overrides_left_by(name));
         notes.extend(self.providers.left_at_brokers(name, None));
-        self.keep_version(name, None).await;
-        self.put(RecordKey::App(name.clone()), RecordBody::Tombstone).await?;
+        self.keep_version(signer, name, None).await;
+        self.put(signer, RecordKey::App(name.clone()), RecordBody::Tombstone).await?;
         Ok(notes)
     }
 

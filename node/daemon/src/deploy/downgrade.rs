@@ -15,7 +15,7 @@ impl Deployer {
     }
 
     /// Whether Wattle 0.1 can read all records of the mesh.
-    fn allows_downgrade(&self) -> bool {
+    pub(super) fn allows_downgrade(&self) -> bool {
         self.oldest_reader() == Some(wire::VERSION)
     }
 

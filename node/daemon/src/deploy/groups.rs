@@ -4,15 +4,15 @@ use wattle_contracts::id::{ComponentId, LabelSelector, NodeId};
 use wattle_contracts::manifest::ManifestProvider;
 use wattle_contracts::record::ReplicationMode::{EachSide, Majority};
 use wattle_contracts::record::{ProviderSpec, StoreDeletion, StoreInstance};
-use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::health::list;
+use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::WallClock;
 use wattle_node_api::ApplyRequest;
 use wattle_node_base::change_error::Notes;
 use wattle_node_stores::admin::FoundReplicas;
 
+use super::Deployer;
 use super::stores::StoreChangeError;
-use super::{Deployer, drafts};
 
 /// The effect of a declaration on a store's group.
 pub(super) enum GroupPlan {
@@ -25,12 +25,14 @@ pub(super) enum GroupPlan {
 }
 
 impl Deployer {
-    /// Plans the group of `store`, which is `wanted` like this, and `declared` like that.
+    /// Plans the group of `store`, which is `wanted` like this, and `declared` like that. If it `must_pin` the group, the
+    /// record has no replication, like one of Wattle 0.3, and the only replica goes to the home.
     pub(super) async fn plan_group(
         &self,
         store: &ComponentId,
         (declared, wanted): (Option<&ProviderSpec>, &ManifestProvider),
         request: &ApplyRequest,
+        must_pin: bool,
         notes: &mut Notes,
     ) -> Result<GroupPlan, StoreChangeError> {
         let per = wanted.per.as_deref();
@@ -39,6 +41,10 @@ impl Deployer {
         let was_group = last.as_ref().and_then(ProviderSpec::replication_mode) == Some(Majority);
         let declared = declared.filter(|spec| spec.per == wanted.per);
         let mode = declared.and_then(ProviderSpec::replication_mode);
+        if must_pin && mode == Some(EachSide) {
+            return Err(needs_newer_client(store, "it is an each-side store"));
+        }
+
         // The groups of Wattle 0.3 have no records.
         let may_exist =
             was_group || !recorded.is_empty() || (declared.is_none() && self.is_announced(store));
@@ -49,12 +55,9 @@ impl Deployer {
         let is_declared = mode == Some(Majority);
         let is_implied =
             declared.and_then(|spec| spec.replication.as_ref()).is_some_and(|it| it.is_implied);
-        let drops_replicas = wanted.replication.is_none() && !is_implied;
-        if is_declared {
-            check_client(store, wanted, request)?;
-            if !drops_replicas && !request.new_stores {
-                return Ok(GroupPlan::Continue(None));
-            }
+        let drops_replicas = must_pin || (wanted.replication.is_none() && !is_implied);
+        if is_declared && !drops_replicas && !request.new_stores {
+            return Ok(GroupPlan::Continue(None));
         }
 
         let selectors = selectors(declared, wanted, request);
@@ -97,10 +100,13 @@ impl Deployer {
         if wanted.replication.as_ref().is_some_and(|it| it.mode == EachSide) {
             return fixed("`during_partition`");
         }
+        if is_pinned && must_pin {
+            return Ok(GroupPlan::Absent);
+        }
         if drops_replicas {
-            match check_client(store, wanted, request)
-                .and_then(|()| self.check_group_members(store, &found))
-            {
+            let members: Vec<NodeId> = found.members.iter().copied().collect();
+            self.state.await_versions(&members).await;
+            match self.check_group_members(store, &found) {
                 // It keeps serving at its home until a later declaration.
                 Err(_) if is_pinned => return Ok(GroupPlan::Absent),
                 checked => checked?,
@@ -115,7 +121,55 @@ impl Deployer {
         } else if declared.is_none() {
             notes.push(format!("store `{store}` continues with the data of its replicas"));
         }
+        if must_pin {
+            return self.pinned_home(store, (declared, wanted), &found).map(GroupPlan::Continue);
+        }
         Ok(GroupPlan::Continue(found.holders.first().copied()))
+    }
+
+    /// The home to record for a pinned group; `None` if its homes are elected. A home must have a replica, since one that
+    /// has forgotten the group would serve an empty store.
+    fn pinned_home(
+        &self,
+        store: &ComponentId,
+        (declared, wanted): (Option<&ProviderSpec>, &ManifestProvider),
+        found: &FoundReplicas,
+    ) -> Result<Option<NodeId>, StoreChangeError> {
+        let desired = self.state.desired();
+        let view = self.state.view().unwrap_or_default();
+        let holders = found.holders.iter().filter_map(|node| view.node(*node));
+
+        let is_claimed = desired.homes().holders().any(|(one, _)| one.store == *store);
+        let is_elected = wanted.per.is_some()
+            || desired.elected_store(store).is_some()
+            || (declared.is_none() && is_claimed);
+        if !is_elected {
+            let founder = declared.and_then(|spec| spec.node);
+            let best = holders.max_by_key(|node| {
+                (carries(&node.about.labels, &wanted.on), Some(node.id) == founder)
+            });
+            let best = best.ok_or_else(|| needs_newer_client(store, "no replica is reachable"))?;
+            return Ok(Some(best.id));
+        }
+
+        if wanted.per.is_some() && view.is_partial {
+            return Err(needs_newer_client(store, "this node does not see the other sites"));
+        }
+        let spec = ProviderSpec {
+            per: wanted.per.clone(),
+            on: wanted.on.clone(),
+            ..ProviderSpec::new(wanted.kind.clone())
+        };
+        for (instance, state) in desired.homes().states(store, &spec) {
+            if !state
+                .home()
+                .is_some_and(|home| found.holders.contains(&desired.homes().present(home)))
+            {
+                let cause = format!("{instance} has no reachable replica on its first node");
+                return Err(needs_newer_client(store, &cause));
+            }
+        }
+        Ok(None)
     }
 
     /// A member of Wattle 0.3 would dissolve the group as soon as a node of that version declares the same manifest.
@@ -148,7 +202,7 @@ impl Deployer {
     }
 
     /// Whether this node knows every member of the mesh. One that it does not know may serve any store.
-    fn sees_all_members(&self) -> bool {
+    pub(super) fn sees_all_members(&self) -> bool {
         let Some(mesh) = self.state.mesh() else { return false };
         let view = mesh.view();
         let members = mesh.members(WallClock::default().now());
@@ -185,15 +239,8 @@ fn selectors(
     }
 }
 
-/// An earlier command line would take the implied replication in the draft for a forgery.
-fn check_client(
-    store: &ComponentId,
-    wanted: &ManifestProvider,
-    request: &ApplyRequest,
-) -> Result<(), StoreChangeError> {
-    if wanted.replication.is_none() && drafts::is_drafting() && request.reads < RELEASE_0_4 {
-        let why = "it has had replicas, so this needs the command line of Wattle 0.4".into();
-        return Err(StoreChangeError::KeepsReplicas { store: store.clone(), why });
-    }
-    Ok(())
+/// The refusal of a group that can't be pinned.
+fn needs_newer_client(store: &ComponentId, cause: &str) -> StoreChangeError {
+    let why = format!("{cause}, so this needs the command line of Wattle 0.4");
+    StoreChangeError::KeepsReplicas { store: store.clone(), why }
 }

@@ -6,7 +6,6 @@ use wattle_contracts::id::{AppName, ComponentId, LocalName};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::provider::{MigrationSet, MigrationSetError};
 use wattle_contracts::record::{App, Record, RecordKey, UpdateVerdicts};
-use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::migrations::{MigrationEvidence, RewrittenMigration, Schema, check_history};
 use wattle_mesh_net::{Mesh, NodeView};
@@ -125,8 +124,7 @@ pub(super) fn evidence(mesh: &Mesh, provider: &ComponentId) -> MigrationEvidence
     let site_of = |node: &NodeView| node.about.labels.get(spec?.per.as_ref()?).cloned();
     // Only the leader of a replicated store reports its migrations, and so speaks for its site.
     let is_pending = |node: &&NodeView| {
-        let trouble = node.runs.failing.get(provider).map(|one| ReplicaTrouble::of(&one.why));
-        trouble.is_some_and(|trouble| trouble != ReplicaTrouble::Degraded)
+        node.runs.failing.get(provider).is_some_and(|one| !one.trouble().is_warning())
     };
     let pending: Vec<_> = view.nodes.values().filter(is_pending).map(site_of).collect();
     // Without an update, the homes are the only witnesses.
@@ -134,7 +132,7 @@ pub(super) fn evidence(mesh: &Mesh, provider: &ComponentId) -> MigrationEvidence
         match (node.runs.failing.get(provider), node.runs.components.get(provider)) {
             (Some(failure), _)
                 if failure.declaration.app == record.version.at
-                    && Reason::MigrationFailed.matches(&failure.why) =>
+                    && failure.trouble() == ReplicaTrouble::MigrationFailed =>
             {
                 evidence.has_failure = true;
                 // There is no other site whose database could have them.

@@ -9,13 +9,14 @@ use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::View;
 use wattle_node_base::change_error::ChangeError;
 
-use super::Deployer;
 use super::versions::members_behind;
+use super::{Deployer, Signer};
 
 impl Deployer {
     /// Declares `cell` offline, or changes its settings. It need not exist yet.
     pub(crate) async fn put_offline_site(
         &self,
+        signer: &Signer,
         cell: &CellName,
         site: &OfflineSite,
     ) -> Result<Vec<String>, ChangeError> {
@@ -42,7 +43,7 @@ impl Deployer {
                 node.short()
             )));
         }
-        self.change(OfflineSite::key(cell), site.to_body()).await?;
+        self.change(signer, OfflineSite::key(cell), site.to_body()).await?;
         let sites: OfflineSites = [(cell.clone(), site.clone())].into_iter().collect();
         let apps = desired.apps().filter_map(|app| desired.unlocalized(&app.name));
         let mut notes = self.offline_warnings(&sites, apps);
@@ -69,13 +70,14 @@ impl Deployer {
     /// Ends the declaration, so that `cell` is dialled again.
     pub(crate) async fn remove_offline_site(
         &self,
+        signer: &Signer,
         cell: &CellName,
     ) -> Result<Vec<String>, ChangeError> {
         if !self.refresher.fresh_desired_state().offline_sites().contains(cell) {
             let why = format!("{cell} is not an offline site; see: wattle bundle status");
             return Err(ChangeError::NotThere(why));
         }
-        self.change(OfflineSite::key(cell), RecordBody::Tombstone).await?;
+        self.change(signer, OfflineSite::key(cell), RecordBody::Tombstone).await?;
         Ok(vec![
             "the other side learns of this when this side reaches it; if only the other side can \
              dial, run this command there too"

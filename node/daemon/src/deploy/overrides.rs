@@ -15,14 +15,15 @@ use wattle_mesh_core::links::Origin;
 use wattle_node_api::{ConfigRequest, LinkRequest};
 use wattle_node_base::change_error::{ChangeError, Notes};
 
-use super::Deployer;
 use super::apply::{ApplyError, offers};
+use super::{Deployer, Signer};
 use crate::apps::{is_built_in, link_check};
 
 impl Deployer {
     /// Creates or replaces the link override `key`.
     pub(crate) async fn put_link(
         &self,
+        signer: &Signer,
         key: LinkKey,
         request: LinkRequest,
     ) -> Result<Notes, ChangeError> {
@@ -67,7 +68,7 @@ impl Deployer {
             ));
         }
         let body = RecordBody::Link(Box::new(Link { to, options }));
-        self.change(RecordKey::Link(Box::new(key)), body).await?;
+        self.change(signer, RecordKey::Link(Box::new(key)), body).await?;
         Ok(notes)
     }
 
@@ -86,7 +87,11 @@ impl Deployer {
     }
 
     /// Removes the link override `key`.
-    pub(crate) async fn remove_link(&self, key: LinkKey) -> Result<Notes, ChangeError> {
+    pub(crate) async fn remove_link(
+        &self,
+        signer: &Signer,
+        key: LinkKey,
+    ) -> Result<Notes, ChangeError> {
         let desired = self.refresher.fresh_desired_state();
         let LinkKey { from, contract, name } = &key;
         let found = desired.links().iter().find(|(other, written, target)| {
@@ -116,7 +121,7 @@ impl Deployer {
                 )));
             }
         };
-        self.change(RecordKey::Link(Box::new(key)), RecordBody::Tombstone).await?;
+        self.change(signer, RecordKey::Link(Box::new(key)), RecordBody::Tombstone).await?;
         Ok(notes)
     }
 
@@ -124,6 +129,7 @@ impl Deployer {
     /// a separate record.
     pub(crate) async fn put_config(
         &self,
+        signer: &Signer,
         component: ComponentId,
         request: ConfigRequest,
     ) -> Result<Notes, ChangeError> {
@@ -151,7 +157,9 @@ impl Deployer {
             let key = ConfigKey { component: component.clone(), name: parsed };
             changes.push((RecordKey::Config(key), body));
         }
-        self.put_all(changes).await.map_err(|error| ChangeError::Node(error.to_string()))?;
+        self.put_all(signer, changes)
+            .await
+            .map_err(|error| ChangeError::Node(error.to_string()))?;
         Ok(notes)
     }
 
@@ -186,8 +194,15 @@ impl Deployer {
         })
     }
 
-    pub(super) async fn change(&self, key: RecordKey, body: RecordBody) -> Result<(), ChangeError> {
-        self.put(key, body).await.map_err(|error: ApplyError| ChangeError::Node(error.to_string()))
+    pub(super) async fn change(
+        &self,
+        signer: &Signer,
+        key: RecordKey,
+        body: RecordBody,
+    ) -> Result<(), ChangeError> {
+        self.put(signer, key, body)
+            .await
+            .map_err(|error: ApplyError| ChangeError::Node(error.to_string()))
     }
 }
 

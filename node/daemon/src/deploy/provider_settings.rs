@@ -4,13 +4,12 @@ use wattle_contracts::id::{ComponentId, LocalName, NodeId, SubjectPattern};
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{App, ConfigKey, ProviderKind};
 use wattle_contracts::wire;
-use wattle_mesh_net::WallClock;
 use wattle_node_backends::{has_escape, is_known_to_0_2, kind_named};
 use wattle_node_base::change_error::Notes;
 use wattle_node_providers::backends;
 
+use super::Deployer;
 use super::apply::listed;
-use super::{Deployer, counts_versions};
 
 /// A setting or secret of a provider that would have no effect.
 #[derive(Debug, thiserror::Error)]
@@ -106,8 +105,7 @@ impl Deployer {
         else {
             return Ok(());
         };
-        counts_versions(mesh).await;
-        let nodes = mesh.behind(wire::RELEASE_0_3, WallClock::default().now());
+        let nodes = mesh.behind_once_reported(wire::RELEASE_0_3).await;
         if nodes.is_empty() { Ok(()) } else { Err(SettingError::EscapeTooNew { pattern, nodes }) }
     }
 
@@ -135,9 +133,7 @@ impl Deployer {
         if is_known_to_0_2(backend, name) {
             return Ok(());
         }
-        // Waits for the version of members that have only just connected.
-        counts_versions(mesh).await;
-        let nodes = mesh.behind(wire::RELEASE_0_3, WallClock::default().now());
+        let nodes = mesh.behind_once_reported(wire::RELEASE_0_3).await;
         if nodes.is_empty() {
             return Ok(());
         }

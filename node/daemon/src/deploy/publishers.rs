@@ -5,12 +5,13 @@ use wattle_contracts::record::{Publisher, RecordBody, RecordKey};
 use wattle_node_api::PublisherRequest;
 use wattle_node_base::change_error::ChangeError;
 
-use super::Deployer;
+use super::{Deployer, Signer};
 
 impl Deployer {
     /// Trusts a publisher, everywhere in the mesh.
     pub(crate) async fn put_publisher(
         &self,
+        signer: &Signer,
         key: PublisherKey,
         request: PublisherRequest,
     ) -> Result<Vec<String>, ChangeError> {
@@ -25,13 +26,14 @@ impl Deployer {
             return Err(ChangeError::Invalid(why));
         }
         let body = RecordBody::Publisher(Box::new(publisher));
-        self.change(RecordKey::Publisher(key), body).await?;
+        self.change(signer, RecordKey::Publisher(key), body).await?;
         Ok(self.now_refused())
     }
 
     /// Stops trusting a publisher.
     pub(crate) async fn remove_publisher(
         &self,
+        signer: &Signer,
         key: PublisherKey,
     ) -> Result<Vec<String>, ChangeError> {
         if !self.state.desired().publishers().iter().any(|(known, ..)| *known == key) {
@@ -43,7 +45,7 @@ impl Deployer {
             let why = format!("{key} is not a declared publisher of this mesh{own}");
             return Err(ChangeError::NotThere(why));
         }
-        self.change(RecordKey::Publisher(key), RecordBody::Tombstone).await?;
+        self.change(signer, RecordKey::Publisher(key), RecordBody::Tombstone).await?;
         Ok(self.now_refused())
     }
 

@@ -1,6 +1,6 @@
 //! Keeps the settings of Wattle 0.3 from nodes and command lines that would ignore them.
 
-use wattle_contracts::id::{AppName, NodeId};
+use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{App, Record, RecordKey};
 use wattle_contracts::wire::RELEASE_0_3;
 use wattle_mesh_net::RecordSnapshot;
@@ -27,6 +27,11 @@ pub(crate) enum ReleaseError {
          upgrade the command line"
     )]
     OldClient(AppName),
+    /// The client would take the draft of a deletion for a forgery.
+    #[error(
+        "this command line can't sign the deletion of the lost store `{0}`, so nothing was changed: use that of Wattle 0.4"
+    )]
+    SignsNoDeletion(ComponentId),
 }
 
 impl Deployer {

@@ -5,7 +5,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, Secret};
 use wattle_node_base::change_error::{ChangeError, Notes};
 
-use super::Deployer;
+use super::{Deployer, Signer};
 use crate::secrets::{owner, secret_in};
 
 impl Deployer {
@@ -25,6 +25,7 @@ impl Deployer {
     /// Sets or removes a sealed secret.
     pub(crate) async fn put_secret(
         &self,
+        signer: &Signer,
         about: ConfigKey,
         secret: Option<Secret>,
     ) -> Result<Notes, ChangeError> {
@@ -55,7 +56,7 @@ impl Deployer {
             }
             None => RecordBody::Tombstone,
         };
-        self.change(RecordKey::Secret(about), body).await?;
+        self.change(signer, RecordKey::Secret(about), body).await?;
         Ok(note.into_iter().collect())
     }
 }

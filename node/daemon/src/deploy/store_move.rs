@@ -10,17 +10,18 @@ use wattle_node_api::{Base64Wire, HOME_IS_GONE, MovePlan, with_home};
 use wattle_node_base::change_error::ChangeError;
 use wattle_node_stores::admin::{check_moves, keeps_date};
 
-use super::Deployer;
-use super::drafts::is_drafting;
+use super::{Deployer, Signer};
 
 impl Deployer {
     /// Checks that a store can move, and drafts the record that makes `to` its home. A replicated store needs none.
     pub(crate) async fn plan_move(
         &self,
+        signer: &Signer,
         store: &ComponentId,
         to: NodeId,
     ) -> Result<MovePlan, ChangeError> {
         let unknown = |why: String| ChangeError::Unknown(why);
+        self.state.await_versions(&[to]).await;
         let desired = self.refresher.fresh_desired_state();
         let spec = match desired.target(store) {
             Ok(Target::Provider(spec)) if spec.kind.is_stateful() => spec,
@@ -57,6 +58,8 @@ impl Deployer {
             return Err(unknown(format!("`{store}` is on node {} already", to.short())));
         }
         let mesh = self.state.mesh_started().map_err(|error| ChangeError::Node(error.message))?;
+        mesh.await_versions(&[home]).await;
+        let view = mesh.view();
         for (id, what) in [(home, "its home"), (to, "the new home")] {
             check_moves(mesh, view.node(id), !spec.kind.is_key_value()).map_err(|why| {
                 unknown(format!("`{store}` can't move: {what}, node {}, {why}", id.short()))
@@ -74,8 +77,9 @@ impl Deployer {
             format!("the link from `{from}` asks for {wanted}, which the new home does not carry")
         });
         let notes = notes.collect();
-        if is_drafting() && elected.is_none() {
-            self.change(key, with_home(&record, store, to, false).ok_or_else(denial)?).await?;
+        if signer.is_operator() && elected.is_none() {
+            self.change(signer, key, with_home(&record, store, to, false).ok_or_else(denial)?)
+                .await?;
         }
         let keeps_date = keeps_date(mesh);
         Ok(MovePlan { home, notes, app, site, keeps_date })

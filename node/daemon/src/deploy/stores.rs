@@ -18,6 +18,7 @@ use wattle_node_stores::asides::Purpose;
 
 use super::elected_stores::HomeSource;
 use super::groups::GroupPlan;
+use super::release_gate::ReleaseError;
 use super::{ApplyError, Deployer};
 
 /// The reason why a declaration or removal would cut an app off from its data.
@@ -26,6 +27,12 @@ pub(crate) enum StoreChangeError {
     /// A declaration has come between the draft of a deletion and its signature.
     #[error("`{store}` was declared again meanwhile")]
     DeclaredAgain { store: ComponentId },
+    /// A node that ignores deletions would keep its replica of an each-side store.
+    #[error(
+        "can't delete `{store}`: these nodes can't be reached and are not known to run Wattle 0.4, so they could bring its \
+         data back: {nodes}. Start or upgrade each of them, or revoke it if it is gone for good (wattle revoke NODE)"
+    )]
+    MayMergeBack { store: ComponentId, nodes: String },
     /// The store of a removed app is on an unreachable node.
     #[error(
         "the data of store `{store}` is on node {home}, which is unreachable: start that node, or continue with an empty \
@@ -118,16 +125,18 @@ pub(super) struct StorePlan {
     pub(super) homes: BTreeMap<LocalName, NodeId>,
     /// The stores that continue with their replicas.
     pub(super) groups: BTreeSet<LocalName>,
-    /// The lost groups that make way for empty stores.
+    /// The lost stores that make way for empty ones.
     pub(super) deletions: Vec<StoreDeletion>,
 }
 
 impl Deployer {
     /// Chooses the home of each embedded store of a manifest that is not elected. A store keeps the home that it has, or had last.
+    /// Unless the signer `signs_0_4` records, a group without `replicas` is pinned to its home.
     pub(super) async fn plan_stores(
         &self,
         manifest: &Manifest,
         request: &ApplyRequest,
+        signs_0_4: bool,
         notes: &mut Notes,
     ) -> Result<StorePlan, ApplyError> {
         let desired = self.state.desired();
@@ -139,11 +148,16 @@ impl Deployer {
             let declared = declared.filter(|spec| spec.node.is_some() || spec.kind.is_stateful());
             notes.extend(self.check_replication(&store, (declared, wanted)).await?);
 
-            let group = self.plan_group(&store, (declared, wanted), request, notes).await?;
+            let must_pin = !signs_0_4 && wanted.replication.is_none();
+            let group =
+                self.plan_group(&store, (declared, wanted), request, must_pin, notes).await?;
             let has_replicas = match &group {
                 GroupPlan::Continue(_) => {
                     plan.groups.insert(name.clone());
                     true
+                }
+                GroupPlan::StartAnew(deletions) if !signs_0_4 && !deletions.is_empty() => {
+                    return Err(ReleaseError::SignsNoDeletion(store).into());
                 }
                 GroupPlan::StartAnew(deletions) => {
                     if !deletions.is_empty() {
@@ -163,9 +177,19 @@ impl Deployer {
             let keep = |home: &NodeId| !merges || !self.state.is_gone(*home);
             if let Some(spec) = declared.filter(|spec| has_replicas && spec.per == wanted.per) {
                 let is_recorded = spec.per.is_none() && desired.elected_store(&store).is_none();
-                let founder = spec.node.filter(|_| is_recorded).filter(keep);
-                plan.homes.extend(founder.map(|founder| (name.clone(), founder)));
+                let home = match group {
+                    GroupPlan::Continue(holder) if must_pin => holder,
+                    _ => spec.node,
+                };
+                let home = home.filter(|_| is_recorded).filter(keep);
+                plan.homes.extend(home.map(|home| (name.clone(), home)));
                 continue;
+            }
+            if wanted.per.is_some() {
+                plan.deletions.extend(
+                    self.deletion_of_lost(&store, declared, &group, None, request, signs_0_4)
+                        .await?,
+                );
             }
             if merges && declared.is_none() && wanted.per.is_some() {
                 continue;
@@ -199,8 +223,21 @@ impl Deployer {
                 }
                 last => last,
             };
+            let given_up = match last {
+                Some(home) if !self.keeps_home(&store, home, declared.is_some(), request)? => last,
+                _ => None,
+            };
+            plan.deletions.extend(
+                self.deletion_of_lost(&store, declared, &group, given_up, request, signs_0_4)
+                    .await?,
+            );
+            let is_deleted = plan.deletions.iter().any(|deletion| deletion.store == store);
+            if given_up.is_some() {
+                notes.extend(self.note_on_earlier_data(&store, is_deleted, merges).await);
+            }
+
             let home = match last {
-                Some(home) if self.keeps_home(&store, home, declared.is_some(), request)? => {
+                Some(home) if given_up.is_none() => {
                     if declared.is_none()
                         && matches!(group, GroupPlan::Absent)
                         && self.stores.may_have_data(home, &store).await
@@ -225,6 +262,7 @@ impl Deployer {
                         continue;
                     };
                     if let Some(last) = last {
+                        let is_empty = is_empty || (is_deleted && self.state.reads_0_4(home));
                         let start = if !is_empty && self.stores.may_have_data(home, &store).await {
                             "found no empty node, and continues with the older data"
                         } else {

@@ -10,7 +10,7 @@ use wattle_node_api::ApplyRequest;
 
 use super::apply::{ApplyError, listed};
 use super::versions::members_behind;
-use super::{Deployer, counts_versions, drafts};
+use super::{Deployer, Signer, counts_versions};
 use crate::updates::{nodes_of_update, placed};
 
 /// Space reserved in a record for its key, signature and history, in bytes.
@@ -49,6 +49,7 @@ impl Deployer {
     /// `app` as it is to be recorded, and a note for the operator if the change is not guarded as usual.
     pub(super) async fn updating(
         &self,
+        signer: &Signer,
         app: App,
         policy: &UpdatePolicy,
         request: &ApplyRequest,
@@ -101,14 +102,19 @@ impl Deployer {
                 format!("all nodes take this change at once, without probe or rollback: {why}");
             Ok((app, Some(note)))
         };
-        if !drafts::takes_versions() {
+        if !signer.takes_versions() {
             return at_once(app, Unguarded::OldClient);
         }
         if !counts_versions(mesh).await {
             return at_once(app, Unguarded::OldNodes(mesh.behind(wire::OPEN_RECORDS, now)));
         }
-        let (behind, mut note) = (mesh.behind(wire::RELEASE_0_3, now), None);
-        if !behind.is_empty() && !update.affected.is_empty() {
+        let behind = if update.affected.is_empty() {
+            Vec::new()
+        } else {
+            members_behind(mesh, wire::RELEASE_0_3).await
+        };
+        let mut note = None;
+        if !behind.is_empty() {
             // Those nodes would never report on these components.
             let affected = std::mem::take(&mut update.affected);
             if !needs_trial(&app, &update) {
@@ -130,11 +136,12 @@ impl Deployer {
         }
         let update = Update { mesh: Some(mesh.mesh_id()), ..update };
         let updating = App { update: Some(Box::new(update)), ..app.clone() };
-        if fits(&updating) { Ok((updating, note)) } else { at_once(app, Unguarded::TooLarge) }
+        let has_room = fits(&RecordBody::of_app(updating.clone()));
+        if has_room { Ok((updating, note)) } else { at_once(app, Unguarded::TooLarge) }
     }
 }
 
-/// Whether both versions have room in one record.
-fn fits(app: &App) -> bool {
-    wire::encode(&RecordBody::of_app(app.clone())).is_ok_and(|all| all.len() <= MAX_UPDATE_BYTES)
+/// Whether an app's `body` has room in one record.
+pub(super) fn fits(body: &RecordBody) -> bool {
+    wire::encode(body).is_ok_and(|all| all.len() <= MAX_UPDATE_BYTES)
 }

@@ -11,13 +11,13 @@ use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, WallClock};
 
 use super::migrations::evidence;
-use super::{Deployer, drafts};
+use super::{Deployer, Signer};
 
 impl Deployer {
     /// Saves the current version of `app` if `next` differs from it. If a member of the mesh can't read versions, none
     /// are saved, and apps are declared without them.
-    pub(super) async fn keep_version(&self, app: &AppName, next: Option<&App>) {
-        let Some(mesh) = self.state.mesh().filter(|_| drafts::takes_versions()) else { return };
+    pub(super) async fn keep_version(&self, signer: &Signer, app: &AppName, next: Option<&App>) {
+        let Some(mesh) = self.state.mesh().filter(|_| signer.takes_versions()) else { return };
         let versions = mesh.records().versions(app);
         let Some(current) = versions.current.clone().filter(|_| !versions.is_kept) else { return };
         let declared = current.record.as_deref().and_then(Record::app);
@@ -26,11 +26,11 @@ impl Deployer {
             return;
         }
         let current = AppVersion { health: self.health_of(app), ..current };
-        let displaced = versions.displaced_by(&current).filter(|_| drafts::takes_pinned());
+        let displaced = versions.displaced_by(&current).filter(|_| signer.takes_pinned());
         let pinned = displaced.map(|old| (AppVersion::pinned_key(app), old.to_record(app).1));
         // One after the other: the ring overwrites a version only after it is pinned.
         for (key, body) in pinned.into_iter().chain([current.to_record(app)]) {
-            if let Err(error) = self.put(key, body).await {
+            if let Err(error) = self.put(signer, key, body).await {
                 tracing::warn!(%app, version = current.number, %error, "failed to keep a version in the history");
                 return;
             }

@@ -7,27 +7,33 @@ use wattle_mesh_net::{Mesh, PutError};
 use wattle_node_api::Draft;
 
 use super::apply::ApplyError;
-use super::{Deployer, drafts};
+use super::{Deployer, Signer};
 
 /// Maximum number of records in one disk write.
 const RECORDS_PER_WRITE: usize = 64;
 
 impl Deployer {
     /// Writes a record.
-    pub(super) async fn put(&self, key: RecordKey, body: RecordBody) -> Result<(), ApplyError> {
-        self.put_all(vec![(key, body)]).await
+    pub(super) async fn put(
+        &self,
+        signer: &Signer,
+        key: RecordKey,
+        body: RecordBody,
+    ) -> Result<(), ApplyError> {
+        self.put_all(signer, vec![(key, body)]).await
     }
 
     /// Writes several records, or has them drafted for the operator to sign.
     pub(super) async fn put_all(
         &self,
+        signer: &Signer,
         changes: Vec<(RecordKey, RecordBody)>,
     ) -> Result<(), ApplyError> {
         let mesh = self.mesh_to_write()?;
-        if drafts::is_drafting() {
+        if signer.is_operator() {
             for (key, body) in changes {
                 let causal_context = mesh.causal_context(key.clone()).await.map_err(not_written)?;
-                drafts::note(Draft { key, causal_context, body });
+                signer.add(Draft { key, causal_context, body });
             }
             return Ok(());
         }
@@ -40,6 +46,7 @@ impl Deployer {
     /// overwrite the history. Clients before version 0.4 send none.
     pub(crate) async fn take(
         &self,
+        signer: &Signer,
         record: Record,
         preconditions: Option<Preconditions>,
     ) -> Result<(), ApplyError> {
@@ -68,7 +75,7 @@ impl Deployer {
         if let RecordKey::App(name) = &record.key
             && !self.allows_downgrade_after(&record.body)
         {
-            self.keep_version(name, record.app()).await;
+            self.keep_version(signer, name, record.app()).await;
         }
         self.take_all(vec![record]).await
     }

@@ -9,7 +9,7 @@ use wattle_mesh_net::{Mesh, Messenger};
 use wattle_node_base::refresh::follow_records;
 use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::{
-    check_stores, elect_homes, end_holds, recover_moves, sweep_stores,
+    check_stores, elect_homes, end_holds, recover_moves, sweep_stores, watch_files,
 };
 use wattle_node_stores::each_side;
 use wattle_node_stores::replicas;
@@ -95,6 +95,7 @@ impl Node {
         tasks.spawn(self.log_cargo.clone().spool(stop.clone()));
         tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(end_holds(self.stores.clone(), stop.clone()));
+        tasks.spawn(watch_files(self.stores.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(replicas::run(self.providers.replicas().clone(), mesh.clone(), stop.clone()));
         tasks.spawn(each_side::run(

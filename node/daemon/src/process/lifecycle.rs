@@ -20,7 +20,6 @@ use wattle_mesh_core::drain::local_work_timeout;
 use wattle_mesh_core::names;
 use wattle_mesh_core::outbox::Config as OutboxConfig;
 use wattle_mesh_core::records::Write;
-use wattle_mesh_core::stores::DataLedger;
 use wattle_mesh_net::{
     About, HostDirectory, JoinTarget, LoadedRecords, Mesh, MeshConfig, MeshError, Proxy,
     RecordStore, StoreError, WallClock,
@@ -356,7 +355,7 @@ async fn start_mesh(
     config.host_directory =
         if options.dev { HostDirectory::Off } else { options.host_directory.clone() };
     config.data = Some(data_dir.root().to_path_buf());
-    config.is_restored = node.state.holds().read(DataLedger::awaits_records);
+    config.is_restored = node.state.holds().awaits_records();
     config.work = Some(node.executor.work());
     config.audit = node.audit.clone();
     let service = Arc::new(NodeService { dispatcher: Arc::downgrade(&node.dispatcher) });
@@ -443,7 +442,10 @@ impl RecordStore for DiskRecords {
         if let Some(state) = self.state.upgrade() {
             let deletions =
                 loaded.records.iter().filter_map(|it| StoreDeletion::of(&it.record.key));
-            state.holds().note(|ledger| deletions.for_each(|deletion| ledger.load(deletion)));
+            state.holds().note(|ledger| {
+                deletions.for_each(|deletion| ledger.load(deletion));
+                loaded.records.iter().for_each(|it| ledger.expect_deletions(&it.record));
+            });
         }
         Ok(loaded)
     }

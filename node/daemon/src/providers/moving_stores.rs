@@ -70,6 +70,11 @@ impl ProviderHost {
         let admitted = self.keyvalue.admit(&provider.to_string()).await;
         admitted
             .map_err(|why| BackendError::other(format!("`{provider}` is not served: {why:#}")))?;
+
+        let home = self.state.own_instance(provider);
+        let verified = home.map_or(Ok(()), |home| self.state.holds().verify_home(&home));
+        verified
+            .map_err(|hold| BackendError::other(format!("`{provider}` is not served: {hold}")))?;
         Ok(pass)
     }
 

@@ -175,7 +175,7 @@ impl MeshSnapshot<'_> {
             per: spec.per.clone(),
             no_contact: cell.is_some_and(|cell| !deployment.has_contact(cell)),
             is_store: spec.kind.is_stateful(),
-            replication: spec.replication.as_ref().map(|declared| declared.mode),
+            replication: spec.replication.as_ref().map(|declared| declared.mode.into()),
             replicas: replicas.flat_map(|one| &one.serving).map(|node| node.id).collect(),
             on: spec.on.clone(),
             connected: if is_broker { serving(self.view, self.desired, id) } else { Vec::new() },

@@ -87,14 +87,14 @@ impl Upgrader {
         }
         let replicas = self.providers.replicas().statuses();
         // A warning about the surroundings, such as a missing tiebreaker, says nothing about the program.
-        let is_warning = |why: &str| {
-            ReplicaTrouble::of(why) == ReplicaTrouble::Degraded
+        let is_warning = |trouble: ReplicaTrouble| {
+            trouble.is_warning()
                 && replicas
                     .iter()
                     .any(|one| one.instance.store == *id && one.status.problem.is_none())
         };
         let failure = view.node(self.state.id()).and_then(|own| own.runs.failing.get(id));
-        if let Some(failure) = failure.filter(|failure| !is_warning(&failure.why)) {
+        if let Some(failure) = failure.filter(|failure| !is_warning(failure.trouble())) {
             Some(format!("{id} fails: {}", failure.why))
         } else if replicas.iter().any(|one| one.storage == *id && !is_sound(&one.status)) {
             Some(format!("its replica of {id} is not in sync"))

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail};
 use wattle_node_local::store_report::Damage;
-use wattle_node_storage::state::IsCancelled;
+use wattle_node_storage::state::{IsCancelled, PLAIN_FILES};
 
 use crate::{blobstore, sql};
 
@@ -106,11 +106,21 @@ fn folders(root: &Path) -> Result<Vec<(PathBuf, &'static FolderReader)>> {
 
 /// Reads all data of `store` and returns its damage. Data without checksums gets them.
 pub fn check_files(store: &str, root: &Path, is_cancelled: &IsCancelled) -> Result<Vec<Damage>> {
-    let mut damage = Vec::new();
+    let mut damage = Vec::<Damage>::new();
+    let mut failure = None::<anyhow::Error>;
     for (folder, format) in folders(root)? {
-        damage.extend((format.check)(store, &folder, is_cancelled)?);
+        match (format.check)(store, &folder, is_cancelled) {
+            Ok(found) => damage.extend(found),
+            Err(error) if is_cancelled() => return Err(error),
+            Err(error) => failure = failure.or(Some(error)),
+        }
     }
-    Ok(damage)
+
+    // One damaged database stops a replica's replay. The others then can't be checked, which must not hide the cause.
+    match failure {
+        Some(error) if !damage.iter().any(|found| found.is_lossy) => Err(error),
+        _ => Ok(damage),
+    }
 }
 
 /// Removes the damaged objects and databases of `store`.
@@ -118,6 +128,20 @@ pub fn repair_files(store: &str, root: &Path, is_cancelled: &IsCancelled) -> Res
     folders(root)?
         .iter()
         .try_for_each(|(folder, format)| (format.repair)(store, folder, is_cancelled))
+}
+
+/// The files of the store's databases that have any content, relative to its folder `root`.
+pub fn database_files(root: &Path) -> io::Result<Vec<String>> {
+    // A blob store has no databases, and any number of containers.
+    let folders = fs::read_dir(root)?.flatten();
+    let folders = folders.take_while(|folder| !folder.path().join(PLAIN_FILES).exists());
+
+    Ok(folders
+        .filter_map(|folder| folder.file_name().into_string().ok())
+        .filter(|name| !name.starts_with('.'))
+        .map(|name| format!("{name}/{}", sql::files::FILE))
+        .filter(|file| fs::metadata(root.join(file)).is_ok_and(|found| found.len() > 0))
+        .collect())
 }
 
 /// The number of rows or objects.

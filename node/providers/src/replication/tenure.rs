@@ -7,6 +7,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
+use wattle_mesh_core::clock::AgreedTime;
+use wattle_mesh_net::WallClock;
 use wattle_node_storage::state::{GatePass, StoreGate};
 
 /// One period in which a replica serves its store. Once a request has failed, all later ones fail.
@@ -16,6 +18,7 @@ pub struct Tenure {
     gate: Arc<StoreGate>,
     start: u64,
     all_read_0_4: Arc<dyn Fn() -> bool + Send + Sync>,
+    clock: Arc<dyn Fn() -> AgreedTime + Send + Sync>,
 }
 
 /// A request of the service to the log.
@@ -44,7 +47,8 @@ impl Tenure {
     pub fn new(start: u64) -> (Self, mpsc::UnboundedReceiver<Request>) {
         let (requests, receiver) = mpsc::unbounded_channel();
         let gate = StoreGate::unlisted();
-        (Self { requests, gate, start, all_read_0_4: Arc::new(|| false) }, receiver)
+        let clock = Arc::new(|| AgreedTime::new(WallClock::default().now(), []));
+        (Self { requests, gate, start, clock, all_read_0_4: Arc::new(|| false) }, receiver)
     }
 
     /// Sets the source of [`Self::all_read_0_4`], which is false without one.
@@ -55,6 +59,16 @@ impl Tenure {
     /// Whether all present members, this one included, are known to read the effects that version 0.4 has added.
     pub fn all_read_0_4(&self) -> bool {
         (self.all_read_0_4)()
+    }
+
+    /// Sets the source of [`Self::time`], which is this node's clock without one.
+    pub fn with_clock(self, clock: Arc<dyn Fn() -> AgreedTime + Send + Sync>) -> Self {
+        Self { clock, ..self }
+    }
+
+    /// The time by which keys expire.
+    pub fn time(&self) -> AgreedTime {
+        (self.clock)()
     }
 
     /// The index of the last entry before the tenure.

@@ -5,7 +5,7 @@ use super::sqlite;
 use crate::backends::embedded::{DatabaseFormat, FileFormat, StoreFile};
 
 /// The file in a database's folder. SQLite puts others beside it.
-pub(super) const FILE: &str = "data.sqlite";
+pub(crate) const FILE: &str = "data.sqlite";
 
 /// The file beside a database with the checksums of its pages.
 pub(super) const CHECKSUMS: &str = "checksums";

@@ -4,6 +4,7 @@
 mod departure;
 mod error;
 mod expiry;
+mod gap;
 mod guard;
 mod handoff;
 mod list;
@@ -34,6 +35,7 @@ use super::{Database, ProviderFiles};
 pub use self::departure::Departure;
 pub use self::error::StoreReadError;
 pub(super) use self::expiry::{EXPIRIES, store_of_expiry};
+pub use self::gap::KeyGap;
 pub(super) use self::guard::HANDOFFS;
 pub use self::guard::KeyOf;
 pub use self::handoff::{Access, Handoff, Sender, StoreAway};
@@ -72,6 +74,8 @@ pub struct KeyValueTables {
     copies: Arc<Mutex<()>>,
     /// The files of stores, which take part in their handoffs.
     files: Option<ProviderFiles>,
+    /// The time at which this handle reads, if not that of the wall clock.
+    read_at_millis: Option<u64>,
 }
 
 impl KeyValueTables {
@@ -85,12 +89,18 @@ impl KeyValueTables {
             handoffs: Arc::default(),
             copies: Arc::default(),
             files: None,
+            read_at_millis: None,
         }
     }
 
     /// Makes the handoff of a store cover its SQL databases and blobs in `files`, besides its keys.
     pub fn with_files(self, files: ProviderFiles) -> Self {
         Self { files: Some(files), ..self }
+    }
+
+    /// A handle whose reads hide the keys that have expired at `millis`, whatever this node's clock says.
+    pub fn reading_at(&self, millis: u64) -> Self {
+        Self { read_at_millis: Some(millis), ..self.clone() }
     }
 
     /// Executes `request` in the store of `provider`, whose home is this node. A change is on disk when this returns.
@@ -196,7 +206,7 @@ impl KeyValueTables {
             let value = if is_needed { found.value().to_vec() } else { Vec::new() };
             current = Some(StoredValue { value, expires_at_millis: rows.deadline(name)? });
         }
-        Ok(operation.clone().apply(current, now_millis()).0)
+        Ok(operation.clone().apply(current, self.read_at_millis.unwrap_or_else(now_millis)).0)
     }
 
     /// Fails as soon as the values exceed the limit, so that memory stays bounded.

@@ -3,10 +3,12 @@
 
 mod arrival;
 mod earlier;
+mod identity;
 
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use wattle_contracts::id::ComponentId;
 use wattle_node_local::store_report::StoreSize;
@@ -19,16 +21,32 @@ use super::StoreWrite;
 /// they are.
 pub const PLAIN_FILES: &str = "container";
 
+/// Learns of the files that a node removes on purpose, to tell them from lost ones.
+pub trait RemovalObserver: Send + Sync {
+    /// Called before any file of `store` is removed. Blocks.
+    fn begin_removal(&self, store: &ComponentId);
+
+    /// Called afterwards, also after an error. Blocks.
+    fn end_removal(&self, store: &ComponentId);
+}
+
 /// The folders of all providers.
 #[derive(Clone)]
 pub struct ProviderFiles {
     root: PathBuf,
+    observer: Option<Arc<dyn RemovalObserver>>,
 }
 
 impl ProviderFiles {
     /// Refers to the providers' folders below `root`, without accessing the disk.
     pub fn new(root: PathBuf) -> Self {
-        Self { root }
+        Self { root, observer: None }
+    }
+
+    /// Reports all removals to `observer`.
+    #[must_use]
+    pub fn observed_by(self, observer: Arc<dyn RemovalObserver>) -> Self {
+        Self { observer: Some(observer), ..self }
     }
 
     /// The folder of a provider, which need not exist.
@@ -64,22 +82,38 @@ impl ProviderFiles {
 
     /// Gives the files of `from` to `to`, a provider of the same app that has none, durably.
     pub fn rename(&self, from: &ComponentId, to: &ComponentId) -> io::Result<()> {
-        let write = StoreWrite::begin();
-        write.discard(&self.of(from));
-        fs::rename(self.of(from), self.of(to))?;
-        fs::File::open(self.root.join(to.app.as_str()))?.sync_all()
+        self.remove_with(from, |folder| {
+            let write = StoreWrite::begin();
+            write.discard(folder);
+            fs::rename(folder, self.of(to))?;
+            fs::File::open(self.root.join(to.app.as_str()))?.sync_all()
+        })
     }
 
     /// Deletes all files of `provider`. Succeeds if it has none.
     pub fn delete(&self, provider: &ComponentId) -> io::Result<()> {
         self.delete_arriving(provider)?;
+        self.remove_with(provider, |folder| {
+            if !folder.exists() {
+                return Ok(());
+            }
+            let write = StoreWrite::begin();
+            write.discard(folder);
+            fs::remove_dir_all(folder)
+        })
+    }
+
+    /// Lets `remove` take away the folder of `provider`, or databases in it. Those that go in any other way count as lost.
+    pub fn remove_with<T>(&self, provider: &ComponentId, remove: impl FnOnce(&Path) -> T) -> T {
         let folder = self.of(provider);
-        if !folder.exists() {
-            return Ok(());
-        }
-        let write = StoreWrite::begin();
-        write.discard(&folder);
-        fs::remove_dir_all(folder)
+        let Some(observer) = &self.observer else { return remove(&folder) };
+
+        observer.begin_removal(provider);
+        // The files that remain may get another name, or be accepted in a repair.
+        self.clear_id(provider);
+        let outcome = remove(&folder);
+        observer.end_removal(provider);
+        outcome
     }
 }
 

@@ -94,6 +94,11 @@ impl ReplicaLogs {
         }
     }
 
+    /// Rebuilds the database if it is damaged. Blocks.
+    pub fn drop_damaged_pages(&self) -> Result<()> {
+        self.database.drop_damaged_pages(&|| false)
+    }
+
     /// All replicas, or an error if a page is damaged. Blocks.
     pub fn list_unrepaired(&self) -> Result<Vec<(ReplicaName, Meta)>> {
         Database::read_again(|| self.heads())

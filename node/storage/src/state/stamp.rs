@@ -70,6 +70,24 @@ impl Stamp {
         Ok(stamp)
     }
 
+    /// Deletes the stamp in the store's `folder`, durably, so that its files belong to no log. Blocks.
+    pub fn remove(folder: &Path) -> io::Result<()> {
+        let own = folder.join(FOLDER);
+        fs::remove_file(own.join(FILE))?;
+        File::open(own)?.sync_all()
+    }
+
+    /// The files that must exist, relative to the store's folder.
+    pub fn files(&self) -> &[String] {
+        &self.files
+    }
+
+    /// Whether the log continues those files in `folder` that are not missing. Blocks.
+    pub fn is_continued_in(&self, folder: &Path) -> io::Result<bool> {
+        let bare = Self { copy: self.copy, flushes: self.flushes, files: Vec::new() };
+        Ok(bare.mismatch(folder)?.is_none())
+    }
+
     /// Compares the store's `folder` with this stamp of the log; `None` if they belong together. Blocks.
     pub fn mismatch(&self, folder: &Path) -> io::Result<Option<StampMismatch>> {
         let files = self.files.iter().map(|file| folder.join(file));

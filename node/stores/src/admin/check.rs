@@ -99,24 +99,30 @@ impl StoreAdmin {
     /// Repairs `store`, and returns the damage that is left. A replica is mended or copied from the other ones.
     pub(super) async fn repair_store(self: &Arc<Self>, store: ComponentId) -> Result<Findings> {
         let replicas = self.providers.replicas();
+        let turn = self.repair.lock().await;
         let mut has_loss = false;
         if replicas.statuses().iter().any(|one| one.storage == store) {
             let (findings, _) = self.check_and_mend(Some(store.app.clone())).await?;
             let damaged =
                 self.damaged_replicas(&findings).into_iter().find(|one| one.storage == store);
             if let Some(replica) = damaged {
+                // A copy can take an hour, and other stores must not wait for it.
+                drop(turn);
                 return self.repair_replica(&replica).await;
             }
             has_loss = has_lost_data(&findings, &store);
         }
 
         let discard = Box::pin(self.discard_damaged(store.clone()));
-        let findings =
-            if has_loss { replicas.while_closed(&store, discard).await? } else { discard.await? };
-        match replicas.accept_files(&store).await? {
-            Some(instance) => self.check_accepted(&instance).await,
-            None => Ok(findings),
-        }
+        let findings = replicas.with_salvage(&store, has_loss, discard).await?;
+        let accepted = replicas.accept_files(&store).await?;
+        // A replica that keeps a log which it could not apply may stop again, and that is no success.
+        let own = replicas.statuses().into_iter().find(|one| one.storage == store);
+        let doubted = own.filter(|_| !findings.notes.is_empty()).map(|one| one.instance);
+        let Some(instance) = accepted.or(doubted) else { return Ok(findings) };
+
+        let left = self.check_accepted(&instance).await?;
+        Ok(Findings { notes: findings.notes, ..left })
     }
 
     /// Removes the damaged data of `store`, and checks its app again.
@@ -131,7 +137,14 @@ impl StoreAdmin {
             if name == ARTIFACTS {
                 stores.artifacts.remove_damaged(&**is_cancelled)?;
             }
-            let repaired = repair_files(&name, &stores.provider_files.of(&store), is_cancelled);
+
+            let was_missing = stores.state.holds().missing().contains(&store);
+            let repaired = stores
+                .provider_files
+                .remove_with(&store, |folder| repair_files(&name, folder, is_cancelled));
+            if was_missing {
+                stores.providers.forget_schema(&store);
+            }
             // Its connections may lead to a database that was set aside.
             stores.providers.backends().retain(|provider| *provider != store);
             repaired?;
@@ -164,6 +177,7 @@ impl StoreAdmin {
     }
 
     fn check_now(&self, app: Option<&AppName>, is_cancelled: &IsCancelled) -> Result<Findings> {
+        self.review_files();
         let replicas = self.replaceable_replicas();
         let mut findings = check_data(&self.data_dir, &self.database, app, is_cancelled)?;
         self.account_for_replicas(replicas, &mut findings);

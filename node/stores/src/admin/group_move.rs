@@ -32,18 +32,20 @@ impl StoreAdmin {
     ) -> Result<(StoreInstance, NodeId)> {
         let declared = self.declared_providers().into_iter().find(|(id, _)| id == store);
         let (_, spec) = declared.with_context(|| format!("no store `{store}` is declared"))?;
+        self.state.await_versions(&[to]).await;
         let instance = self.instance_for(store, &spec, to)?;
         let (leader, set) = self.leader_of(&instance).await?;
         if let Some(why) = self.why_stranded(&instance, &spec, &set) {
             bail!("{instance} can't move: {why}");
         }
 
+        self.state.await_versions(&[leader]).await;
         for node in [leader, to] {
             ensure!(
                 self.state.reads_0_4(node),
                 "{instance} can't move: node {} is not known to have completed an upgrade to Wattle 0.4; upgrade it, or \
                  change the store's `on`",
-                node.short()
+                self.state.node_name(node)
             );
         }
         Ok((instance, leader))
@@ -79,7 +81,7 @@ impl StoreAdmin {
 
             let last = match outcome {
                 Ok(()) => {
-                    tracing::info!("{instance} has moved to node {}", to.short());
+                    tracing::info!("{instance} has moved to node {}", stores.state.node_name(to));
                     MoveStatus::Moved { to }
                 }
                 Err(error) => {
@@ -113,7 +115,7 @@ impl StoreAdmin {
         );
 
         let view = self.state.view()?;
-        let name = to.short();
+        let name = self.state.node_name(to);
         let node = view.node(to).with_context(|| format!("node {name} is not known here"))?;
         check_moves(self.state.mesh_started()?, Some(node), true)
             .map_err(|why| anyhow!("`{store}` can't move: node {name} {why}"))?;
@@ -138,7 +140,7 @@ impl StoreAdmin {
                 Some(leader) if leader == to && set.settled => return Ok(()),
                 // Only this node knew of the move.
                 Some(leader) if leader != to && leader != self.state.id() => {
-                    bail!("node {} has become its leader; try again", leader.short());
+                    bail!("node {} has become its leader; try again", self.state.node_name(leader));
                 }
                 _ => {}
             }

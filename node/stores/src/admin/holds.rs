@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use futures::future::join;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -36,7 +37,7 @@ pub async fn end_holds(stores: Arc<StoreAdmin>, stop: CancellationToken) {
     let mut changes = stores.state.watch_desired();
     let steps = async {
         loop {
-            if !stores.state.holds().may_hold() {
+            if !stores.state.holds().read(DataLedger::has_temporary_holds) {
                 _ = changes.changed().await;
             } else if let Err(error) = stores.step_holds().await {
                 tracing::warn!("{error:#}; trying again");
@@ -46,40 +47,28 @@ pub async fn end_holds(stores: Arc<StoreAdmin>, stop: CancellationToken) {
             }
         }
     };
-    stop.run_until_cancelled(Box::pin(steps)).await;
+    stop.run_until_cancelled(Box::pin(join(steps, stores.release_restored_mesh()))).await;
 }
 
 impl StoreAdmin {
     /// Notes the deletions and declarations among records that are about to be stored. Blocks.
     pub fn note_records(&self, writes: &[Write]) {
         let mut deletions = Vec::new();
-        let mut empty = Vec::new();
+        let mut declarations = Vec::new();
         for write in writes {
             let Write::Current(record) = write else { continue };
             deletions.extend(StoreDeletion::of(&record.key));
-            let Some(app) = record.app() else { continue };
-            for (name, spec) in &app.providers {
-                let store = ComponentId::new(app.name.clone(), name.clone());
-                let may_be_home = spec.is_elected() || spec.node == Some(self.state.id());
-                if may_be_home && spec.replication.is_none() && self.has_no_trace(&store) {
-                    empty.push((store, record.version.at));
-                }
+            if !record.preceding_deletions().is_empty() {
+                declarations.push(record);
             }
         }
 
-        if !deletions.is_empty() || !empty.is_empty() {
+        if !deletions.is_empty() || !declarations.is_empty() {
             self.state.holds().note(|ledger| {
                 deletions.into_iter().for_each(|deletion| ledger.receive(deletion));
-                empty.into_iter().for_each(|(store, declared)| ledger.begin(store, declared));
+                declarations.into_iter().for_each(|record| ledger.expect_deletions(record));
             });
         }
-    }
-
-    fn has_no_trace(&self, store: &ComponentId) -> bool {
-        let name = store.to_string();
-        !self.provider_files.of(store).exists()
-            && matches!(self.keyvalue.handoff(&name), Ok(None))
-            && matches!(self.keyvalue.has_values_now(&name), Ok(false))
     }
 
     async fn step_holds(&self) -> Result<()> {
@@ -101,7 +90,7 @@ impl StoreAdmin {
         outcome
     }
 
-    async fn release_restored(&self) -> Result<()> {
+    pub(super) async fn release_restored(&self) -> Result<()> {
         let desired = self.state.published();
         let epochs = self.providers.replicas().epochs();
         let replicas = self.providers.replicas().instances();
@@ -154,15 +143,6 @@ impl StoreAdmin {
         let site = self.site_of(&self.state.published(), store);
         let instance = StoreInstance { store: store.clone(), site };
         if !self.is_ended_by(deletion, &instance) {
-            return Ok(());
-        }
-
-        let key = deletion.to_record().0;
-        let deleted =
-            self.state.mesh_started()?.records().get(&key).map(|record| record.version.at);
-        let deleted = deleted.context("its record is no longer valid")?;
-        let is_newer = self.state.holds().read(|ledger| ledger.has_begun_after(store, deleted));
-        if is_newer && !self.has_no_trace(store) {
             return Ok(());
         }
 

@@ -127,12 +127,18 @@ impl StoreAdmin {
     }
 
     pub(super) async fn has_data(&self, store: &ComponentId) -> anyhow::Result<bool> {
-        let has_files = self.provider_files.of(store).exists();
+        // Missing files may come back, so the store must not begin anew elsewhere.
+        let has_files =
+            self.provider_files.of(store).exists() || self.state.holds().missing().contains(store);
         Ok(has_files || self.keyvalue.has_values(&store.to_string()).await?)
     }
 
     /// One of `nodes` that says that it has data of `store`.
-    async fn holder_among(&self, mut nodes: Vec<NodeId>, store: &ComponentId) -> Option<NodeId> {
+    pub async fn holder_among(
+        &self,
+        mut nodes: Vec<NodeId>,
+        store: &ComponentId,
+    ) -> Option<NodeId> {
         if nodes.contains(&self.state.id()) && self.has_data(store).await.unwrap_or(false) {
             return Some(self.state.id());
         }

@@ -59,7 +59,7 @@ impl StoreAdmin {
                 Some(Handoff::Switched { to }) if state == StoreState::Switched => Some(to),
                 _ => None,
             };
-            let site = self.site_of(&desired, &store);
+            let site = self.site_of_data(&desired, &store);
             stores.push(StoreInfo {
                 store,
                 site,
@@ -75,8 +75,11 @@ impl StoreAdmin {
             });
         }
         let files = &self.provider_files;
-        for store in files.providers()?.into_iter().filter(&wanted) {
-            let (state, site) = (self.state_of(&desired, &store), self.site_of(&desired, &store));
+        let mut with_files = self.state.holds().missing();
+        with_files.extend(files.providers()?);
+        for store in with_files.into_iter().filter(&wanted) {
+            let state = self.state_of(&desired, &store);
+            let site = self.site_of_data(&desired, &store);
             // The state of its move, or the names of its each-side objects, were listed above.
             let has_names = self.providers.each_side().has_data(&store).unwrap_or(false);
             let earlier = stores.iter().position(|listed: &StoreInfo| {
@@ -288,6 +291,12 @@ impl StoreAdmin {
         } else {
             StoreState::Undeclared
         }
+    }
+
+    /// Like [`Self::site_of`], also for the data of an each-side store, which has no home.
+    fn site_of_data(&self, desired: &DesiredState, store: &ComponentId) -> Option<StoreSite> {
+        let merged = self.providers.each_side().instance_of_data(store).ok().flatten();
+        merged.and_then(|instance| instance.site).or_else(|| self.site_of(desired, store))
     }
 
     /// The site for which this node has the data of `store`, as its home or as one that has resigned.

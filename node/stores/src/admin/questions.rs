@@ -47,7 +47,7 @@ impl StoreAdmin {
     /// Repairs a store, and reports the damage that is left.
     pub fn answer_repair(self: &Arc<Self>, question: &Question) -> BodyStream {
         let (stores, store) = (Arc::clone(self), question.target.clone());
-        lines(stream::once(async move { Ok(CheckStatus::from(stores.repair_store(store).await)) }))
+        run_to_end(async move { stores.repair_store(store).await }, CheckStatus::from)
     }
 
     /// Moves a store, and streams the progress.
@@ -96,12 +96,11 @@ impl StoreAdmin {
     pub fn answer_assign(self: &Arc<Self>, question: &Question) -> Result<BodyStream, CallError> {
         let (stores, store, request) =
             (Arc::clone(self), question.target.clone(), question.read()?);
-        Ok(lines(stream::once(async move {
-            Ok(match stores.assign_store(&store, request).await {
-                Ok(()) => AssignStatus::Done,
-                Err(error) => AssignStatus::Failed { why: format!("{error:#}") },
-            })
-        })))
+        let assign = async move { stores.assign_store(&store, request).await };
+        Ok(run_to_end(assign, |outcome| match outcome {
+            Ok(()) => AssignStatus::Done,
+            Err(error) => AssignStatus::Failed { why: format!("{error:#}") },
+        }))
     }
 
     /// Continues a store on this node, `with` other data or else with its replica.
@@ -111,28 +110,37 @@ impl StoreAdmin {
         with: Option<ContinueWith>,
     ) -> BodyStream {
         let stores = Arc::clone(self);
-        // A caller that disconnects must not leave it half done.
-        let task = tokio::spawn(async move { stores.take_over(&instance, with).await });
-        lines(stream::once(async move {
-            Ok(match task.await.unwrap_or_else(|error| Err(error.into())) {
-                Ok(epoch) => ContinueStatus::Done { epoch },
-                Err(error) => ContinueStatus::Failed { why: format!("{error:#}") },
-            })
-        }))
+        let take_over = async move { stores.take_over(&instance, with).await };
+        run_to_end(take_over, |outcome| match outcome {
+            Ok(epoch) => ContinueStatus::Done { epoch },
+            Err(error) => ContinueStatus::Failed { why: format!("{error:#}") },
+        })
     }
 
     /// Deletes this node's data of a store.
     pub fn answer_delete(self: &Arc<Self>, question: &Question) -> Result<BodyStream, CallError> {
         let (stores, store, request) =
             (Arc::clone(self), question.target.clone(), question.read()?);
-        let delete = async move {
-            Ok(match stores.delete_store(&store, &request).await {
-                Ok(size) => DeleteStatus::Deleted { size },
-                Err(error) => DeleteStatus::Failed { why: format!("{error:#}") },
-            })
-        };
-        Ok(lines(stream::once(delete)))
+        let delete = async move { stores.delete_store(&store, &request).await };
+        Ok(run_to_end(delete, |outcome| match outcome {
+            Ok(size) => DeleteStatus::Deleted { size },
+            Err(error) => DeleteStatus::Failed { why: format!("{error:#}") },
+        }))
     }
+}
+
+/// Makes a `change` to a store's data, and responds with its `status`.
+///
+/// It runs in a task of its own. A caller that disconnects would otherwise release its locks while its blocking steps
+/// still write to the files.
+fn run_to_end<T: Send + 'static, S: Serialize>(
+    change: impl Future<Output = anyhow::Result<T>> + Send + 'static,
+    status: impl FnOnce(anyhow::Result<T>) -> S + Send + 'static,
+) -> BodyStream {
+    let task = tokio::spawn(change);
+    lines(stream::once(
+        async move { Ok(status(task.await.unwrap_or_else(|error| Err(error.into())))) },
+    ))
 }
 
 /// Streams the status updates of a task until it ends.

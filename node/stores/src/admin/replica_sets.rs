@@ -250,13 +250,19 @@ impl StoreAdmin {
         let nodes: Vec<NodeId> = members.chain(others).take(MAX_ASKED).collect();
 
         let ask = |node| self.providers.replicas().holdings_of(node, &group.instance);
+        let mut of_followers = None;
         for (node, holdings) in self.ask(&nodes, ask).await {
             let Some(holdings) = holdings else { continue };
             if set.leader == Some(node) {
                 set.last_write = holdings.last_write;
+            } else if set.members.iter().any(|one| one.node == node && one.role.works()) {
+                of_followers = of_followers.max(holdings.last_write);
             }
             set.kept.extend(holdings.kept.into_iter().filter(|copy| copy.node == node));
         }
+
+        // A leader that got its data by a copy knows no time.
+        set.last_write = set.last_write.or(of_followers.filter(|_| set.quorum));
     }
 
     /// Asks the nodes that announce a replica, and then the members that they name. Without a leader, it asks every node

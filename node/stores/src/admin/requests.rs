@@ -42,13 +42,14 @@ impl StoreAdmin {
         let replicas = self.providers.replicas();
         ensure!(
             !replicas.has(store) && !replicas.has_retired(store),
-            "`{store}` has had replicas, which Wattle 0.3 has removed from its app: apply the app again with Wattle 0.4, \
-             and repeat the move"
+            "`{store}` has had replicas, which Wattle 0.3 has removed from its app: apply the app again with Wattle 0.4 \
+             or with `replicas = 1`, and repeat the move"
         );
         ensure!(
             self.home_of(&desired, store) == Some(self.state.id()),
             "`{store}` is not on this node"
         );
+        self.state.await_versions(&[to]).await;
         let view = self.state.view()?;
         let unfit = |why| anyhow::anyhow!("node {} {why}", to.short());
         let has_files = self.has_files(&desired, store);
@@ -89,7 +90,8 @@ impl StoreAdmin {
 
     /// Checks that neither end of a move lags. A receiver that learns of a deletion later would set the data aside.
     async fn check_same_store(&self, store: &ComponentId, to: NodeId) -> Result<()> {
-        if let Some(hold) = self.state.hold_of(store) {
+        let missing = self.state.holds().verify_files(store).err();
+        if let Some(hold) = self.state.hold_of(store).or(missing) {
             bail!("`{store}` is not moved: {hold}");
         }
         if let Some(instance) = self.state.own_instance(store).filter(|_| self.state.reads_0_4(to))
@@ -267,6 +269,9 @@ pub enum NodeUnfit {
     /// It has this status, and can't be reached.
     #[error("can't be reached now ({})", .0.name())]
     Unreachable(NodeStatus),
+    /// It has only just connected.
+    #[error("has not reported its version yet: try again")]
+    VersionUnknown,
     /// Its version has no transfers of stores.
     #[error("runs Wattle 0.1, which neither moves nor copies stores: update it first")]
     TooOld,
@@ -284,6 +289,7 @@ pub(crate) fn check_takes_part(node: Option<&NodeView>) -> Result<(), NodeUnfit>
         Some(node) if !node.is_self && !node.is_reachable() => {
             Err(NodeUnfit::Unreachable(node.status))
         }
+        Some(node) if !node.has_known_version() => Err(NodeUnfit::VersionUnknown),
         Some(node) if !node.is_self && node.reads <= wire::VERSION => Err(NodeUnfit::TooOld),
         Some(_) => Ok(()),
     }
@@ -295,7 +301,7 @@ pub fn check_moves(mesh: &Mesh, node: Option<&NodeView>, has_files: bool) -> Res
     let is_new = mesh.needs() >= wire::RELEASE_0_3
         || node.is_some_and(|node| node.is_self || node.reads >= wire::RELEASE_0_3);
     match check_takes_part(node) {
-        Ok(()) | Err(NodeUnfit::TooOld) if is_new => Ok(()),
+        Ok(()) | Err(NodeUnfit::TooOld | NodeUnfit::VersionUnknown) if is_new => Ok(()),
         Ok(()) if has_files => Err(NodeUnfit::MovesNoFiles),
         outcome => outcome,
     }

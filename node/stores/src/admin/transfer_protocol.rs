@@ -83,6 +83,8 @@ pub(super) enum Transfer {
     KeepFiles { attempt: u64, probes: Vec<FileProbe> },
     /// Whether the receiver's data of the store has this incarnation. It needs Wattle 0.4.
     IsAt { site: Option<StoreSite>, incarnation: Incarnation },
+    /// Whether the receiver was restored, and has synced only with other restored nodes. It needs Wattle 0.4.
+    IsRestored,
 }
 
 impl rpc::Request for Transfer {
@@ -185,8 +187,6 @@ impl StoreAdmin {
                     return Ok(Answer::Is(true));
                 }
                 tables.receive(&name, sender(attempt), size, is_home).await?;
-                // A sender before Wattle 0.4 has not asked whether this node lags.
-                self.state.holds().note(|ledger| ledger.begin(store.clone(), record.version.at));
             }
             Transfer::PrepareElected { attempt, site, size } => {
                 let instance = StoreInstance { store: store.clone(), site };
@@ -212,6 +212,7 @@ impl StoreAdmin {
                 let instance = StoreInstance { store: store.clone(), site };
                 return Ok(Answer::Is(self.state.data_incarnation(&instance) == incarnation));
             }
+            Transfer::IsRestored => return Ok(Answer::Is(self.has_only_restored_records())),
             Transfer::Holds => {
                 return Ok(Answer::Is(desired.homes().held_by(self.state.id(), store).is_some()));
             }

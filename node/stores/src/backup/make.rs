@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_node_api::Progress;
+use wattle_node_base::holds::{lacks_database, missing_files};
 use wattle_node_local::data_dir::{self, BACKUP, DataDir, NODE_KEY, PROVIDERS};
 use wattle_node_providers::backends::{DatabaseFormat, FileSnapshot, StoreFile};
 use wattle_node_storage::state::{BlobSnapshot, Database, DatabaseSnapshot, ProviderFiles};
@@ -39,7 +40,7 @@ pub fn with_stopped<T>(
     let key = data_dir.known_node_key();
     let key = key.with_context(|| format!("{} is not a node's data folder", data.display()))?;
     let _lock = data_dir.lock()?;
-    let done = Database::open(&data_dir.database()).and_then(|database| work(&data_dir, &database));
+    let done = open_database(&data_dir).and_then(|database| work(&data_dir, &database));
     // Locking and opening the folder may have rewritten these.
     if let Some(owner) = Owner::of(data_dir.root()) {
         for name in ["formats", "lock", DATABASE] {
@@ -137,7 +138,7 @@ struct Staging<'a> {
 
 impl Staging<'_> {
     fn copy_all(&mut self, database: &Database, on_progress: &mut OnProgress<'_>) -> Result<()> {
-        check_replicas(self.data_dir, database)?;
+        check_store_files(self.data_dir, database)?;
         let root = self.data_dir.root();
         let left_out = unsound_folders(self.data_dir, database);
         let is_left_out = |path: &Path| left_out.iter().any(|folder| folder == path);
@@ -185,7 +186,7 @@ impl Staging<'_> {
             }
         }
         // Files may have vanished during the copy.
-        check_replicas(self.data_dir, database)?;
+        check_store_files(self.data_dir, database)?;
         on_progress(Progress::of_files(all.len(), all.len()))
     }
 
@@ -253,14 +254,37 @@ impl Staging<'_> {
     }
 }
 
+/// Opens the database of a stopped node.
+fn open_database(data_dir: &DataDir) -> Result<Database> {
+    check_database(data_dir)?;
+    Database::open(&data_dir.database())
+}
+
+/// Fails if a stopped node has lost its database. Opening that would create it again, and hide the loss from the node.
+pub fn check_database(data_dir: &DataDir) -> Result<()> {
+    let path = data_dir.database();
+    ensure!(
+        !lacks_database(data_dir)?,
+        "{} is missing: put it back, or start the node and run wattle store check",
+        path.display()
+    );
+    Ok(())
+}
+
 /// Checks the copy of `file`. Damage there is damage of the original.
 fn check(file: &Path, copy: &Path) -> Result<()> {
     let kind = Kind::of(file);
     kind.check(copy).map_err(|why| anyhow!("it is damaged ({why:#}): {}", kind.remedy()))
 }
 
-/// Fails if a replica lacks its files, since the previous backup may have the last copy of them.
-fn check_replicas(data_dir: &DataDir, database: &Database) -> Result<()> {
+/// Fails if a store lacks its files, since the previous backup may have the last copy of them.
+fn check_store_files(data_dir: &DataDir, database: &Database) -> Result<()> {
+    if let Some((store, loss)) = missing_files(data_dir)?.first_key_value() {
+        bail!(
+            "can't back up {store}: {loss}; stop the node and put the files back, or accept what is there: wattle store \
+             repair {store}"
+        );
+    }
     if let Some((name, why)) = mismatched_replicas(data_dir, database)?.first() {
         bail!(
             "can't back up {}: {why}; put the files back, or run wattle store check while the node runs",

@@ -60,6 +60,10 @@ pub fn restore(
     on_progress: &mut OnProgress<'_>,
 ) -> Result<Restored> {
     let shown = backup.display();
+    ensure!(
+        !backup.is_file(),
+        "{shown} is a file, and a node's backup is a folder; to restore the backup of one store, see: wattle store restore --help"
+    );
     let marker = Marker::read(backup)?;
     ensure!(marker.is_some(), "{shown} is not a backup: create one with wattle backup");
     let folder = Folder::for_reading(backup)?;
@@ -178,7 +182,9 @@ fn fill(
     // Any other store may have moved, or been deleted. This precedes the statement numbers, whose file tells the release.
     let replicas = logs.list()?.into_iter().filter(|(_, meta)| meta.standing.owns_data());
     let replicas = replicas.map(|(name, _)| name.storage).collect();
-    Holds::open(data_dir)?.change(|ledger| ledger.restore(replicas))?;
+    let holds = Holds::open(data_dir)?;
+    holds.change(|ledger| ledger.restore(replicas))?;
+    holds.adopt_folders();
     MessageTables::new(database).begin_epoch(wall, has_older_peers)?;
     skip_statement_numbers(root, wall)
         .with_context(|| format!("can't write {}", root.display()))?;

@@ -122,7 +122,7 @@ impl DataAccess {
             )?;
         }
         let instance = self.state.own_instance(&store.id);
-        let wants_id = matches!(step, RestoreStep::Finish { wants_id: true, .. });
+        let wants_id = matches!(step, RestoreStep::Begin { wants_id: true, .. });
         let id = self
             .origin_of(&store.id)
             .filter(|_| wants_id)
@@ -131,7 +131,7 @@ impl DataAccess {
         // A restore that has begun to write continues if the operator disconnects.
         let task = tokio::spawn(async move {
             match step {
-                RestoreStep::Begin { size, replace } => {
+                RestoreStep::Begin { size, replace, .. } => {
                     if !replace {
                         load::ensure_empty(&store, &store.open().await?).await?;
                     }
@@ -140,7 +140,7 @@ impl DataAccess {
                 RestoreStep::Part { upload, data } => {
                     uploads.append(&store.id, upload, data.0).await.map(|()| None)
                 }
-                RestoreStep::Finish { upload, digest, .. } => {
+                RestoreStep::Finish { upload, digest } => {
                     let (file, replace) = uploads.finish(&store.id, upload, digest).await?;
                     let entries = load::load(&store, &uploads, file, replace).await?;
                     if let Some(instance) = instance {
@@ -152,11 +152,13 @@ impl DataAccess {
                 }
             }
         });
-        Ok(response(
-            task.map(|outcome| ending(outcome.unwrap_or_else(|error| Err(error.into()))))
-                .map(move |lines| id.into_iter().chain(lines).collect())
-                .into_stream(),
-        ))
+        let lines = task.map(move |outcome| {
+            let outcome = outcome.unwrap_or_else(|error| Err(error.into()));
+            // A client tries the next leader only if the failure is the first line.
+            let id = id.filter(|_| outcome.is_ok());
+            id.into_iter().chain(ending(outcome)).collect::<Vec<_>>()
+        });
+        Ok(response(lines.into_stream()))
     }
 
     fn served_store(&self, id: &ComponentId) -> Result<ServedStore, CallError> {
@@ -167,6 +169,8 @@ impl DataAccess {
                 (spec, None)
             }
             Target::Provider(spec) if spec.kind.is_stateful() => {
+                let verified = self.state.holds().verify_files(id);
+                verified.map_err(|hold| invalid(format!("`{id}` is not served: {hold}")))?;
                 (spec, Some(self.providers.served_backend(id, spec)?.clone()))
             }
             _ => {

@@ -22,6 +22,20 @@ const UPLOAD_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum number of links that are tried for a sound replica.
 const MAX_ASKED: usize = 4;
 
+/// A step of this node into or out of the replicas of a store.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum MemberChange {
+    Created,
+    Adopted,
+    Chosen,
+    Copied,
+    Reselected,
+    Incomplete,
+    NoLongerChosen,
+    Surplus,
+    Unselected,
+}
+
 /// Changes the stage of a replica.
 pub async fn enter(store: &MergingStore, stage: Stage) -> Result<()> {
     let enter = move |replica: &mut MergeStep<'_>| {
@@ -66,9 +80,13 @@ impl LocalReplica {
                 }
                 self.store.erase(false).await?;
             }
-            Some(Stage::Adopting) => self.adopt().await?,
+            Some(Stage::Adopting) => {
+                self.adopt().await?;
+                self.log_change(MemberChange::Adopted);
+            }
             Some(Stage::Incomplete) if self.sound_peer(layout).await.is_some() => {
                 enter(&self.store, Stage::Erasing).await?;
+                self.log_change(MemberChange::Incomplete);
             }
             // The loss was accepted, and what is left is all that there is.
             Some(Stage::Incomplete) if self.is_alone(plan, layout, Holding::Unmerged).await => {
@@ -96,16 +114,37 @@ impl LocalReplica {
                     self.keyvalue.forget(&name).await?;
                 }
                 self.begin(Stage::Copying).await?;
+                self.log_change(MemberChange::Chosen);
             }
-            Some(Stage::Copying) if !layout.is_chosen => enter(&self.store, Stage::Erasing).await?,
+            Some(Stage::Copying) if !layout.is_chosen => {
+                enter(&self.store, Stage::Erasing).await?;
+                self.log_change(MemberChange::NoLongerChosen);
+            }
             Some(Stage::Copying)
                 if layout.is_first && self.is_alone(plan, layout, Holding::Nothing).await =>
             {
                 self.begin(Stage::Ready).await?;
+                self.log_change(MemberChange::Created);
             }
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    pub(super) fn log_change(&self, change: MemberChange) {
+        let (step, why) = match change {
+            MemberChange::Created => ("has created", "no other node has its data"),
+            MemberChange::Adopted => ("has joined", "it already had the store's data"),
+            MemberChange::Chosen => ("is joining", "it is chosen for a declared replica"),
+            MemberChange::Copied => ("has joined", "its replica is complete"),
+            MemberChange::Reselected => ("has joined", "`on` selects it again"),
+            MemberChange::Incomplete => ("is leaving", "it has lost keys, and needs a new copy"),
+            MemberChange::NoLongerChosen => ("is leaving", "other nodes are chosen instead"),
+            MemberChange::Surplus => ("is leaving", "it is surplus, and has passed on its writes"),
+            MemberChange::Unselected => ("is leaving", "`on` no longer selects it"),
+        };
+        let name = self.state.node_name(self.state.id());
+        tracing::info!("{name} {step} {}: {why}", self.instance);
     }
 
     /// The summary of a linked replica that serves, and has no known damage.
@@ -192,6 +231,9 @@ impl LocalReplica {
                 return Ok(false);
             }
         }
+
+        // Missing files must not pass for an empty store.
+        self.state.holds().verify_files(&self.instance.store)?;
         let has_blobs = match &self.blobs {
             Some(blobs) => !blobs.unreplicated().await?.is_empty(),
             None => false,

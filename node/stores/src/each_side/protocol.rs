@@ -205,7 +205,7 @@ async fn call(
     };
     tokio::select! {
         outcome = call => outcome,
-        () = gone => Err(CallError::new(ErrorKind::Unreachable, format!("node {} is unreachable", to.short()))),
+        () = gone => Err(CallError::new(ErrorKind::Unreachable, format!("node {} is unreachable", state.node_name(to)))),
         () = tokio::time::sleep_until(until) => Err(CallError::new(ErrorKind::Deadline, "the response is too slow")),
     }
 }

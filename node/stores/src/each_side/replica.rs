@@ -25,7 +25,7 @@ use super::EachSideHost;
 use super::plan::Plan;
 use super::protocol::Offers;
 
-/// Maximum number of nodes whose refusal a replica logs.
+/// Maximum number of refusals that a replica logs.
 const MAX_REFUSED: usize = 4_096;
 
 /// This node's part in one store. It has data only if the node is, or was, chosen for a replica.
@@ -53,8 +53,8 @@ pub struct LocalReplica {
     pub missing: Mutex<Vec<Stored>>,
     /// The writes that a serving replica has confirmed, since `on` no longer selects this node.
     pub(super) handed_over: Mutex<Vector>,
-    /// The nodes whose refusal was logged.
-    refused: Mutex<BTreeSet<NodeId>>,
+    /// The refusals that were logged, by node and reason.
+    refused: Mutex<BTreeSet<(NodeId, String)>>,
     serves: AtomicBool,
     pub(super) woken: Notify,
 }
@@ -221,12 +221,11 @@ impl LocalReplica {
         }
     }
 
-    /// Logs the first refusal of `node`.
+    /// Logs the first refusal of `node` for each reason.
     pub(super) fn log_refusal(&self, node: NodeId, why: &str) {
         let mut refused = lock(&self.refused);
-        if refused.len() < MAX_REFUSED && refused.insert(node) {
-            let name = self.state.view().ok().and_then(|view| view.node(node)?.name.clone());
-            let name = name.unwrap_or_else(|| node.short());
+        if refused.len() < MAX_REFUSED && refused.insert((node, why.to_owned())) {
+            let name = self.state.node_name(node);
             tracing::warn!("{} is not merged with node {name}: {why}", self.instance);
         }
     }

@@ -13,6 +13,7 @@ use wattle_mesh_net::WallClock;
 use wattle_node_base::lock;
 use wattle_node_storage::state::MergeStep;
 
+use super::lifecycle::MemberChange;
 use super::protocol::Holding;
 use super::replica::LocalReplica;
 use crate::admin::StoreAdmin;
@@ -53,6 +54,7 @@ pub(super) async fn run(replica: Arc<LocalReplica>, admin: Arc<StoreAdmin>) {
         next_audit: Some(now),
         is_first_audit: true,
         has_started_over: false,
+        is_unselected: false,
         waits_since: None,
         failing: None,
         missing: 0,
@@ -96,6 +98,8 @@ struct Task {
     is_first_audit: bool,
     /// Whether the data was copied again because its checksum differed. That is done once.
     has_started_over: bool,
+    /// Whether `on` did not select this node at the last step.
+    is_unselected: bool,
     /// The time since which it is chosen, and has no data.
     waits_since: Option<Instant>,
     /// The time since which all pulls have failed, and the last error.
@@ -124,8 +128,20 @@ impl Task {
         let head = replica
             .snapshot()
             .and_then(|it| it.read(|step| Ok(step.exists().then(|| step.head().clone()))));
+        let was_copying = self.head.as_ref().is_some_and(|head| head.stage == Stage::Copying);
         self.head = head.inspect_err(|_| replica.set_serves(false))?;
         let stage = self.head.as_ref().map(|head| head.stage);
+
+        let was_unselected = std::mem::replace(&mut self.is_unselected, plan.layout.is_none());
+        if stage == Some(Stage::Ready) {
+            match (was_unselected, self.is_unselected) {
+                (false, true) => replica.log_change(MemberChange::Unselected),
+                (true, false) => replica.log_change(MemberChange::Reselected),
+                (false, false) if was_copying => replica.log_change(MemberChange::Copied),
+                _ => {}
+            }
+        }
+
         if self.head.as_ref().is_some_and(|head| head.lacks_identity(replica.incarnation)) {
             return replica.identify().await;
         }
@@ -167,8 +183,10 @@ impl Task {
         self.exchange(layout)?;
         if layout.is_surplus {
             self.again_in(RETRY_PAUSE);
-            if let Some(theirs) = replica.sound_peer(layout).await {
-                replica.abandon(theirs.vector).await?;
+            if let Some(theirs) = replica.sound_peer(layout).await
+                && replica.abandon(theirs.vector).await?
+            {
+                replica.log_change(MemberChange::Surplus);
             }
         }
         self.compare(layout).await?;
@@ -238,9 +256,10 @@ impl Task {
         lock(&self.replica.peers).ended(self.replica.state.now(), node, outcome.is_ok());
         if exchange == Exchange::Pull {
             let since = self.failing.take().map_or_else(Instant::now, |(since, _)| since);
-            self.failing = outcome
-                .err()
-                .map(|error| (since, format!("can't merge with node {}: {error:#}", node.short())));
+            self.failing = outcome.err().map(|error| {
+                let name = self.replica.state.node_name(node);
+                (since, format!("can't merge with node {name}: {error:#}"))
+            });
             self.failing.iter().for_each(
                 |(_, why)| tracing::debug!(store = %self.replica.instance.store, "{why}"),
             );
@@ -254,6 +273,8 @@ impl Task {
         if Instant::now() >= self.next_repair && self.replica.sound_peer(layout).await.is_some() {
             self.next_repair = Instant::now() + REPAIR_PAUSE;
             self.next_audit = Some(Instant::now());
+            // Only an operator gives up the files from before the store had replicas, or accepts foreign ones.
+            self.replica.state.holds().verify_files(&self.replica.instance.store)?;
             self.admin.discard_damaged(self.replica.instance.store.clone()).await?;
         }
         Ok(())
@@ -270,8 +291,10 @@ impl Task {
         if !lock(&self.replica.peers).summary(node).is_some_and(differs) {
             return Ok(());
         }
-        let why =
-            format!("the checksum of this replica differs from that of node {}", node.short());
+        let why = format!(
+            "the checksum of this replica differs from that of node {}",
+            self.replica.state.node_name(node)
+        );
         ensure!(!self.has_started_over, "{why}, also after a new copy: run `wattle store check`");
         let theirs = self.replica.greet(node).await?;
         if differs(&theirs) && theirs.serves && self.replica.abandon(theirs.vector.clone()).await? {

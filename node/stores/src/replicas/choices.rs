@@ -96,14 +96,19 @@ impl ReplicaHost {
         self.begin_lineage(&group, Source::Kept(name.clone(), Box::new(copy.aside))).await
     }
 
-    /// Lets a store's only replica continue with files that don't belong to its log. Returns its store, if it had such files.
+    /// Lets a store's only replica continue with data that its log does not continue. Returns its store, if it had such data.
     pub(crate) async fn accept_files(
         &self,
         storage: &ComponentId,
     ) -> Result<Option<StoreInstance>> {
         let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(None) };
-        let Some(mismatch) = self.stamp_mismatch(&group).await? else { return Ok(None) };
-        self.begin_lineage(&group, Source::Files).await.context(mismatch)?;
+        if group.with(|shared| shared.is_stranded) {
+            ensure!(self.is_declared_alone(&group), self.stranded(&group));
+            self.begin_lineage(&group, Source::Files).await?;
+        } else {
+            let Some(mismatch) = self.stamp_mismatch(&group).await? else { return Ok(None) };
+            self.begin_lineage(&group, Source::Files).await.context(mismatch)?;
+        }
         Ok(Some(group.instance.clone()))
     }
 
@@ -116,7 +121,8 @@ impl ReplicaHost {
         let spec = declaration(&desired, instance).context("the store is not declared")?;
         let role = self.with_facts(&desired, instance, |facts| facts.own_role());
         let role = role.with_context(|| format!("this node lacks the labels of {instance}"))?;
-        let name = name_of(instance, spec.kind.contract(), role).context("its name is too long")?;
+        let name = name_of(instance, spec.kind.contract(), role.is_tiebreaker())
+            .context("its name is too long")?;
         self.group_for(name).await.context(HAS_OTHER_SITE)
     }
 
@@ -145,6 +151,10 @@ impl ReplicaHost {
             }
             let status = group.with(|shared| shared.status.clone());
             let problem = status.as_ref().and_then(|status| status.problem.clone());
+            if group.with(|shared| shared.chosen) != Some(lineage) {
+                let why = problem.unwrap_or_else(|| "its replica was interrupted".into());
+                bail!("{instance} has not continued on this node: {why}; repeat the command");
+            }
             let is_resuming = group.with(|shared| shared.resumed.is_some());
             if is_resuming && problem.is_none() {
                 until = Instant::now() + BEGIN_TIMEOUT;

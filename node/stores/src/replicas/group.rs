@@ -74,6 +74,8 @@ pub(super) struct Shared {
     pub(super) owns_data: bool,
     pub(super) standing: Standing,
     pub(super) timeline: Timeline,
+    /// The lineage that an operator chose last, unless a failure has dropped it before it was saved.
+    pub(super) chosen: Option<Lineage>,
     /// The last lineage that it has led, and has on disk.
     pub(super) led_lineage: Option<Lineage>,
     /// The time at which its log last got a write, to the second.
@@ -88,6 +90,12 @@ pub(super) struct Shared {
     pub(super) was_used: bool,
     /// Whether the last check, or some work since, has found damage.
     pub(super) is_damaged: bool,
+    /// Whether it needs a new copy, and knows no other member.
+    pub(super) is_stranded: bool,
+    /// The index up to which the data has all effects.
+    pub(super) applied: u64,
+    /// The index up to which rows that were mended may have effects.
+    pub(super) mended_until: u64,
     /// The stamp of the last flush of the replica's files.
     pub(super) stamp: Option<Arc<Stamp>>,
 }

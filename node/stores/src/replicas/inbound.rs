@@ -13,6 +13,7 @@ use wattle_contracts::consensus::{Body, Message, ReplicaStatus};
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
+use wattle_mesh_core::consensus::Standing;
 use wattle_mesh_core::stores::{LeaderSearch, Refusal, Sender, declaration, earlier_declarations};
 use wattle_mesh_net::{BodyStream, Mesh, Reply};
 use wattle_node_base::lock;
@@ -21,7 +22,6 @@ use wattle_node_base::question::json_line;
 use super::ReplicaHost;
 use super::group::{Command, Group, name_of};
 use super::transport::{self, Envelope, Request};
-use super::work::node_name;
 
 /// The maximum size of a request, in bytes: a batch with the largest value.
 const MAX_REQUEST: usize = 28 << 20;
@@ -36,12 +36,17 @@ const LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of refusals that are remembered.
 const MAX_REFUSALS: usize = 4096;
 
-/// The last reason for which each node was ignored. A sender repeats its message many times a second.
-#[derive(Default)]
-pub(super) struct Refusals(Mutex<BTreeMap<(StoreInstance, NodeId), Refusal>>);
+/// The last reason for which each node was refused. A node tries again many times a second.
+pub(super) struct Refusals<Why = Refusal>(Mutex<BTreeMap<(StoreInstance, NodeId), Why>>);
 
-impl Refusals {
-    fn is_new(&self, instance: &StoreInstance, node: NodeId, why: Refusal) -> bool {
+impl<Why> Default for Refusals<Why> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<Why: Copy + PartialEq> Refusals<Why> {
+    pub(super) fn is_new(&self, instance: &StoreInstance, node: NodeId, why: Why) -> bool {
         let mut all = lock(&self.0);
         if all.len() >= MAX_REFUSALS {
             all.clear();
@@ -150,9 +155,15 @@ impl ReplicaHost {
         let is_routine = group.as_ref().is_some_and(|group| {
             group.with(|it| it.status.iter().any(|own| Sender::is_routine(own, from, &message)))
         });
+        // A node without a replica admits anyone's Raft message. In the inbox, it could wait behind an invitation or the
+        // founding, and then fence the new replica. So it is answered here.
+        let is_vacant = !is_routine
+            && group.as_ref().is_none_or(|group| {
+                group.with(|it| matches!(it.standing, Standing::Absent | Standing::Retired))
+            });
         if !is_routine && let Err(why) = self.admit(mesh, caller, &instance, &message) {
             if self.refusals.is_new(&instance, from, why) {
-                tracing::info!("ignoring {} for {instance}: {why}", node_name(&self.state, from));
+                tracing::info!("ignoring {} for {instance}: {why}", self.state.node_name(from));
             }
             // It may be a former member that has not heard of its removal.
             return group.iter().for_each(|group| group.offer(Command::Probe(from)));
@@ -160,7 +171,11 @@ impl ReplicaHost {
 
         if let Body::Invite { is_tiebreaker } = message.body {
             group = self.invited_group(&instance, is_tiebreaker).await;
-        } else if group.is_none() && matches!(message.body, Body::Raft(_)) {
+        } else if is_vacant && matches!(message.body, Body::Raft(_)) {
+            // A replica that is putting a copy in place answers nothing.
+            if group.is_some_and(|group| group.with(|it| it.resumed.is_some())) {
+                return;
+            }
             let Message { lineage, from: to, to: lost, .. } = message;
             let reply = Message { lineage, from: lost, to, body: Body::Lost };
             return name_of(&instance, "", false)
@@ -242,4 +257,18 @@ impl ReplicaHost {
 
 fn invalid(error: wire::WireError) -> CallError {
     CallError::new(ErrorKind::Internal, format!("a message between replicas is invalid: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_logged_again_only_with_another_reason() {
+        let refusals: Refusals = Refusals::default();
+        let instance = StoreInstance { store: "shop/data".parse().unwrap(), site: None };
+        let is_new = |why| refusals.is_new(&instance, NodeId::from_bytes([1; 32]), why);
+        let reasons = [Refusal::Behind, Refusal::Behind, Refusal::Deleted];
+        assert_eq!(reasons.map(is_new), [true, false, true]);
+    }
 }

@@ -6,10 +6,10 @@
 //! If that fails, the replica needs a new copy. It notes its own damage before it asks about that of the others, so two damaged
 //! replicas never give up their data by counting on each other.
 
+use std::fmt::Display;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -17,16 +17,16 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{ProviderKind, StoreInstance};
-use wattle_contracts::wire::reasons::Reason;
-use wattle_mesh_core::deployment::{StoreStatus, VoterCondition};
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::deployment::{ReplicaTrouble, StoreStatus, VoterCondition};
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::replication::{Extent, Machine};
 use wattle_node_storage::state::{IsCancelled, note_damage};
 
 use super::ReplicaHost;
-use super::group::{Command, Group};
+use super::gaps::RowQuery;
+use super::group::Group;
 use super::transport::{self, Request};
 
 /// Timeout of one question. It allows for a whole chunk on a slow line.
@@ -39,10 +39,7 @@ const WORK_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_SEARCHES: usize = 16;
 
 /// The time for members to apply what is committed.
-const APPLY_TIME: Duration = Duration::from_millis(500);
-
-/// Timeout for a replica's transactions to end, and for its files to close.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(35);
+pub(super) const APPLY_TIME: Duration = Duration::from_millis(500);
 
 /// Limits the concurrent reads for other nodes.
 static READS: Semaphore = Semaphore::const_new(8);
@@ -54,6 +51,8 @@ pub(super) enum Question {
     IsDamaged,
     /// The reply is a chunk of the extent after this many bytes. It is empty if the member lacks the extent.
     Read(Extent, u64),
+    /// The reply is a chunk of encoded rows after this many bytes. It is empty if the member can't supply them.
+    Rows(RowQuery, u64),
 }
 
 impl ReplicaHost {
@@ -101,40 +100,30 @@ impl ReplicaHost {
         StoreStatus::new(conditions).serves()
     }
 
-    /// Runs `repair` while no replica has the SQL databases under the name `storage` open.
-    pub(crate) async fn while_closed<T>(
+    /// Applies `effects`. New damage is repaired from the replica's own log, or else by mending.
+    pub(super) async fn apply_with_mending(
         &self,
-        storage: &ComponentId,
-        repair: BoxFuture<'_, Result<T>>,
-    ) -> Result<T> {
-        let group = self.groups().by_storage.get(storage).cloned();
-        let group = group.filter(|it| {
-            ProviderKind::embedded(&it.name.contract).is_some_and(|kind| kind.is_sql())
-        });
-        let Some(group) = group else { return repair.await };
-
-        // The log is dropped afterwards, so the writes to the sound databases must reach their files first.
-        let serving = group.with(|shared| shared.serving.clone());
-        let mut seal = None;
-        if let Some((_, tenure)) = serving {
-            let sealed = tenure.gate().seal(CLOSE_TIMEOUT).await;
-            seal = Some(sealed.context("a transaction does not end: try again")?);
-            let flushed = timeout(CLOSE_TIMEOUT, wait_for_flush(&group)).await;
-            flushed.context("the last writes have not reached the files: try again")??;
-            // The end of a tenure forgets its proposals.
-            ensure!(!tenure.is_over(), "the replica has stopped serving: try again");
+        group: &Group,
+        machine: &dyn Machine,
+        effects: Vec<(u64, Bytes)>,
+    ) -> Result<(), BackendError> {
+        let outcome = machine.apply(effects.clone()).await;
+        if !matches!(outcome, Err(BackendError::Damaged(_))) {
+            return outcome;
+        }
+        note_damage();
+        if group.with(|shared| shared.is_damaged) {
+            return outcome;
         }
 
-        let machine = group.machine.lock().await;
-        group.send(Command::Close).await;
-        let closed = async {
-            while machine.as_ref().map_or(0, Weak::strong_count) > 0 {
-                sleep(APPLY_TIME).await;
-            }
-        };
-        timeout(CLOSE_TIMEOUT, closed).await.context("the replica does not close its files")?;
-        drop(seal);
-        repair.await
+        if let Ok(saved) = self.saved_log(group).await {
+            // Later parts would make the staged file differ from those of the other members in a comparison.
+            let last = effects.last().map_or(0, |(index, _)| *index);
+            let mut log = saved.effects();
+            log.retain(|(index, _)| *index <= last);
+            machine.restage(log).await?;
+        }
+        self.with_mending(group, || machine.apply(effects.clone())).await
     }
 
     /// Runs `work`. If that meets new damage, it runs once more after mending.
@@ -171,7 +160,7 @@ impl ReplicaHost {
         let votes = group.with(|shared| shared.status.as_ref().is_some_and(works))
             && !voters.iter().all(|node| self.is_other_node(*node));
         if votes && !Box::pin(self.has_sound_quorum(&group.instance, voters)).await {
-            return Err(BackendError::Other(why));
+            return Err(BackendError::other(with_remedy(group, &why)));
         }
         Err(BackendError::Damaged(why))
     }
@@ -185,13 +174,17 @@ impl ReplicaHost {
     ) -> Result<Bytes, CallError> {
         let caller = self.state.mesh_started()?.first(caller);
         let Some(group) = self.group(instance).filter(|group| group.has_member(caller)) else {
-            let why = format!("node {} is no member of {instance}", caller.short());
+            let why = format!("node {} is no member of {instance}", self.state.node_name(caller));
             tracing::info!("refusing to help with a repair: {why}");
             return Err(CallError::new(ErrorKind::NotAllowed, why));
         };
 
         match question {
             Question::IsDamaged => Ok(vec![u8::from(self.is_damaged(instance))].into()),
+            Question::Rows(query, skipped) => {
+                let _permit = READS.acquire().await;
+                Ok(self.rows_for(&group, query, skipped).await.unwrap_or_default())
+            }
             Question::Read(extent, skipped) => {
                 let Some(machine) = open_machine(&group).await else { return Ok(Bytes::new()) };
                 let _permit = READS.acquire().await;
@@ -201,10 +194,15 @@ impl ReplicaHost {
         }
     }
 
+    /// The other members that can help with a repair.
+    pub(super) fn donors(&self, group: &Group) -> Vec<NodeId> {
+        let nodes = members(group).into_iter().map(|one| one.node);
+        nodes.filter(|node| self.is_other_node(*node) && self.state.reads_0_4(*node)).collect()
+    }
+
     /// Returns the numbers of extents that one search has found, and of those that were mended.
     async fn mend_once(&self, group: &Group) -> Result<(usize, usize), BackendError> {
-        let mut donors: Vec<NodeId> = members(group).into_iter().map(|one| one.node).collect();
-        donors.retain(|node| self.is_other_node(*node) && self.state.reads_0_4(*node));
+        let mut donors = self.donors(group);
         let Some(machine) = open_machine(group).await.filter(|_| !donors.is_empty()) else {
             return Ok((0, 0));
         };
@@ -288,10 +286,10 @@ impl ReplicaHost {
         let view = mesh.view();
         let failure =
             view.node(mesh.present(node)).and_then(|it| it.runs.failing.get(&instance.store));
-        !failure.is_some_and(|failure| Reason::Damaged.matches(&failure.why))
+        failure.is_none_or(|failure| failure.trouble() != ReplicaTrouble::Damaged)
     }
 
-    async fn ask_member(
+    pub(super) async fn ask_member(
         &self,
         node: NodeId,
         instance: &StoreInstance,
@@ -310,18 +308,21 @@ async fn open_machine(group: &Group) -> Option<Arc<dyn Machine>> {
     group.machine.lock().await.as_ref().and_then(Weak::upgrade)
 }
 
-async fn wait_for_flush(group: &Group) -> Result<()> {
-    let machine = open_machine(group).await.context("the replica is restarting: try again")?;
-    while !machine.is_flushed().await? {
-        sleep(APPLY_TIME).await;
+/// Describes damage that stops a replica. An only replica needs an operator.
+pub(super) fn with_remedy(group: &Group, why: &impl Display) -> String {
+    if members(group).len() > 1 {
+        return why.to_string();
     }
-    Ok(())
+    format!(
+        "{why}; to continue without the damaged data, run: wattle store repair {}",
+        group.name.storage
+    )
 }
 
 fn members(group: &Group) -> Vec<Member> {
     group.with(|it| it.status.iter().flat_map(|it| &it.members).map(|it| it.member).collect())
 }
 
-fn works(status: &ReplicaStatus) -> bool {
+pub(super) fn works(status: &ReplicaStatus) -> bool {
     status.has_data && matches!(status.state, ReplicaState::Leader | ReplicaState::Follower)
 }

@@ -12,12 +12,13 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::{KnownNode, Placement};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::stores::{Sender, StoreFacts, Surroundings, declaration};
+use wattle_mesh_core::stores::{FoundingWait, Sender, StoreFacts, Surroundings, declaration};
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView, View, WallClock};
 use wattle_node_base::pace::Pace;
 use wattle_node_base::store_homes::home_in;
 
 use super::group::{Command, Group, name_of};
+use super::inbound::Refusals;
 use super::{ReplicaHost, task};
 
 /// The interval of steps while a store waits to be founded, or a node has a replica and is no member.
@@ -32,6 +33,7 @@ pub async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
     let _histories =
         AbortOnDropHandle::new(tokio::spawn(async move { keeper.tend_histories().await }));
     let (mut records, mut views, mut pace) = (mesh.watch_records(), mesh.watch_view(), Pace::new());
+    let founding_waits = Refusals::<FoundingWait>::default();
     loop {
         records.mark_unchanged();
         let (desired, view) = (host.refresher.fresh_desired_state(), mesh.view());
@@ -40,7 +42,7 @@ pub async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
             pace.run_throttled(|| host.step(&mesh, &desired, &view)).await;
         let is_pending = has_strays || !unfounded.is_empty();
         for instance in unfounded {
-            host.found(&desired, &view, instance).await;
+            host.found(&desired, &view, instance, &founding_waits).await;
         }
         host.forget_undeclared(&desired).await;
         host.histories_due.notify_one();
@@ -208,6 +210,7 @@ impl ReplicaHost {
         desired: &DesiredState,
         view: &View,
         instance: StoreInstance,
+        waits: &Refusals<FoundingWait>,
     ) -> Option<()> {
         let around = Surroundings {
             uptime: self.state.uptime(),
@@ -216,8 +219,14 @@ impl ReplicaHost {
             is_announced: announcers(view, &instance).any(|node| !self.state.is_gone(node.id)),
         };
         let wall = WallClock::default().now();
-        let epoch =
-            self.with_facts(desired, &instance, |facts| facts.founding(around, wall)).ok()?;
+        let founding = self.with_facts(desired, &instance, |facts| facts.founding(around, wall));
+        if let Err(why) = founding
+            && waits.is_new(&instance, self.state.id(), why)
+        {
+            tracing::info!("this node does not create the first replica of {instance}: {why}");
+        }
+
+        let epoch = founding.ok()?;
         let store = instance.store.to_string();
         if self.state.hold(&instance).is_some() || self.tables.is_leaving(&store) {
             return None;

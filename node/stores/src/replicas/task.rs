@@ -14,8 +14,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use wattle_contracts::consensus::{EntryKind, Lineage, ReplicaStatus};
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::clock::AgreedTime;
 use wattle_mesh_core::consensus::{
-    Choice, DiskWrite, Output, Replica, TakeOverError, Timeline, Work,
+    Cause, Choice, DiskWrite, Output, Replica, TakeOverError, Timeline, Work,
 };
 use wattle_mesh_core::drain::handover_patience;
 use wattle_mesh_core::time::Time;
@@ -180,6 +181,9 @@ impl<'a> Task<'a> {
                 replica.note_progress(now());
             }
             let outputs = replica.poll(now());
+            for decision in replica.take_decisions() {
+                work::log_decision(&host.state, &group.instance, decision);
+            }
             self.publish(&replica);
             outputs.into_iter().for_each(|output| self.execute(output));
             self.begin_write(replica.is_leader());
@@ -202,6 +206,7 @@ impl<'a> Task<'a> {
         self.group.with(|shared| {
             shared.stamp = stamp.map(Arc::new);
             shared.last_write = last_write;
+            shared.chosen.take_if(|chosen| *chosen != saved.meta.lineage);
         });
         let state = &self.host.state;
         let (me, meta) = (state.mesh_started()?.first(state.id()), saved.meta.clone());
@@ -232,11 +237,15 @@ impl<'a> Task<'a> {
             Command::Verify => replica.verify(now),
             Command::Detach => replica.detach(),
             Command::Stop => replica.stop(now),
-            Command::HandOver(to) => replica.step_down_for(now, to),
+            Command::HandOver(to) => replica.step_down_for(now, to, Cause::FullDisk),
             Command::Begin(source, choice, done) => {
-                _ = done.send(self.begin_lineage(replica, source, choice));
+                let begun = self.begin_lineage(replica, source, choice);
+                self.group.with(|shared| shared.chosen = begun.ok().or(shared.chosen));
+                _ = done.send(begun);
             }
             Command::Close => return Err(anyhow!("its files are closed for a repair")),
+            // An operator has accepted the files since they were compared. Loading again would drop that unsaved choice.
+            Command::Reload(_) if self.group.with(|shared| shared.stamp.is_none()) => {}
             Command::Reload(why) => return Err(why.into()),
         }
         Ok(())
@@ -297,7 +306,8 @@ impl<'a> Task<'a> {
             Output::Work(work) => {
                 if let Work::Lead(start) = work {
                     let (tenure, requests) = Tenure::new(start);
-                    let tenure = tenure.with_version_check(self.version_check());
+                    let tenure =
+                        tenure.with_version_check(self.version_check()).with_clock(self.clock());
                     let (waiting, sealing, seal, drained_at) = (HashMap::new(), None, None, None);
                     self.leading =
                         Some(Leading { requests, waiting, tenure, sealing, seal, drained_at });
@@ -332,6 +342,26 @@ impl<'a> Task<'a> {
             let Some(status) = group.with(|shared| shared.status.clone()) else { return false };
             host.state.reads_0_4(host.state.id())
                 && status.members.iter().all(|one| host.state.reads_0_4(one.member.node))
+        })
+    }
+
+    /// The clock by which keys expire. Only members count, so that other sites can't expire this store's keys.
+    fn clock(&self) -> Arc<dyn Fn() -> AgreedTime + Send + Sync> {
+        let state = Arc::downgrade(&self.host.state);
+        let group = Arc::downgrade(self.group);
+        Arc::new(move || {
+            let wall = WallClock::default().now();
+            let state = state.upgrade();
+            let mesh = state.as_ref().and_then(|state| state.mesh());
+            let Some((mesh, group)) = mesh.zip(group.upgrade()) else {
+                return AgreedTime::new(wall, []);
+            };
+
+            let members: Vec<_> = group.with(|shared| {
+                shared.status.iter().flat_map(|it| &it.members).map(|one| one.member.node).collect()
+            });
+            let members: Vec<_> = members.into_iter().map(|node| mesh.present(node)).collect();
+            mesh.agreed_time(wall, &members)
         })
     }
 
@@ -383,7 +413,14 @@ impl<'a> Task<'a> {
     }
 
     fn publish(&mut self, replica: &Replica) {
-        let (standing, status) = (&replica.meta().standing, replica.status());
+        let standing = &replica.meta().standing;
+        let mut status = replica.status();
+        let is_stranded = replica.is_stranded();
+        if let Some(status) = status.as_mut().filter(|_| is_stranded) {
+            let damage = self.host.stranded(self.group);
+            status.problem = Some(format!("{}; {}", damage.problem, damage.remedy));
+        }
+
         // The embedded backend gets the data back only once the end of the replica is on disk.
         let is_saved =
             self.writing.is_none() && self.unwritten.is_empty() && self.working.is_none();
@@ -399,6 +436,8 @@ impl<'a> Task<'a> {
         let has_changed = self.group.with(|shared| {
             let before = std::mem::replace(&mut shared.status, status);
             shared.owns_data = owns_data;
+            shared.applied = replica.applied();
+            shared.is_stranded = is_stranded;
             shared.standing.clone_from(standing);
             shared.timeline.clone_from(&replica.meta().timeline);
             shared.resumed.take_if(|_| !replica.is_resuming());
@@ -411,7 +450,13 @@ impl<'a> Task<'a> {
                 shared.stamp = None;
             }
             if let Some(status) = &shared.status {
-                work::log_change(&self.host.state, &self.group.instance, before.as_ref(), status);
+                work::log_change(
+                    &self.host.state,
+                    &self.group.instance,
+                    before.as_ref(),
+                    status,
+                    replica.meta().term,
+                );
             }
             had_data != owns_data
                 || has_begun

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
-use wattle_contracts::id::{ComponentId, Digest, NodeId};
+use wattle_contracts::id::{ComponentId, Digest};
 use wattle_contracts::record::{ProviderKind, StoreInstance};
-use wattle_mesh_core::consensus::{Aside, Work, Worked};
+use wattle_mesh_core::consensus::{Action, Aside, Decision, Work, Worked};
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::error::BackendError;
@@ -18,6 +18,7 @@ use wattle_node_storage::state::{KeptCopy, Stamp, StampMismatch, StoreGate};
 
 use super::ReplicaHost;
 use super::group::Group;
+use super::mend::with_remedy;
 use crate::asides::Purpose;
 
 /// The time for requests that were admitted to the embedded backend to reach its files.
@@ -46,7 +47,7 @@ pub(super) async fn run(
     let mut done = Done { result: Worked::Done, machine, service: None, lost_files: None };
     done.result = match host.work(&group, &mut done, work, tenure).await {
         Ok(result) => result,
-        Err(BackendError::Damaged(why)) => Worked::Damaged(why.to_string()),
+        Err(BackendError::Damaged(why)) => Worked::Damaged(with_remedy(&group, &why)),
         Err(BackendError::Mismatch(why)) => Worked::Mismatch(why.to_string()),
         Err(error) => Worked::Failed(error.to_string()),
     };
@@ -99,7 +100,7 @@ impl ReplicaHost {
                 machine.open(is_new).await?;
             }
             Work::Apply(effects) => {
-                let applied = self.with_mending(group, || machine.apply(effects.clone())).await;
+                let applied = self.apply_with_mending(group, &*machine, effects).await;
                 self.unless_needed(group, applied).await?;
             }
             Work::CaughtUp => machine.caught_up().await?,
@@ -116,6 +117,10 @@ impl ReplicaHost {
                 let Piece { effect, next } = self.unless_needed(group, read).await?;
                 return Ok(Worked::Piece(effect, next));
             }
+            // Mended rows may be newer than this entry, and a difference would cost the replica its vote.
+            Work::Checksum(..) if group.with(|shared| shared.applied < shared.mended_until) => {
+                return Err(BackendError::Damaged("it is catching up after a repair".into()));
+            }
             Work::Checksum(cursor, size) => {
                 let read = self.with_mending(group, || machine.read(cursor.clone(), size)).await;
                 let Piece { effect, next } = read?;
@@ -129,6 +134,7 @@ impl ReplicaHost {
             Work::Clear => {
                 machine.clear().await?;
                 group.with(|shared| shared.is_damaged = false);
+                group.with(|shared| shared.mended_until = 0);
                 group.with(|shared| shared.last_write = None);
             }
             Work::Lead(_) => {
@@ -259,6 +265,7 @@ pub(super) fn log_change(
     store: &StoreInstance,
     before: Option<&ReplicaStatus>,
     now: &ReplicaStatus,
+    term: u64,
 ) {
     if let Some(problem) = &now.problem
         && before.is_none_or(|before| before.problem != now.problem)
@@ -278,11 +285,7 @@ pub(super) fn log_change(
         tracing::info!(epoch, "this node's replica of {store} {role}");
     }
     if let Some(leader) = now.leader.filter(|_| before.leader != now.leader) {
-        tracing::info!(
-            term = now.last.term,
-            "{} is now the leader of {store}",
-            node_name(state, leader)
-        );
+        tracing::info!(term, "{} is now the leader of {store}", state.node_name(leader));
     }
 
     let members = || now.members.iter().map(|one| one.member);
@@ -294,15 +297,26 @@ pub(super) fn log_change(
                 (false, false) => " (learner)",
                 (false, true) => "",
             };
-            format!("{}{role}", node_name(state, one.node))
+            format!("{}{role}", state.node_name(one.node))
         };
         let names: Vec<String> = members().map(describe).collect();
-        tracing::info!("the members of {store} are now {}", names.join(", "));
+        tracing::info!(term, "the members of {store} are now {}", names.join(", "));
     }
 }
 
-/// The name of the node whose first key was `node`, or else its short id.
-pub(super) fn node_name(state: &NodeState, node: NodeId) -> String {
-    let name = state.mesh().and_then(|mesh| mesh.view().node(mesh.present(node))?.name.clone());
-    name.unwrap_or_else(|| node.short())
+/// Logs a decision of this node's replica.
+pub(super) fn log_decision(state: &NodeState, store: &StoreInstance, decision: Decision) {
+    let Decision { term, action, cause } = decision;
+    let name = |node| state.node_name(node);
+    let step = match action {
+        Action::Lead => format!("was elected to lead {store}"),
+        Action::StepDown => format!("steps down as the leader of {store}"),
+        Action::HandOver(to) => format!("is handing {store} over to {}", name(to)),
+        Action::Invite(node) => format!("is inviting {} to {store}", name(node)),
+        Action::Add(node) => format!("is adding {} to {store}", name(node)),
+        Action::Promote(node) => format!("is giving {} a vote in {store}", name(node)),
+        Action::Demote(node) => format!("is taking the vote of {} in {store}", name(node)),
+        Action::Remove(node) => format!("is removing {} from {store}", name(node)),
+    };
+    tracing::info!(term, "{} {step}: {cause}", name(state.id()));
 }

@@ -10,7 +10,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_contracts::wire;
 use wattle_mesh_core::merge::{Admission, Replica, Selection, Stage};
 
-use super::{Disk, Message, Mutant, REPLICAS, Rows, Run};
+use super::{Disk, Message, Mutant, REPLICAS, Rows, Run, Violation};
 
 /// The effect of the operator's commands on a write.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -90,16 +90,16 @@ impl Run {
     }
 
     /// Checks the writes against the replica `at`, which has merged with all others.
-    pub(super) fn check_nothing_is_lost(&self, at: usize) -> Result<(), String> {
+    pub(super) fn check_nothing_is_lost(&self, at: usize) -> Result<(), Violation> {
         if !self.serves(at) {
-            return Err("the store does not serve after the heal".into());
+            return Err(Violation::Stuck);
         }
 
         let mut found = self.disks[at].writes();
         found.extend(self.disks.iter().flat_map(|disk| &disk.aside));
         for (index, event) in self.history.iter().enumerate() {
             if event.fate == Fate::Kept && !found.contains(&index) {
-                return Err(format!("write {index} is neither in the store nor set aside"));
+                return Err(Violation::Lost(index));
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use rand::Rng as _;
 use wattle_contracts::consensus::Lineage;
 use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::consensus::{Choice, Replica, Saved, TakeOverError};
+use wattle_mesh_core::consensus::{Choice, Replica, Saved, Seat, TakeOverError};
 
 use super::data::Data;
 use super::node::id_of;
@@ -128,7 +128,7 @@ impl World {
         let (aside, _) = self.nodes[node].kept[copy];
         let is_present = |it: Lineage| it.epoch().incarnation() == self.operator.incarnation();
         let own = self.nodes[node].replica().and_then(Replica::status).map(|it| it.is_tiebreaker);
-        let role = own.or(self.with_facts(node, |facts| facts.own_role()));
+        let role = own.or(self.with_facts(node, |facts| facts.own_role().map(Seat::is_tiebreaker)));
         let Some(role) = role.filter(|_| aside.lineage.is_some_and(is_present)) else {
             return false;
         };

@@ -4,8 +4,12 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
+use crate::bindings::wasi::clocks::monotonic_clock::subscribe_duration;
 use crate::bindings::wattle::sql::database::{Connection, Transaction, Value};
 use crate::{describe, numbers};
+
+/// The pause between two reads of the key that ends a held transaction.
+const PAUSE_NANOS: u64 = 5_000_000;
 
 pub(crate) fn open(accounts: i64, balance: i64) -> Result<String, String> {
     transact(|bank| {
@@ -38,7 +42,10 @@ pub(crate) fn hold(key: &str) -> Result<String, String> {
     transact(|bank| {
         run(bank, "INSERT INTO transfers VALUES (0)", &[])?;
         numbers::set(key, "1")?;
-        while numbers::get(key)? != "2" {}
+        while numbers::get(key)? != "2" {
+            // An optimised node would otherwise reach its limit of outbound calls.
+            subscribe_duration(PAUSE_NANOS).block();
+        }
         Ok(String::new())
     })
 }

@@ -1,13 +1,16 @@
 //! An offline site runs, updates and rolls back on its own, and dials nobody until it is declared online.
 
 use serde_json::{Value, json};
-use wattle_tests::TestMesh;
 use wattle_tests::http::served;
 use wattle_tests::manifest::ManifestText;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::{TestMesh, TestNode};
 
-use super::{Gap, bundle};
+use super::trips::meet_in_cell;
+use super::{Gap, bundle, node_of};
+use crate::old_backups::{is_recorded, keys, restore};
+use crate::orphans::{put, shop};
 
 /// The counter on the ship, without `per`. It may only use the bucket `visits`, and responds with 503 otherwise.
 fn counter(bucket: &str) -> ManifestText {
@@ -96,4 +99,28 @@ async fn an_offline_site_needs_no_office_for_its_stores_and_timers_and_dials_nob
         holds(text.contains("no site is offline"), text)
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_offline_site_serves_once_both_its_machines_are_restored() {
+    let gap = Gap::new().await;
+    gap.office.verb(["apply", &shop(&gap.mesh, "per = \"cell\"")]).await.ok();
+    gap.trip().await;
+    put(&gap.ship, "receipt").await;
+    let second = node_of(&gap.mesh, "ship", "second").start().await;
+    meet_in_cell(&[&gap.ship, &second]).await;
+    is_recorded(&gap.ship, &second).await;
+    is_recorded(&second, &gap.ship).await;
+    assert_eq!(keys(&second, "shop/data").await, "receipt\n");
+
+    let mut machines = [gap.ship, second];
+    let backup = |node: &TestNode| gap.mesh.folder().join(format!("backup-{}", node.name()));
+    for node in &machines {
+        node.verb(["backup", backup(node).to_str().unwrap()]).await.ok();
+    }
+    machines.iter_mut().for_each(TestNode::kill);
+    for node in &mut machines {
+        restore(node, &backup(node)).await;
+    }
+    assert_eq!(keys(&machines[0], "shop/data").await, "receipt\n");
 }

@@ -10,6 +10,7 @@ use wattle_tests::wait::{PATIENCE, eventually, holds};
 
 use super::{Gap, bundle, count, node_of};
 use crate::blobs;
+use crate::orphans::shop;
 
 /// Each fills a part of a difference.
 const PHOTO_BYTES: usize = 4_200_000;
@@ -219,4 +220,19 @@ async fn the_office_reads_and_backs_up_copies_that_cost_only_their_changes() {
     at_office(&["store", "rm", "album/shop", "--yes"]).await.ok();
     let rows: Vec<Value> = at_office(&["store", "ls", "--json"]).await.json();
     assert_eq!(rows.iter().filter(|row| row["office_copy"].is_object()).count(), 2, "{rows:#?}");
+}
+
+#[tokio::test]
+async fn an_office_copy_that_is_no_longer_declared_is_deleted_once() {
+    let gap = Gap::new().await;
+    let office = &gap.office;
+    office.verb(["apply", &shop(&gap.mesh, "per = \"cell\"\noffice_copy = true")]).await.ok();
+    gap.trip().await;
+    once_served(&gap.ship, &["kv", "put", "shop/data", "tea", "1"]).await;
+    gap.trip().await;
+    office.verb(["apply", &shop(&gap.mesh, "per = \"cell\""), "--at-once"]).await.ok();
+
+    let delete = ["store", "rm", "shop/data", "--copies", "--cell", "ship", "--yes", "--json"];
+    let deleted: Value = office.verb(delete).await.json();
+    assert_eq!(deleted["deleted_on"], serde_json::json!([office.id()]));
 }

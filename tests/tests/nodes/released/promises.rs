@@ -9,9 +9,13 @@ use wattle_contracts::wire;
 use wattle_tests::command::{self, Answer};
 use wattle_tests::http::served;
 use wattle_tests::manifest::ManifestText;
-use wattle_tests::{TestMesh, TestNode};
+use wattle_tests::node::meet;
+use wattle_tests::wait::PATIENCE;
+use wattle_tests::{TestMesh, TestNode, Up, paths};
 
+use super::stores::{reads, writes};
 use super::{V0_1, V0_2, V0_3};
+use crate::orphans::{EACH_SIDE, knows_deletion, put, revoke, shop, stop_and_miss};
 
 /// The notice of the command after which version 0.1 can't open the data folder.
 const NOTICE: &str = "a downgrade to Wattle 0.1 is no longer possible";
@@ -45,6 +49,99 @@ async fn released_command_lines_update_an_app_in_a_mesh_with_operators() {
             assert_eq!(served(node.http().await, "any", "/").await.number(), 1, "{release:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn the_command_line_of_0_3_signs_a_manifest_that_has_lost_its_replicas() {
+    let test = "the_command_line_of_0_3_signs_a_manifest_that_has_lost_its_replicas";
+    let mesh = TestMesh::new().await;
+    let Some(old) = V0_3.binary(test, mesh.folder()) else { return };
+    let new = paths::wattle();
+    let [a, b] = Up::start_all([mesh.node("a").http(), mesh.node("b")]).await;
+    meet(&[&a, &b], PATIENCE).await;
+    let key = mesh.admin(&a).await;
+
+    // The group leaves its first home. The old program then follows a stated, a pinned and an implied group.
+    let steps = [
+        (&new, "a", "replicas = 1"),
+        (&new, "b", "replicas = 1"),
+        (&old, "b", ""),
+        (&old, "b", ""),
+        (&new, "b", ""),
+        (&old, "b", ""),
+    ];
+    for (count, (program, on, replicas)) in steps.into_iter().enumerate() {
+        let manifest = ManifestText::new(format!(
+            "app = \"shop\"\n[[http]]\ncomponent = \"teller\"\nhost = \"shop\"\n\
+             [component.teller]\nwasm = \"teller.wasm\"\nuses = [\"keys\"]\non = {{ name = \"a\" }}\n\
+             [provider.keys]\ncontract = \"wasi:keyvalue\"\non = {{ name = \"{on}\" }}\n{replicas}\n"
+        ));
+        let file = manifest.write(&mesh, "shop.toml").await.display().to_string();
+        run(program, &a, &key, &["apply", &file]).await.ok();
+
+        reads(&a, "shop", &[("/get/count", &count.to_string())]).await;
+        writes(&a, "shop", &["/add/count/1"]).await;
+    }
+}
+
+#[tokio::test]
+async fn released_command_lines_declare_a_store_that_was_deleted() {
+    let test = "released_command_lines_declare_a_store_that_was_deleted";
+    let mesh = TestMesh::new().await;
+    let node = mesh.node("a").http().start().await;
+    let key = mesh.admin(&node).await;
+    let path = counter(&mesh, 1).await;
+    for release in [V0_1, V0_2, V0_3, V0_1] {
+        let Some(program) = release.binary(test, mesh.folder()) else { return };
+        run(&program, &node, &key, &["apply", &path]).await.ok();
+        assert_eq!(served(node.http().await, "any", "/").await.number(), 1, "{release:?}");
+
+        run(&paths::wattle(), &node, &key, &["rm", "counter"]).await.ok();
+        run(&paths::wattle(), &node, &key, &["store", "rm", "counter/counts", "--yes"]).await.ok();
+    }
+}
+
+#[tokio::test]
+async fn an_each_side_store_is_not_deleted_while_a_replica_of_0_3_is_away() {
+    let test = "an_each_side_store_is_not_deleted_while_a_replica_of_0_3_is_away";
+    let mesh = TestMesh::new().await;
+    let Some(old) = V0_3.binary(test, mesh.folder()) else { return };
+    let [a, mut b] = Up::start_all([mesh.node("a"), mesh.node("b").program(&old)]).await;
+    meet(&[&a, &b], PATIENCE).await;
+    for kind in ["", EACH_SIDE] {
+        a.verb(["apply", &shop(&mesh, &format!("{kind}\non = {{ name = \"b\" }}"))]).await.ok();
+        put(&a, "old").await;
+    }
+    a.verb(["rm", "shop"]).await.ok();
+    stop_and_miss(&mut b, &a).await;
+
+    let path = shop(&mesh, EACH_SIDE);
+    let delete = ["store", "rm", "shop/data", "--yes"];
+    for answer in [a.verb(delete).await, a.verb(["apply", &path, "--new-stores"]).await] {
+        let said = answer.refused();
+        assert!(said.contains("not known to run Wattle 0.4"), "{said}");
+    }
+
+    revoke(&mesh, &a, &b, "--abandon-stores").await;
+    a.verb(delete).await.ok();
+    assert!(knows_deletion(&a));
+}
+
+#[tokio::test]
+async fn new_stores_deletes_a_lost_group_of_0_3() {
+    let test = "new_stores_deletes_a_lost_group_of_0_3";
+    let mesh = TestMesh::new().await;
+    let Some(old) = V0_3.binary(test, mesh.folder()) else { return };
+    let [a, mut b] = Up::start_all([mesh.node("a"), mesh.node("b").program(&old)]).await;
+    meet(&[&a, &b], PATIENCE).await;
+    a.verb(["apply", &shop(&mesh, "replicas = 1\non = { name = \"b\" }")]).await.ok();
+    put(&a, "old").await;
+    stop_and_miss(&mut b, &a).await;
+    revoke(&mesh, &a, &b, "--abandon-stores").await;
+
+    a.verb(["apply", &shop(&mesh, "replicas = 1"), "--new-stores"]).await.ok();
+    assert!(knows_deletion(&a));
+    put(&a, "new").await;
 }
 
 #[tokio::test]

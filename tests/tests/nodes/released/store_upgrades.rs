@@ -157,6 +157,12 @@ async fn a_store_of_0_3_gets_its_record_without_a_copy_and_a_take_over_fences_0_
     has_record_of(&nodes[2], before[0].1).await;
     are_replicated(&nodes[0], &["shop/bank"]).await;
 
+    // The member that runs 0.3 would dissolve the group.
+    let text = std::fs::read_to_string(mesh.folder().join("teller.toml")).unwrap();
+    let (plain, _) = text.split_once("replicas = 3").unwrap();
+    let why = nodes[0].apply(&mesh.write("plain.toml", plain)).await.refused();
+    assert!(why.contains("completed an upgrade to Wattle 0.4"), "{why}");
+
     for (node, before) in nodes.iter_mut().zip(before) {
         assert_eq!(stop_replica(node).await, before);
         // A replica sets its data aside before it gets a copy.

@@ -20,6 +20,15 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
 /// Pause between the writes during a step. Each starts a process.
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 
+/// The failure of a command.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CommandError {
+    #[error("the command failed at {node}: {stderr}")]
+    Failed { node: &'static str, stderr: String },
+    #[error("the write at {node} did not end within {WRITE_TIMEOUT:?}, and may still take effect")]
+    WriteTimeout { node: &'static str },
+}
+
 /// Prints the schedule and the journal if the test fails.
 pub(super) struct Client {
     /// The first declaration, whose kind and sites never change.
@@ -54,14 +63,18 @@ impl Client {
     }
 
     /// Runs a command through `node`, and returns its output or its error.
-    pub(super) async fn run(&self, node: usize, words: &[&str]) -> Result<String, String> {
+    pub(super) async fn run(&self, node: usize, words: &[&str]) -> Result<String, CommandError> {
         let data = ["--data", self.folders[node].to_str().unwrap()];
         let answer = command::wattle(words.iter().copied().chain(data)).await;
         let is_ok = answer.code == Some(0);
 
         let outcome = if is_ok { "ok" } else { "FAILED" };
         self.note(&format!("{}: {}: {outcome} {}", NODES[node], words.join(" "), answer.stderr));
-        if is_ok { Ok(answer.stdout) } else { Err(answer.stderr) }
+        if is_ok {
+            Ok(answer.stdout)
+        } else {
+            Err(CommandError::Failed { node: NODES[node], stderr: answer.stderr })
+        }
     }
 
     /// Like [`Self::run`], for the store of one site.
@@ -70,7 +83,7 @@ impl Client {
         node: usize,
         site: Option<&str>,
         words: &[&str],
-    ) -> Result<String, String> {
+    ) -> Result<String, CommandError> {
         let mut words = words.to_vec();
         if let Some(site) = site {
             words.extend(["--site", site]);
@@ -80,8 +93,10 @@ impl Client {
 
     /// Repeats a command until it succeeds.
     pub(super) async fn insist(&self, node: usize, words: &[&str]) -> String {
-        eventually(&format!("{words:?} succeeds"), PATIENCE, async || self.run(node, words).await)
-            .await
+        eventually(&format!("{words:?} succeeds"), PATIENCE, async || {
+            self.run(node, words).await.map_err(|error| error.to_string())
+        })
+        .await
     }
 
     /// The rows of `wattle store ls`.
@@ -105,8 +120,10 @@ impl Client {
 
         let text = eventually(&format!("{store} can be read"), PATIENCE, async || {
             match self.run_at(node, site, &words).await {
-                Err(why) if why.contains("no such table") => Ok(String::new()),
-                outcome => outcome,
+                Err(CommandError::Failed { stderr, .. }) if stderr.contains("no such table") => {
+                    Ok(String::new())
+                }
+                outcome => outcome.map_err(|error| error.to_string()),
             }
         })
         .await;
@@ -115,8 +132,10 @@ impl Client {
 
     /// Writes new keys through `node` until its site's store acknowledges one.
     pub(super) async fn write(&self, node: usize) {
-        eventually("a write is acknowledged", 2 * PATIENCE, async || self.try_write(node).await)
-            .await;
+        eventually("a write is acknowledged", 2 * PATIENCE, async || {
+            self.try_write(node).await.map_err(|error| error.to_string())
+        })
+        .await;
     }
 
     /// Writes through all nodes in turn until `work` ends.
@@ -135,7 +154,7 @@ impl Client {
         }
     }
 
-    async fn try_write(&self, node: usize) -> Result<(), String> {
+    async fn try_write(&self, node: usize) -> Result<(), CommandError> {
         let key = format!("sale-{}", self.attempts.replace(self.attempts.get() + 1));
         let insert =
             format!("CREATE TABLE IF NOT EXISTS sales (id); INSERT INTO sales VALUES ('{key}')");
@@ -146,7 +165,9 @@ impl Client {
 
         let site = self.store.site_of(node);
         let write = self.run_at(node, self.store.sites()[site], &words);
-        timeout(WRITE_TIMEOUT, write).await.map_err(|error| error.to_string())??;
+        timeout(WRITE_TIMEOUT, write)
+            .await
+            .map_err(|_| CommandError::WriteTimeout { node: NODES[node] })??;
         self.acknowledged.borrow_mut().insert(key, site);
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tokio::time::sleep;
-use wattle_tests::wait::{PATIENCE, within};
+use wattle_tests::wait::{PATIENCE, eventually, holds, within};
 
 use super::client::STORE;
 use super::cluster::Cluster;
@@ -33,6 +33,7 @@ impl Cluster {
     /// Starts all nodes, and returns the members at each site once no node reports a pending change. A leader is first.
     pub(super) async fn settle(&mut self) -> Vec<Vec<Member>> {
         self.start_all().await;
+        self.await_declaration().await;
         let begun = Instant::now();
         let mut waiting_since = begun;
 
@@ -64,6 +65,20 @@ impl Cluster {
             self.store.replicas = Replicas::All;
             self.declare(0, "").await;
         }
+    }
+
+    /// Waits until all nodes have the same version of the app. One with the previous version may find the store settled.
+    async fn await_declaration(&self) {
+        eventually("the declaration has reached all nodes", PATIENCE, async || {
+            let mut versions = Vec::new();
+            for node in &self.nodes {
+                let answer = node.verb(["history", "shop", "--json"]).await;
+                let history: Value = serde_json::from_str(&answer.stdout).unwrap_or_default();
+                versions.push(history["versions"][0]["at_millis"].as_u64());
+            }
+            holds(versions.iter().all(|it| it.is_some() && *it == versions[0]), versions)
+        })
+        .await;
     }
 
     /// The members at each site, or the first unsettled site with the report about it.

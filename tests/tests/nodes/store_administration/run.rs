@@ -148,7 +148,8 @@ impl Run {
         if self.members.iter().any(|one| one.is_voter && one.node != survivor) {
             let site = self.cluster.store.sites()[0];
             eventually("the store is taken over", PATIENCE, async || {
-                self.client.run_at(survivor, site, &["store", "take-over", STORE, "--yes"]).await
+                let words = ["store", "take-over", STORE, "--yes"];
+                self.client.run_at(survivor, site, &words).await.map_err(|error| error.to_string())
             })
             .await;
         }

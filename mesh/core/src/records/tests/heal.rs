@@ -96,6 +96,28 @@ fn small_differences_are_sent_with_the_response_to_tags() {
 }
 
 #[test]
+fn a_restored_peer_counts_only_once_its_own_records_are_current() {
+    let ask = |restored: &mut Records, peer: &mut Records| {
+        let answer = hear(peer, RecordMessage::Root(NO_ROOT));
+        for (_, message) in sent(&answer) {
+            hear(restored, message.clone());
+        }
+    };
+    for count in [3, 300] {
+        let mut restored = holding(1, (0..count).map(|app| record(1, app, 0)));
+        let mut peer = holding(2, (0..count).map(|app| record(1, app, 0)));
+        restored.begin_catch_up();
+        peer.begin_catch_up();
+        ask(&mut restored, &mut peer);
+        assert!(restored.has_synced_with_restored() && !restored.has_caught_up());
+
+        peer.end_catch_up();
+        ask(&mut restored, &mut peer);
+        assert!(restored.has_caught_up());
+    }
+}
+
+#[test]
 fn a_restored_node_has_caught_up_only_once_it_has_the_records_of_a_peer() {
     // Few records are described by tags, and many by hashes.
     for count in [3, 300] {

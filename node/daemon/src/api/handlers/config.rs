@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use wattle_contracts::id::{ComponentId, IdError};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_api::{ChangeReply, ConfigInfo, ConfigReply, ConfigRequest, SettingOrigin};
@@ -15,7 +15,7 @@ use wattle_node_base::state::NodeState;
 
 use super::failure;
 use super::links::change_failure;
-use crate::deploy::Deployer;
+use crate::deploy::{Deployer, Signer};
 
 pub(super) async fn list(State(state): State<Arc<NodeState>>) -> Json<ConfigReply> {
     Json(all(&state))
@@ -23,6 +23,7 @@ pub(super) async fn list(State(state): State<Arc<NodeState>>) -> Json<ConfigRepl
 
 pub(super) async fn change(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     Path((app, component)): Path<(String, String)>,
     request: Result<Json<ConfigRequest>, JsonRejection>,
 ) -> Response {
@@ -36,7 +37,7 @@ pub(super) async fn change(
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     let changed = request.values.keys().map(|name| format!("{component}/{name}")).collect();
-    match deployer.put_config(component, request).await {
+    match deployer.put_config(&signer, component, request).await {
         Ok(notes) => Json(ChangeReply { changed, notes }).into_response(),
         Err(error) => change_failure(&error),
     }

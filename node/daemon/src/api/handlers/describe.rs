@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{App, OfflineSite, RecordBody, RecordKey, TimerSpec};
 use wattle_contracts::trust::UnixMillis;
-use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::cells::listing;
+use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::desired_state::{AppUpdate, DesiredState};
 use wattle_mesh_core::membership::reach;
 use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
@@ -142,8 +142,11 @@ fn describe(
             report.entries().filter_map(|(short, seen)| Some((*ids.get(&short)?, seen.into())));
         all.filter(|(other, _)| *other != node.id).collect()
     };
-    let damaged =
-        node.runs.failing.iter().filter(|(_, failure)| Reason::Damaged.matches(&failure.why));
+    let damaged = node
+        .runs
+        .failing
+        .iter()
+        .filter(|(_, failure)| failure.trouble() == ReplicaTrouble::Damaged);
     NodeInfo {
         id: node.id,
         name: node.name.clone(),
@@ -221,7 +224,7 @@ fn describe_apps(
     // A start that waits for migrations looks the same from here.
     let is_migrating = |app: &AppInfo| {
         let mut reports = app.providers.iter().flat_map(|provider| provider.failing.values());
-        reports.any(|why| Reason::Migrating.matches(why))
+        reports.any(|why| ReplicaTrouble::of(why) == ReplicaTrouble::Migrating)
     };
     let ready = apps.iter().filter(|app| !is_migrating(app));
     let may_compile = ready.clone().filter(|app| is_starting_in_other_cell(app, view));

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use wattle_contracts::record::LinkKey;
 use wattle_node_api::{ChangeReply, LinkInfo, LinkRequest, LinksReply};
 use wattle_node_base::change_error::ChangeError;
 use wattle_node_base::state::NodeState;
 
 use super::failure;
-use crate::deploy::Deployer;
+use crate::deploy::{Deployer, Signer};
 use crate::snapshot::serving;
 
 /// The path parameters of a link: app, component, name, contract.
@@ -25,6 +25,7 @@ pub(super) async fn list(State(state): State<Arc<NodeState>>) -> Json<LinksReply
 
 pub(super) async fn put(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     at: At,
     request: Result<Json<LinkRequest>, JsonRejection>,
 ) -> Response {
@@ -33,14 +34,18 @@ pub(super) async fn put(
         Err(error) => return failure(error.status(), error.body_text()),
     };
     match key(at) {
-        Ok(key) => answer(&key, deployer.put_link(key.clone(), request).await),
+        Ok(key) => answer(&key, deployer.put_link(&signer, key.clone(), request).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }
 
-pub(super) async fn remove(State(deployer): State<Arc<Deployer>>, at: At) -> Response {
+pub(super) async fn remove(
+    State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
+    at: At,
+) -> Response {
     match key(at) {
-        Ok(key) => answer(&key, deployer.remove_link(key.clone()).await),
+        Ok(key) => answer(&key, deployer.remove_link(&signer, key.clone()).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }

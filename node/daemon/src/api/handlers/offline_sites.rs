@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::OfflineSite;
 use wattle_node_api::ChangeReply;
@@ -14,10 +14,11 @@ use wattle_node_base::change_error::ChangeError;
 
 use super::failure;
 use super::links::change_failure;
-use crate::deploy::Deployer;
+use crate::deploy::{Deployer, Signer};
 
 pub(super) async fn put(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     Path(cell): Path<String>,
     request: Result<Json<OfflineSite>, JsonRejection>,
 ) -> Response {
@@ -26,17 +27,18 @@ pub(super) async fn put(
         Err(error) => return failure(error.status(), error.body_text()),
     };
     match cell.parse::<CellName>() {
-        Ok(cell) => respond(&cell, deployer.put_offline_site(&cell, &site).await),
+        Ok(cell) => respond(&cell, deployer.put_offline_site(&signer, &cell, &site).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }
 
 pub(super) async fn remove(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     Path(cell): Path<String>,
 ) -> Response {
     match cell.parse::<CellName>() {
-        Ok(cell) => respond(&cell, deployer.remove_offline_site(&cell).await),
+        Ok(cell) => respond(&cell, deployer.remove_offline_site(&signer, &cell).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }

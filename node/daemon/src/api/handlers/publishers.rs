@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use wattle_contracts::id::PublisherKey;
 use wattle_node_api::{ChangeReply, PublisherInfo, PublisherRequest, PublishersReply};
 use wattle_node_base::change_error::ChangeError;
@@ -15,7 +15,7 @@ use wattle_node_base::state::NodeState;
 
 use super::failure;
 use super::links::change_failure;
-use crate::deploy::Deployer;
+use crate::deploy::{Deployer, Signer};
 
 pub(super) async fn list(
     State(state): State<Arc<NodeState>>,
@@ -34,6 +34,7 @@ pub(super) async fn list(
 
 pub(super) async fn put(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     Path(key): Path<String>,
     request: Result<Json<PublisherRequest>, JsonRejection>,
 ) -> Response {
@@ -42,17 +43,18 @@ pub(super) async fn put(
         Err(error) => return failure(error.status(), error.body_text()),
     };
     match key.parse::<PublisherKey>() {
-        Ok(key) => answer(key, deployer.put_publisher(key, request).await),
+        Ok(key) => answer(key, deployer.put_publisher(&signer, key, request).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }
 
 pub(super) async fn remove(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     Path(key): Path<String>,
 ) -> Response {
     match key.parse::<PublisherKey>() {
-        Ok(key) => answer(key, deployer.remove_publisher(key).await),
+        Ok(key) => answer(key, deployer.remove_publisher(&signer, key).await),
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
     }
 }

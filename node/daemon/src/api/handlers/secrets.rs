@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, put};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use wattle_contracts::id::{ComponentId, IdError};
 use wattle_contracts::record::{ConfigKey, ProviderKind, Record, RecordBody, RecordKey};
 use wattle_node_api::{ChangeReply, SecretInfo, SecretNodes, SecretRequest, SecretsReply};
@@ -16,7 +16,7 @@ use wattle_node_base::state::NodeState;
 
 use super::links::change_failure;
 use super::{Shared, failure};
-use crate::deploy::Deployer;
+use crate::deploy::{Deployer, Signer};
 use crate::secrets::SecretService;
 
 pub(super) fn routes() -> Router<Shared> {
@@ -100,6 +100,7 @@ async fn nodes(
 
 async fn change(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     Path((app, component, name)): Path<(String, String, String)>,
     request: Result<Json<SecretRequest>, JsonRejection>,
 ) -> Response {
@@ -112,7 +113,7 @@ async fn change(
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     let changed = vec![about.to_string()];
-    match deployer.put_secret(about, request.secret).await {
+    match deployer.put_secret(&signer, about, request.secret).await {
         Ok(notes) => Json(ChangeReply { changed, notes }).into_response(),
         Err(error) => change_failure(&error),
     }

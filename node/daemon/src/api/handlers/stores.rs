@@ -17,7 +17,7 @@ use wattle_node_stores::admin::StoreAdmin;
 use super::links::change_failure;
 use super::{apply_failure, failure};
 use crate::api::caller::Caller;
-use crate::deploy::Deployer;
+use crate::deploy::{Deployer, Signer};
 
 pub(super) async fn list(
     State(stores): State<Arc<StoreAdmin>>,
@@ -31,6 +31,7 @@ pub(super) async fn list(
 
 pub(super) async fn plan_move(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     path: Path<(String, String)>,
     request: Result<Json<PlanMove>, JsonRejection>,
 ) -> Response {
@@ -38,7 +39,7 @@ pub(super) async fn plan_move(
         Ok(asked) => asked,
         Err(refused) => return *refused,
     };
-    answer(deployer.plan_move(&store, request.to).await)
+    answer(deployer.plan_move(&signer, &store, request.to).await)
 }
 
 pub(super) async fn plan_copy(
@@ -55,6 +56,7 @@ pub(super) async fn plan_copy(
 
 pub(super) async fn record_deletion(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     path: Path<(String, String)>,
     request: Result<Json<RecordDeletion>, JsonRejection>,
 ) -> Response {
@@ -62,7 +64,7 @@ pub(super) async fn record_deletion(
         Ok(asked) => asked,
         Err(refused) => return *refused,
     };
-    let plan = deployer.record_deletion(&store, &request).await;
+    let plan = deployer.record_deletion(&signer, &store, &request).await;
     plan.map_or_else(|error| apply_failure(&error), |plan| Json(plan).into_response())
 }
 

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use http_body_util::BodyExt as _;
 use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
 use wattle_contracts::record::{Record, RecordBody, RecordKey, Revoked};
@@ -26,7 +26,7 @@ use wattle_node_base::state::NodeState;
 
 use super::{Shared, apply_failure, failure};
 use crate::api::caller::Caller;
-use crate::deploy::{ApplyError, Deployer, drafting};
+use crate::deploy::{ApplyError, Deployer, Drafts, Signer};
 
 /// The routes for members and operators.
 pub(super) fn routes() -> Router<Shared> {
@@ -44,20 +44,25 @@ pub(super) fn routes() -> Router<Shared> {
 /// drafts: the node signs nothing for them.
 pub(super) async fn draft(
     State(state): State<Arc<NodeState>>,
-    request: Request,
+    mut request: Request,
     next: Next,
 ) -> Response {
     let signs = request.extensions().get().is_some_and(Caller::signs);
     if !signs && !request.headers().contains_key(DRAFT) {
+        request.extensions_mut().insert(Signer::Node);
         return next.run(request).await;
     }
+
     let with_versions = request
         .headers()
         .get(DRAFT)
         .is_some_and(|value| value.as_bytes() == WITH_VERSIONS.as_bytes());
     let with_pinned = request.headers().contains_key(DRAFT_PINNED);
-    let (response, drafts, preconditions) =
-        drafting(with_versions, with_pinned, next.run(request)).await;
+    let signer = Signer::Operator { with_versions, with_pinned, drafts: Arc::default() };
+    request.extensions_mut().insert(signer.clone());
+
+    let response = next.run(request).await;
+    let Drafts { records: drafts, preconditions } = signer.take_drafts();
     if response.status() != StatusCode::OK || drafts.is_empty() {
         return response;
     }
@@ -88,6 +93,7 @@ pub(super) async fn draft(
 /// Accepts a record that an operator has signed outside the node.
 async fn take(
     State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
     request: Result<Json<RecordRequest>, JsonRejection>,
 ) -> Response {
     let request = match request {
@@ -99,7 +105,7 @@ async fn take(
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     let key = record.key.to_string();
-    match deployer.take(record, request.preconditions).await {
+    match deployer.take(&signer, record, request.preconditions).await {
         Ok(()) => Json(RecordReply { key }).into_response(),
         Err(error) => apply_failure(&error),
     }

@@ -16,7 +16,8 @@ use crate::bundles::store_frames::receive;
 const NO_BASE: &str = "it has only the changes since a copy that this node no longer has: carry this side's answer back, \
      and the next bundle has the whole store";
 
-/// Unless the bundle `is_one_way`, a copy that builds on none of this node's may have lost data, which is saved.
+/// A copy of another history may lack data of the previous copy, which is then saved. So may one that builds on none of this
+/// node's, unless the bundle `is_one_way`.
 pub(super) fn take(
     state: &NodeState,
     copies: &OfficeCopies,
@@ -58,7 +59,9 @@ pub(super) fn take(
             (Step::Add, bytes) => draft.write(&bytes)?,
             (Step::End { id, entries }, _) => {
                 let mut warnings = Vec::new();
-                let is_unrelated = base.is_none() && !is_one_way;
+                let previous_origin = kept.first().and_then(|copy| copy.about.origin.as_ref());
+                let is_unrelated = (base.is_none() && !is_one_way)
+                    || is_other_history(previous_origin, origin.as_ref());
                 if let Some(previous) =
                     kept.first().filter(|copy| is_unrelated && copy.about.id != id)
                 {
@@ -78,5 +81,31 @@ pub(super) fn take(
             }
             (Step::Begin { .. }, _) => bail!("the copy has two beginnings"),
         }
+    }
+}
+
+/// Whether two copies are known to be of different stores or epochs. A site that runs Wattle 0.3 sends no origin.
+fn is_other_history(previous: Option<&DataOrigin>, next: Option<&DataOrigin>) -> bool {
+    previous.zip(next).is_some_and(|(one, other)| one.id != other.id || one.epoch != other.epoch)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn origin(id: &str, epoch: u64) -> DataOrigin {
+        from_value(json!({ "id": id, "incarnation": 0, "epoch": epoch })).unwrap()
+    }
+
+    #[test]
+    fn a_copy_with_another_id_or_epoch_is_of_another_history() {
+        let kept = origin("a", 1);
+        let arrivals = [origin("a", 1), origin("a", 0), origin("a", 2), origin("b", 1)];
+        let differs = arrivals.map(|next| is_other_history(Some(&kept), Some(&next)));
+        assert_eq!(differs, [false, true, true, true]);
+
+        assert!(!is_other_history(None, Some(&kept)));
     }
 }

@@ -79,6 +79,18 @@ impl Hasher {
         }
     }
 
+    /// A checksum of all bytes so far.
+    pub(super) fn digest(&self) -> u64 {
+        xxh3_64(&self.header)
+            ^ xxh3_64(self.parts.as_flattened()).rotate_left(1)
+            ^ self.current.digest()
+    }
+
+    /// Makes the object count as damaged, since some of the bytes so far are.
+    pub(super) fn mark_damaged(&mut self) {
+        self.header = self.header.map(|byte| !byte);
+    }
+
     fn end_part(&mut self) {
         self.parts.push((self.current.digest() as u32).to_le_bytes());
         self.current.reset();

@@ -8,6 +8,9 @@
 //!   publishes it.
 //! - A copy reads the staged files before the objects, and no piece is older than the one before it. So it finds a
 //!   file in one place or the other.
+//!
+//! If the object is not the one of that last part, it is replaced by a damaged one. Either its staged file was lost, or
+//! the object has changed since, and the rest of the replay changes it again.
 
 mod data;
 mod effect;
@@ -101,6 +104,13 @@ impl Machine for Replica {
             data.apply(&effects, &mut |index| {
                 progress.send_modify(|done| *done = Progress { count: done.count + 1, index });
             })
+        })
+    }
+
+    fn caught_up(&self) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.with(|state| {
+            state.data.caught_up();
+            Ok(())
         })
     }
 

@@ -11,8 +11,9 @@ use wattle_contracts::provider::{
 };
 use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::consensus::Recalled;
-use wattle_mesh_net::WallClock;
-use wattle_node_storage::state::{Change, KeyOf, Outside, StoreAway, StoreReadError, note_damage};
+use wattle_node_storage::state::{
+    Change, KeyOf, KeyValueTables, Outside, StoreAway, StoreReadError, note_damage,
+};
 
 use super::{Data, Effect, State};
 use crate::error::BackendError;
@@ -72,14 +73,18 @@ impl Leader {
 
         let reply = match begun {
             Begun::Reply(reply, pending) => pending.await.map(|()| reply),
-            Begun::Scan(request) => match self.scan(self.rows().try_handle(request)).await {
-                Ok(Ok(reply)) => Ok(reply),
-                Ok(Err((StoreAway::Switched(_), request))) => {
-                    return AttemptOutcome::NotServed(request);
+            Begun::Scan(request) => {
+                let tables = self.tables();
+                let rows = EmbeddedStore::new(&tables, &self.data.storage);
+                match self.scan(rows.try_handle(request)).await {
+                    Ok(Ok(reply)) => Ok(reply),
+                    Ok(Err((StoreAway::Switched(_), request))) => {
+                        return AttemptOutcome::NotServed(request);
+                    }
+                    Ok(Err((away, _))) => Ok(KeyValueReply::Failed(away.to_string())),
+                    Err(deposed) => Err(deposed),
                 }
-                Ok(Err((away, _))) => Ok(KeyValueReply::Failed(away.to_string())),
-                Err(deposed) => Err(deposed),
-            },
+            }
             Begun::Switched(request) => return AttemptOutcome::NotServed(request),
             Begun::Forgotten => return AttemptOutcome::Forgotten(committed),
         };
@@ -148,7 +153,7 @@ impl Leader {
                 let is_blind =
                     matches!(operation, Op::Set(..) | Op::SetExpiring { .. } | Op::Delete(_));
                 let current = if is_blind { None } else { self.current(state, &key)? };
-                let (reply, change) = operation.apply(current, WallClock::default().now().0);
+                let (reply, change) = self.tenure.time().apply(operation, current);
                 return Ok(match change {
                     ValueChange::Keep => (reply, Vec::new()),
                     ValueChange::Put(stored) => (reply, vec![(key, Some(stored))]),
@@ -183,8 +188,8 @@ impl Leader {
         Ok(pending)
     }
 
-    fn rows(&self) -> EmbeddedStore<'_> {
-        EmbeddedStore::new(&self.data.tables, &self.data.storage)
+    fn tables(&self) -> KeyValueTables {
+        self.data.tables.reading_at(self.tenure.time().reached().0)
     }
 
     /// Runs `read` on the rows once they have all proposals so far.
@@ -204,7 +209,8 @@ impl Leader {
     async fn delete_expired(&self) -> Option<()> {
         let keys = self.data.rows.expired().await.ok()?;
         let pending = {
-            let (mut state, now) = (self.data.state.lock(), WallClock::default().now().0);
+            let now = self.tenure.time().reached().0;
+            let mut state = self.data.state.lock();
             let has_expired = |key: &KeyOf| {
                 self.current(&state, key)
                     .is_ok_and(|stored| stored.is_some_and(|it| !it.is_live(now)))
@@ -262,7 +268,9 @@ impl Store for Leader {
 
     fn keys(&self, from: Option<String>) -> BoxFuture<'_, Result<KeyPage, BackendError>> {
         Box::pin(async move {
-            let page = self.scan(self.rows().keys(from)).await;
+            let tables = self.tables();
+            let rows = EmbeddedStore::new(&tables, &self.data.storage);
+            let page = self.scan(rows.keys(from)).await;
             page.map_err(|deposed| BackendError::Unreachable(deposed.into()))?
         })
     }

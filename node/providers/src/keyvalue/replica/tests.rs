@@ -3,7 +3,10 @@
 use futures::FutureExt as _;
 use tokio::sync::mpsc::UnboundedReceiver;
 use wattle_contracts::provider::KeyValueOperation as Op;
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::clock::AgreedTime;
 use wattle_mesh_core::consensus::RequestTag;
+use wattle_mesh_net::WallClock;
 use wattle_node_storage::state::Database;
 
 use super::*;
@@ -133,4 +136,42 @@ async fn a_copy_has_the_data_of_the_embedded_store_which_takes_writes_only_after
 
     source.release();
     assert_eq!(embedded(Op::Delete("k2".into())).await.unwrap(), KeyValueReply::Done);
+}
+
+#[tokio::test]
+async fn a_leader_whose_clock_is_a_year_ahead_expires_no_key() {
+    let fixture = Fixture::new();
+    let machine = fixture.replica("a/one").await;
+    let wall = WallClock::default().now();
+    let right = UnixMillis(wall.0 - 365 * 24 * 3_600_000);
+    let stored = StoredValue { value: "5".into(), expires_at_millis: Some(right.0 + 1_000) };
+    let effect = Effect { changes: vec![(("b".into(), "n".into()), Some(stored))], receipt: None };
+    machine.apply(vec![(0, effect.encode().unwrap())]).await.unwrap();
+
+    let (tenure, mut log) = Tenure::new(1);
+    let tenure = tenure.with_clock(Arc::new(move || AgreedTime::new(wall, [right, right])));
+    let Service::KeyValue(store) = machine.lead(tenure).await.unwrap() else { panic!() };
+    for (operation, expected) in [
+        (Op::Get("n".into()), KeyValueReply::Value(Some("5".into()))),
+        (Op::ListKeys(None), KeyValueReply::Keys(vec!["n".into()], None)),
+        (Op::Increment("n".into(), 1), KeyValueReply::Number(6)),
+    ] {
+        assert_eq!(commit(store.handle(request(operation)), &mut log).await.0, expected);
+    }
+}
+
+#[tokio::test]
+async fn the_largest_batch_of_the_contract_is_one_effect() {
+    let fixture = Fixture::new();
+    let machine = fixture.replica("a/one").await;
+    let (store, mut log) = lead(&*machine, 1).await;
+    let pairs = (0..KeyValueRequest::MAX_KEYS).map(|number| {
+        let key = format!("{number:0width$}", width = KeyValueRequest::MAX_KEY);
+        (key, vec![1; KeyValueRequest::MAX_VALUES / KeyValueRequest::MAX_KEYS])
+    });
+
+    let (reply, effect) =
+        commit(store.handle(request(Op::SetMany(pairs.collect()))), &mut log).await;
+    assert_eq!(reply, KeyValueReply::Done);
+    machine.apply(vec![(2, effect.unwrap())]).await.unwrap();
 }

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,15 +17,18 @@ use super::checksums::PageChecksums;
 use super::connection::size_of_database;
 use super::replica::Source;
 use super::{CHECKSUMS, FILE, vfs};
-
-/// The folder of a store into which a repair moves damaged databases.
-const SET_ASIDE: &str = ".damaged";
+use crate::replication::DAMAGED_FOLDER;
 
 /// The wait for another connection's recovery of the log.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// SQLite instructions between two polls for cancellation.
 const POLL_INTERVAL: i32 = 10_000;
+
+/// A replica can't apply a commit, because its staged file is damaged.
+#[derive(Debug, thiserror::Error)]
+#[error("a large transaction was damaged on the disk before it reached the SQL database")]
+struct DamagedTransaction;
 
 /// The error of a statement that meets damage.
 pub(super) fn damaged() -> SqlError {
@@ -60,6 +63,10 @@ fn connect(source: &Source) -> Result<Connection> {
 
 fn is_sound(folder: &Path, is_cancelled: &IsCancelled) -> Result<bool> {
     let source = Source::of(&folder.join(FILE))?;
+    if source.has_damaged_transaction() {
+        return Err(DamagedTransaction.into());
+    }
+
     let outcome = scan(&source, is_cancelled);
     if !matches!(outcome, Ok(true)) {
         source.check_settled()?;
@@ -91,14 +98,17 @@ fn scan(source: &Source, is_cancelled: &IsCancelled) -> Result<bool> {
 
 /// Reads every page in use of the database in `folder`, which verifies it, and checks the structure.
 pub(crate) fn check(store: &str, folder: &Path, is_cancelled: &IsCancelled) -> Result<Vec<Damage>> {
+    let name = folder.file_name().unwrap_or_default().display();
     let is_invalid = |error: &io::Error| error.kind() == ErrorKind::InvalidData;
     match folder.join(FILE).exists().then(|| is_sound(folder, is_cancelled)) {
         Some(Ok(true)) => return Ok(Vec::new()),
+        Some(Err(error)) if error.is::<DamagedTransaction>() => {
+            return Ok(vec![Damage::lost(store, format!("{error} `{name}`"))]);
+        }
         Some(Err(error)) if error.downcast_ref().is_some_and(is_invalid) => {}
         Some(Err(error)) if !error.downcast_ref().is_some_and(is_damage) => return Err(error),
         _ => {}
     }
-    let name = folder.file_name().unwrap_or_default().display();
     let remedy = format!(
         "restore a backup (wattle restore), or set that database aside and continue with an empty \
          one: wattle store repair {store}"
@@ -118,13 +128,23 @@ pub(crate) fn repair(store: &str, folder: &Path, is_cancelled: &IsCancelled) -> 
         matches!(source, Source::Direct { .. }),
         "the database belongs to a replica, which is repaired from the other replicas, or from a backup of the store"
     );
-    let (root, name) =
-        folder.parent().zip(folder.file_name()).context("the database has no folder")?;
-    make_private_folder(&root.join(SET_ASIDE))?;
-    let place = tempfile::Builder::new().prefix(name).tempdir_in(root.join(SET_ASIDE))?.keep();
+    Ok(set_aside(folder)?)
+}
+
+/// Moves the database in `folder` out of its store.
+pub(super) fn set_aside(folder: &Path) -> io::Result<()> {
+    let place = place_aside(folder)?;
     fs::rename(folder, &place)?;
-    tracing::warn!(store, to = %place.display(), "a damaged database was set aside");
-    Ok(File::open(root)?.sync_all()?)
+    tracing::warn!(to = %place.display(), "a damaged database was set aside");
+    File::open(folder.parent().unwrap_or(folder))?.sync_all()
+}
+
+/// Creates an empty folder in which the database in `folder` can be kept.
+pub(super) fn place_aside(folder: &Path) -> io::Result<PathBuf> {
+    let all = folder.with_file_name(DAMAGED_FOLDER);
+    make_private_folder(&all)?;
+    let name = folder.file_name().unwrap_or_default();
+    Ok(tempfile::Builder::new().prefix(name).tempdir_in(all)?.keep())
 }
 
 /// The rows in all tables, without those of SQLite itself and of full-text indexes.

@@ -45,8 +45,8 @@ pub(super) struct Pool {
     quota: Arc<Quota>,
     /// Wakes the task that returns free space.
     written: Arc<Notify>,
-    /// Held while a connection is opened: the first one sets up the file.
-    opening: Mutex<()>,
+    /// Held while a connection is opened: the first one sets up the file. It is true after that.
+    opening: Mutex<bool>,
     is_read_only: bool,
 }
 
@@ -139,8 +139,15 @@ impl Pool {
         if self.is_read_only {
             return Guarded::open_read_only(&self.path);
         }
-        let _opening = self.opening.lock();
-        Guarded::open(&self.path)
+
+        // A further connection would replace a lost file with an empty one.
+        let mut is_set_up = self.opening.lock();
+        let is_lost = *is_set_up && self.view.is_none() && !self.path.try_exists()?;
+        anyhow::ensure!(!is_lost, "its file is missing; see: wattle store check");
+
+        let connection = Guarded::open(&self.path)?;
+        *is_set_up = true;
+        Ok(connection)
     }
 
     /// Whether a connection may stay open. Idle ones must not use up the heap of an app that has many databases.

@@ -11,6 +11,7 @@ mod lead;
 mod mend;
 mod overlay;
 mod recorder;
+mod salvage;
 mod service;
 mod source;
 mod staged;
@@ -170,13 +171,17 @@ impl Machine for SqliteReplica {
         self.work(|store| store.flush())
     }
 
-    fn is_flushed(&self) -> BoxFuture<'_, Result<bool, BackendError>> {
-        self.work(|store| {
-            Ok(store.databases().iter().all(|database| {
-                let state = database.state.read();
-                state.proposed.is_empty() && !state.is_unflushed
-            }))
-        })
+    fn restage(&self, log: Vec<(u64, Bytes)>) -> BoxFuture<'_, Result<(), BackendError>> {
+        self.work(move |store| store.restage(&log))
+    }
+
+    fn salvage(
+        &self,
+        log: Vec<(u64, Bytes)>,
+        applied: u64,
+        lasting_files: Vec<String>,
+    ) -> BoxFuture<'_, Result<bool, BackendError>> {
+        self.work(move |store| store.salvage(log, applied, &lasting_files))
     }
 
     fn lasting_files(&self) -> Option<Vec<String>> {

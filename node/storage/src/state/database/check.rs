@@ -15,7 +15,7 @@ use super::pages::PageRef;
 use super::rebuild::damaged_copy;
 use super::walk::{CATALOG, Fault, SYSTEM, Walk};
 use crate::state::damage::{DATABASE, MESSAGES, RECORDS};
-use crate::state::keyvalue;
+use crate::state::{KeyGap, keyvalue};
 
 /// The result of reading every page of a database.
 pub struct Inspection {
@@ -50,6 +50,13 @@ impl Inspection {
             })?;
         }
         Ok(Self { faults: walk.faults, losses, stores })
+    }
+
+    /// The keys that `store` lacks after a rebuild. Empty also if they are unknown.
+    pub(crate) fn gaps(&self, store: &str) -> Vec<KeyGap> {
+        let mut losses = self.losses.clone();
+        self.faults.iter().filter(|fault| !fault.is_corrected).for_each(|fault| losses.add(fault));
+        losses.gaps(store).to_vec()
     }
 
     /// The damage by store. `known` names further stores, whose rows may all be unreadable.
@@ -121,15 +128,26 @@ impl Database {
 
     /// Removes all damaged pages, and lets `store` go on without the data in them. Writes wait meanwhile. Blocks.
     pub fn repair(&self, store: &str, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
-        let (file, inspection) = (&self.inner.file, self.inspect(is_cancelled)?);
-        if !inspection.faults.is_empty() {
-            file.rebuild(&file.lock_writes(), is_cancelled)?;
-        }
+        self.drop_damaged_pages(is_cancelled)?;
         let has_lost_keys = self.losses().get().check(store).is_err();
         if has_lost_keys {
             keyvalue::mark_incomplete(self, store)?;
         }
-        file.change_losses(|losses| losses.remove(store))
+        self.inner.file.change_losses(|losses| losses.remove(store))
+    }
+
+    /// Rebuilds the file if it is damaged, and records the losses. Blocks.
+    pub(crate) fn drop_damaged_pages(&self, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+        let file = &self.inner.file;
+        if !self.inspect(is_cancelled)?.faults.is_empty() {
+            file.rebuild(&file.lock_writes(), is_cancelled)?;
+        }
+        Ok(())
+    }
+
+    /// Records that `store` has the keys in `gap` again. Blocks.
+    pub(crate) fn close_gap(&self, store: &str, gap: &KeyGap) -> Result<()> {
+        self.inner.file.change_losses(|losses| losses.close(store, gap))
     }
 
     /// Deletes the file that a rebuild has kept, once no store needs it.

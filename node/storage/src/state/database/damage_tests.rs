@@ -15,7 +15,7 @@ use super::check::Inspection;
 use super::pages::PAGE_BYTES;
 use super::*;
 use crate::state::damage::MESSAGES;
-use crate::state::{KeyValueTables, MessageTables};
+use crate::state::{KeyValueTables, MessageTables, ReplicaRows};
 
 thread_local! {
     /// Makes databases that this thread opens read every page from the disk.
@@ -301,5 +301,34 @@ async fn a_large_file_needs_no_check_after_a_crash() {
             redb::Builder::new().set_repair_callback(|session| session.abort()).open(&crashed);
         assert_eq!(matches!(opened, Err(redb::DatabaseError::RepairAborted)), needs_check);
         assert_eq!(opened.is_err(), needs_check);
+    }
+}
+
+#[tokio::test]
+async fn replicas_fill_their_gaps_from_each_other_also_after_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = |path: &Path| {
+        ReplicaRows::new(KeyValueTables::new(Database::open(path).unwrap()), "b/data")
+    };
+    let mut replicas = Vec::new();
+    for number in [0, 99] {
+        let path = folder.path().join(number.to_string());
+        drop(fill(&path).await);
+        destroy(&path, &value("b/data", number));
+        Database::open(&path).unwrap().drop_damaged_pages(&|| false).unwrap();
+        replicas.push(open(&path));
+    }
+
+    for (own, other) in replicas.iter().zip(replicas.iter().rev()) {
+        own.claim(false).await.unwrap();
+        for gap in own.find_gaps(Arc::new(|| false)).await.unwrap() {
+            own.within(gap.clone(), usize::MAX).await.unwrap_err();
+            let (changes, _) = other.within(gap.clone(), usize::MAX).await.unwrap();
+            own.fill(gap.clone(), changes.clone()).await.unwrap();
+            own.after(None, usize::MAX).await.unwrap_err();
+            own.close_gap(gap.clone()).await.unwrap();
+            own.fill(gap, changes).await.unwrap_err();
+        }
+        assert_eq!(own.after(None, usize::MAX).await.unwrap().0.len(), 120);
     }
 }

@@ -1,6 +1,6 @@
 //! The owners of damaged pages, and the persistent note of those whose pages a rebuild had to leave out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use redb::{ReadTransaction, TableDefinition, TableError, TableHandle as _, WriteTransaction};
@@ -9,7 +9,7 @@ use wattle_node_local::store_report::Damage;
 
 use super::walk::{CATALOG, Fault, SYSTEM};
 use crate::state::damage::{DATABASE, MESSAGES, RECORDS};
-use crate::state::{keyvalue, records, replica_logs};
+use crate::state::{KeyGap, keyvalue, records, replica_logs};
 
 /// [`Losses`] as JSON, under the key "".
 pub(super) const LOSSES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("losses");
@@ -22,6 +22,9 @@ pub(crate) struct Losses {
     stores: BTreeSet<Names>,
     pub(super) records: bool,
     pub(super) messages: bool,
+    /// The lost keys of those stores that have lost nothing else. Version 0.3 drops this field when it adds a loss.
+    #[serde(default)]
+    gaps: BTreeMap<String, Vec<KeyGap>>,
 }
 
 /// A half-open range of store names.
@@ -71,17 +74,14 @@ impl Losses {
         match fault.table.as_str() {
             SYSTEM => {}
             table if table == CATALOG || table == LOSSES.name() => self.add_everything(),
-            table if table == keyvalue::VALUES.name() => {
-                let [first, last] = [first, last].map(|key| key.map(keyvalue::store_of));
-                self.stores.insert(Names::inclusive(first, last));
-            }
+            table if table == keyvalue::VALUES.name() => self.add_values([first, last]),
             table if [keyvalue::EXPIRIES.name(), keyvalue::MERGING.name()].contains(&table) => {
                 let [first, last] = [first, last].map(|key| keyvalue::store_of_expiry(key?));
-                self.stores.insert(Names::inclusive(first, last));
+                self.add_stores(Names::inclusive(first, last));
             }
             table if table == keyvalue::HANDOFFS.name() => {
                 let [first, last] = [first, last].map(|key| str::from_utf8(key?).ok());
-                self.stores.insert(Names::inclusive(first, last));
+                self.add_stores(Names::inclusive(first, last));
             }
             // A replica notices the gap in its log, and is copied again.
             table if table == replica_logs::REPLICAS.name() => {}
@@ -91,7 +91,8 @@ impl Losses {
     }
 
     pub(super) fn add_everything(&mut self) {
-        *self = Self { stores: [Names::default()].into(), records: true, messages: true };
+        let stores = [Names::default()].into();
+        *self = Self { stores, records: true, messages: true, gaps: BTreeMap::new() };
     }
 
     /// Replaces the ranges by the `known` stores in them, so that a store created later is not affected.
@@ -102,10 +103,12 @@ impl Losses {
         };
         let lost = lost.map(|store| Names::inclusive(Some(store), Some(store)));
         self.stores = lost.chain(self.stores.iter().filter(exact).cloned()).collect();
+        self.gaps.retain(|store, _| self.stores.iter().any(|names| names.contains(store)));
     }
 
     /// Accepts the loss in one store.
     pub(super) fn remove(&mut self, store: &str) {
+        self.gaps.remove(store);
         self.records &= store != RECORDS;
         self.messages &= store != MESSAGES;
         for names in std::mem::take(&mut self.stores) {
@@ -117,6 +120,20 @@ impl Losses {
             let after = Names { from: successor(store), until: names.until };
             let is_empty = |names: &Names| !names.contains(&names.from);
             self.stores.extend([before, after].into_iter().filter(|names| !is_empty(names)));
+        }
+    }
+
+    /// The keys that `store` has lost. Empty also if they are unknown.
+    pub(crate) fn gaps(&self, store: &str) -> &[KeyGap] {
+        self.gaps.get(store).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// Notes that `store` has the keys in `gap` again.
+    pub(super) fn close(&mut self, store: &str, gap: &KeyGap) {
+        let Some(gaps) = self.gaps.get_mut(store) else { return };
+        gaps.retain(|other| other != gap);
+        if gaps.is_empty() {
+            self.remove(store);
         }
     }
 
@@ -142,6 +159,27 @@ impl Losses {
     /// Refuses a key-value store that has lost data.
     pub(crate) fn check(&self, store: &str) -> Result<(), Damage> {
         if self.has(store) { Err(Damage::lost(store, "some of its keys are lost")) } else { Ok(()) }
+    }
+
+    fn add_values(&mut self, bounds: [Option<&[u8]>; 2]) {
+        let [first, last] = bounds.map(|key| key.map(keyvalue::store_of));
+        let mut placed = BTreeMap::new();
+        for store in first.into_iter().chain(last).filter(|store| !keyvalue::is_spacer(store)) {
+            let mut gaps = self.gaps(store).to_vec();
+            // After a loss of unknown keys, filling this gap would not make the store whole.
+            if !gaps.is_empty() || !self.has(store) {
+                gaps.push(KeyGap::of(store, bounds));
+                placed.insert(store.to_owned(), gaps);
+            }
+        }
+
+        self.add_stores(Names::inclusive(first, last));
+        self.gaps.extend(placed);
+    }
+
+    fn add_stores(&mut self, names: Names) {
+        self.gaps.retain(|store, _| !names.contains(store));
+        self.stores.insert(names);
     }
 
     fn has(&self, store: &str) -> bool {

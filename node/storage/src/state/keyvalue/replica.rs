@@ -1,9 +1,11 @@
 //! The rows of a store that is a `majority` replica, which only its log may change.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use redb::{ReadableTable as _, WriteTransaction};
+use tokio::task::spawn_blocking;
 use wattle_contracts::provider::{KeyValueRequest, StoredValue};
 
 use super::expiry::{self, EXPIRIES};
@@ -11,8 +13,8 @@ use super::guard::KeyOf;
 use super::outside::Outside;
 use super::rows::{RowReader, now_millis, open_if_exists};
 use super::transfer::following;
-use super::{KeyValueTables, StoreReadError, VALUES, spacer};
-use crate::state::{Database, catch_damage};
+use super::{KeyGap, KeyValueTables, StoreReadError, VALUES, spacer};
+use crate::state::{Database, IsCancelled, catch_damage};
 
 /// A key with its value, or with none if it is deleted.
 pub type Change = (KeyOf, Option<StoredValue>);
@@ -44,6 +46,10 @@ impl ReplicaRows {
             self.tables.database.write(claim).await?;
         } else {
             guard.set_replicated(&store, true);
+            // Failing here would cost the replica its place, and the others may need the rest of its rows.
+            if !self.gaps().is_empty() {
+                return Ok(());
+            }
         }
         Ok(Database::read_again(|| RowReader::open(&self.tables, &self.store).map(drop))?)
     }
@@ -90,17 +96,31 @@ impl ReplicaRows {
         after: Option<KeyOf>,
         size: usize,
     ) -> Result<(Vec<Change>, bool), StoreReadError> {
+        self.within(KeyGap { after, through: None }, size).await
+    }
+
+    /// About `size` bytes of the rows in `range`, and whether more follow. Damage elsewhere does not matter.
+    pub async fn within(
+        &self,
+        range: KeyGap,
+        size: usize,
+    ) -> Result<(Vec<Change>, bool), StoreReadError> {
         let store = Arc::clone(&self.store);
         let read = move |tables: &KeyValueTables| {
             let (mut changes, mut bytes) = (Vec::new(), 0);
-            let Some(rows) = RowReader::open(tables, &store)? else { return Ok((changes, false)) };
-            let (bucket, key) = following(after.as_ref());
-            for row in rows.values.range::<(&str, &str, &str)>((&*store, &*bucket, &*key)..)? {
+            let Some(rows) = RowReader::open_range(tables, &store, &range)? else {
+                return Ok((changes, false));
+            };
+            let (bucket, key) = following(range.after.as_ref());
+            let start = Bound::Included((&*store, &*bucket, &*key));
+            let next_store = format!("{store}{}", spacer::SPACER_MARK);
+            let end = match &range.through {
+                Some((bucket, key)) => Bound::Included((&*store, bucket.as_str(), key.as_str())),
+                None => Bound::Excluded((next_store.as_str(), "", "")),
+            };
+            for row in rows.values.range::<(&str, &str, &str)>((start, end))? {
                 let (name, value) = row?;
-                let (name @ (of, bucket, key), value) = (name.value(), value.value());
-                if of != &*store {
-                    break;
-                }
+                let (name @ (_, bucket, key), value) = (name.value(), value.value());
                 if bytes >= size && !changes.is_empty() {
                     return Ok((changes, true));
                 }
@@ -116,9 +136,51 @@ impl ReplicaRows {
 
     /// Writes `changes` in order, with the next write of the database if that comes soon.
     pub async fn write(&self, changes: Vec<Change>) -> Result<(), StoreReadError> {
+        self.write_into(None, changes).await
+    }
+
+    /// The keys in damaged pages, and those that a rebuild has left out. Empty also if other data is lost too.
+    pub async fn find_gaps(&self, is_cancelled: IsCancelled) -> Result<Vec<KeyGap>> {
+        let database = self.tables.database.clone();
+        let inspection = spawn_blocking(move || database.inspect(&*is_cancelled)).await??;
+        Ok(inspection.gaps(&self.store))
+    }
+
+    /// Drops the damaged pages of the database. The store refuses all requests until the returned gaps are closed.
+    pub async fn open_gaps(&self, is_cancelled: IsCancelled) -> Result<Vec<KeyGap>> {
+        let database = self.tables.database.clone();
+        spawn_blocking(move || database.drop_damaged_pages(&*is_cancelled)).await??;
+        Ok(self.gaps())
+    }
+
+    /// Writes some of another replica's rows into an open `gap`.
+    pub async fn fill(&self, gap: KeyGap, changes: Vec<Change>) -> Result<(), StoreReadError> {
+        self.write_into(Some(gap), changes).await
+    }
+
+    /// Records that `gap` has all its rows again.
+    pub async fn close_gap(&self, gap: KeyGap) -> Result<()> {
+        let rows = self.clone();
+        spawn_blocking(move || rows.tables.database.close_gap(&rows.store, &gap)).await?
+    }
+
+    fn gaps(&self) -> Vec<KeyGap> {
+        self.tables.database.losses().get().gaps(&self.store).to_vec()
+    }
+
+    async fn write_into(
+        &self,
+        gap: Option<KeyGap>,
+        changes: Vec<Change>,
+    ) -> Result<(), StoreReadError> {
         let (store, losses) = (Arc::clone(&self.store), self.tables.database.losses().clone());
         let write = move |transaction: &WriteTransaction| {
-            losses.get().check(&store)?;
+            if let Some(gap) = &gap {
+                let is_open = losses.get().gaps(&store).contains(gap);
+                ensure!(is_open, "the replica was replaced during its repair");
+            } else {
+                losses.get().check(&store)?;
+            }
             let mut values = transaction.open_table(VALUES)?;
             let mut expiries = transaction.open_table(EXPIRIES)?;
             // Damage found in the middle of a change would fail the other writes of the batch too.
@@ -156,7 +218,7 @@ impl ReplicaRows {
         {
             return Ok(());
         }
-        tokio::task::spawn_blocking(move || database.repair(&store, &|| false)).await??;
+        spawn_blocking(move || database.repair(&store, &|| false)).await??;
         self.tables.forget(&self.store).await
     }
 }

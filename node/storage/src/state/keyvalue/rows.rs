@@ -12,7 +12,7 @@ use wattle_mesh_net::WallClock;
 
 use super::expiry::{self, EXPIRIES, WritableExpiries};
 use super::guard::Guard;
-use super::{KeyValueTables, VALUES, Values, WritableValues, spacer};
+use super::{KeyGap, KeyValueTables, VALUES, Values, WritableValues, spacer};
 use crate::state::catch_damage;
 use crate::state::database::SharedLosses;
 
@@ -43,16 +43,36 @@ pub(super) fn open_if_exists<K: Key + 'static, V: Value + 'static>(
 pub(super) struct RowReader {
     pub(super) values: Values,
     expiries: Option<ReadOnlyTable<&'static str, &'static [u8]>>,
+    read_at_millis: Option<u64>,
 }
 
 impl RowReader {
     /// Opens the tables for reading `store`; `None` if nothing was written yet. Refused if that store has lost data.
     pub(super) fn open(tables: &KeyValueTables, store: &str) -> Result<Option<Self>> {
-        // In this order, since opening the database again may find losses.
+        Self::open_range(tables, store, &KeyGap::ALL)
+    }
+
+    /// The same for reading only `range`. Refused unless the store's losses are known to be elsewhere.
+    pub(super) fn open_range(
+        tables: &KeyValueTables,
+        store: &str,
+        range: &KeyGap,
+    ) -> Result<Option<Self>> {
+        let check = || {
+            let losses = tables.database.losses().get();
+            let gaps = losses.gaps(store);
+            let may_overlap = gaps.is_empty() || gaps.iter().any(|gap| gap.overlaps(range));
+            if may_overlap { losses.check(store) } else { Ok(()) }
+        };
+
+        // The snapshot lacks the rows of a gap that closes later, and opening the database again may find new losses.
+        check()?;
         let transaction = tables.database.read()?;
-        tables.database.losses().get().check(store)?;
+        check()?;
+
         let Some(values) = open_if_exists(&transaction, VALUES)? else { return Ok(None) };
-        Ok(Some(Self { values, expiries: open_if_exists(&transaction, EXPIRIES)? }))
+        let expiries = open_if_exists(&transaction, EXPIRIES)?;
+        Ok(Some(Self { values, expiries, read_at_millis: tables.read_at_millis }))
     }
 
     pub(super) fn deadline(&self, name: Name<'_>) -> Result<Option<u64>> {
@@ -60,7 +80,9 @@ impl RowReader {
     }
 
     pub(super) fn has_expired(&self, name: Name<'_>) -> Result<bool> {
-        Ok(self.deadline(name)?.is_some_and(|at_millis| at_millis <= now_millis()))
+        Ok(self
+            .deadline(name)?
+            .is_some_and(|at_millis| at_millis <= self.read_at_millis.unwrap_or_else(now_millis)))
     }
 
     /// The value of a key that has not expired.

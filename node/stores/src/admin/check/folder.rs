@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use wattle_contracts::id::AppName;
 use wattle_node_api::Findings;
+use wattle_node_base::holds::missing_files;
 use wattle_node_base::store_homes::StoreHomes;
 use wattle_node_local::data_dir::{self, DataDir};
+use wattle_node_local::store_report::Damage;
 use wattle_node_providers::backends::check_files;
 use wattle_node_storage::state::{
     ARTIFACTS, ArtifactStore, DATABASE, Database, IsCancelled, ProviderFiles,
@@ -67,6 +69,14 @@ pub(super) fn check_data(
             findings.add(&name, check_files(&name, &files.of(&store), is_cancelled));
             findings.checked.insert(name);
         }
+    }
+    for (store, loss) in missing_files(data_dir)? {
+        let remedy = format!(
+            "stop the node and put the files back, or accept what is there: wattle store repair {store}; wattle store \
+             restore can then load a backup"
+        );
+        let problem = loss.to_string();
+        findings.damaged.push(Damage { remedy, ..Damage::lost(&store.to_string(), problem) });
     }
     if is_of(ARTIFACTS, app) {
         findings.add(ARTIFACTS, ArtifactStore::open(data_dir.artifacts())?.check(&**is_cancelled));

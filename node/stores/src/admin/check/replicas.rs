@@ -47,11 +47,20 @@ impl StoreAdmin {
         let mut mended = Vec::new();
         for LocalReplica { instance, storage, .. } in self.replaceable_replicas() {
             let name = storage.to_string();
-            let damage = before.damaged.iter().find(|damage| damage.store == name).cloned();
-            if let Some(damage) = damage.filter(|_| self.provider_files.of(&storage).exists()) {
+            let has_files = self.provider_files.of(&storage).exists();
+            let is_mendable =
+                |damage: &&Damage| damage.store == name && (has_files || damage.is_lossy);
+            let Some(damage) = before.damaged.iter().find(is_mendable).cloned() else { continue };
+
+            if has_files {
                 self.providers.replicas().mend(&instance).await;
-                mended.push(Damage { remedy: MENDED.into(), is_lossy: false, ..damage });
+            } else if let Err(error) = Box::pin(self.mend_values(&instance)).await {
+                tracing::warn!(
+                    error = format!("{error:#}"),
+                    "can't repair this node's replica of {instance} in place"
+                );
             }
+            mended.push(Damage { remedy: MENDED.into(), is_lossy: false, ..damage });
         }
         if mended.is_empty() {
             return Ok((before, mended));
@@ -64,6 +73,21 @@ impl StoreAdmin {
                 && after.unchecked.iter().all(|(store, _)| *store != gone.store)
         });
         Ok((after, mended))
+    }
+
+    async fn mend_values(self: &Arc<Self>, instance: &StoreInstance) -> Result<()> {
+        let turn = self.known_damage.turn().await;
+        self.providers.replicas().mend_rows(instance).await?;
+        drop(turn);
+
+        // A rebuild affects the other stores in the database too.
+        self.maintain(|stores, is_cancelled| {
+            let findings = stores.check_now(None, is_cancelled)?;
+            stores.database.delete_damaged_copy()?;
+            Ok(findings)
+        })
+        .await
+        .map(drop)
     }
 
     /// The local replicas that the store has other copies of.
@@ -109,6 +133,7 @@ impl StoreAdmin {
             if !is_of(&name, app) {
                 continue;
             }
+            findings.damaged.extend(replicas.stranded_damage(&storage));
             let describe = |why: StampMismatch| wrong_files(&name, &why, status.members.len() > 1);
             let found = replicas.check_files(&storage).await;
             findings.add(&name, found.map(|why| Vec::from_iter(why.map(describe))));

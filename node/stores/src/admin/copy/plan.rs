@@ -40,7 +40,6 @@ impl StoreAdmin {
             return Err(ChangeError::Invalid(why));
         }
         let desired = self.refresher.fresh_desired_state();
-        let view = self.state.view().map_err(|error| ChangeError::Node(error.message))?;
         let is_per_site = |id: &&ComponentId| matches!(desired.target(id), Ok(Target::Provider(spec)) if spec.per.is_some());
         if let Some(store) = [from, to].into_iter().find(is_per_site).filter(|_| *switch) {
             return Err(ChangeError::Invalid(format!(
@@ -57,8 +56,8 @@ impl StoreAdmin {
             )
         });
         let desired = at_site.as_ref().unwrap_or(&*desired);
-        let from = self.store_to_copy(desired, &view, from).await?;
-        let to = self.store_to_copy(desired, &view, to).await?;
+        let from = self.store_to_copy(desired, from).await?;
+        let to = self.store_to_copy(desired, to).await?;
         plan(self.state.id(), &from, &to, *switch)
     }
 
@@ -66,9 +65,19 @@ impl StoreAdmin {
     async fn store_to_copy<'a>(
         &self,
         desired: &DesiredState,
-        view: &View,
         id: &'a ComponentId,
     ) -> Result<Store<'a>, ChangeError> {
+        let view = || self.state.view().map_err(|error| ChangeError::Node(error.message));
+        if let Ok(Target::Provider(spec)) = desired.target(id) {
+            let servers: Vec<NodeId> = view()?
+                .nodes
+                .values()
+                .filter(|node| provides(spec, node.id, &node.about.labels))
+                .map(|node| node.id)
+                .collect();
+            self.state.await_versions(&servers).await;
+        }
+
         let spec = match desired.target(id) {
             Ok(Target::Provider(spec))
                 if spec.kind.is_key_value()
@@ -76,7 +85,7 @@ impl StoreAdmin {
             {
                 spec
             }
-            _ => return Store::find(desired, view, id),
+            _ => return view().and_then(|view| Store::find(desired, &view, id)),
         };
 
         let instance = StoreInstance::of(id.clone(), spec.per.as_deref(), desired.labels());
@@ -86,12 +95,16 @@ impl StoreAdmin {
         let leader = self.leader_of(&instance).await;
         let (leader, set) = leader.map_err(|error| ChangeError::Unknown(error.to_string()))?;
 
+        self.state.await_versions(&[leader]).await;
         let only = if spec.stated_replication().is_some() || set.members.len() > 1 {
             Err(GROUP_CANNOT_PAUSE.into())
         } else if self.state.reads_0_4(leader) {
             Ok(leader)
         } else {
-            Err(format!("node {} must first complete its upgrade to Wattle 0.4", leader.short()))
+            Err(format!(
+                "node {} is not known to have completed an upgrade to Wattle 0.4",
+                leader.short()
+            ))
         };
         Ok(Store { id, home: Some(leader), only, nodes: vec![leader] })
     }

@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 
 use wattle_mesh_core::health::list;
-use wattle_node_api::{ReplicaSet, StoreFork, last_write_text};
+use wattle_node_api::{KeptCopyInfo, ReplicaSet, StoreFork, last_write_text};
 
 use super::judge::Judge;
 
-/// Maximum number of names of forks that a message describes.
+/// Maximum number of forks that a message describes.
 const MAX_FORKS: usize = 4;
 
 impl Judge<'_> {
@@ -52,14 +52,18 @@ impl Judge<'_> {
             format!("one serves on {} ({})", self.name(leader), last_write_text(set.last_write))
         }));
 
-        // A replica that got its data by a copy knows no time, and comes last.
+        // The history that served last comes first. A replica that got its data by a copy knows no time.
         let mut rest: Vec<&StoreFork> = forks.iter().collect();
-        rest.sort_by_key(|fork| Reverse(fork.last_write));
+        rest.sort_by_key(|fork| {
+            let epoch = usable_copy(set, fork).and_then(|copy| copy.log).map(|(epoch, ..)| epoch);
+            Reverse((epoch, fork.last_write))
+        });
         for _ in 0..MAX_FORKS {
             let Some(first) = rest.first().copied() else { break };
             let (same, others): (Vec<&StoreFork>, Vec<&StoreFork>) =
-                rest.iter().copied().partition(|fork| fork.kept_as == first.kept_as);
-            all.extend(self.fork_advice(set, &same));
+                rest.iter().copied().partition(|fork| is_same_data(set, first, fork));
+            let namesakes = forks.iter().filter(|fork| fork.kept_as == first.kept_as).count();
+            all.extend(self.fork_advice(set, &same, namesakes > same.len()));
             rest = others;
         }
         if !rest.is_empty() {
@@ -68,8 +72,13 @@ impl Judge<'_> {
         Some(all.join("; "))
     }
 
-    /// Describes `forks` of one name. Each keeps its time, since one name can stand for different data.
-    fn fork_advice(&self, set: &ReplicaSet, forks: &[&StoreFork]) -> Vec<String> {
+    /// Describes `forks` of one name and history. If the name `is_ambiguous`, other nodes have other data under it.
+    fn fork_advice(
+        &self,
+        set: &ReplicaSet,
+        forks: &[&StoreFork],
+        is_ambiguous: bool,
+    ) -> Vec<String> {
         let Some(kept_as) = forks.first().map(|fork| &fork.kept_as) else { return Vec::new() };
         let instance = &self.group.instance;
         let places: Vec<String> = forks
@@ -80,15 +89,16 @@ impl Judge<'_> {
 
         // Without a leader, it may be all that is left.
         if set.quorum {
-            let site = instance.site_flag();
-            all.push(format!("to keep the serving one: wattle store rm {kept_as}{site}"));
+            let command = format!("wattle store rm {kept_as}{}", instance.site_flag());
+            let on_each = forks.iter().map(|fork| format!("{command} --on {}", fork.node.short()));
+            let commands =
+                if is_ambiguous { Vec::from_iter(on_each).join(" && ") } else { command };
+            all.push(format!("to keep the serving one: {commands}"));
         }
 
-        let usable = forks
-            .iter()
-            .map(|fork| fork.node)
-            .find(|node| set.kept.iter().any(|copy| copy.node == *node && copy.name == *kept_as));
-        if let Some(node) = usable {
+        // Replicas of one history may have got different parts of it.
+        let usable = forks.iter().filter_map(|fork| usable_copy(set, fork));
+        if let Some(node) = usable.min_by_key(|copy| Reverse(copy.log)).map(|copy| copy.node) {
             let command = instance.take_over_command();
             let which = if forks.len() > 1 {
                 format!(" to that on {}", self.name(node))
@@ -99,4 +109,17 @@ impl Judge<'_> {
         }
         all
     }
+}
+
+/// The data of `fork`, if its node has responded and the store could continue with it.
+fn usable_copy<'a>(set: &'a ReplicaSet, fork: &StoreFork) -> Option<&'a KeptCopyInfo> {
+    set.kept.iter().find(|copy| copy.node == fork.node && copy.name == fork.kept_as)
+}
+
+/// Whether two forks are known to be copies of one history under one name. Each node numbers its copies by itself.
+fn is_same_data(set: &ReplicaSet, one: &StoreFork, other: &StoreFork) -> bool {
+    let copies = usable_copy(set, one).zip(usable_copy(set, other));
+    one == other
+        || (one.kept_as == other.kept_as
+            && copies.is_some_and(|(one, other)| one.has_history_of(other)))
 }

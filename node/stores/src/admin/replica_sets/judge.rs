@@ -9,6 +9,7 @@ use wattle_contracts::record::{Replication, ReplicationMode};
 use wattle_contracts::wire;
 use wattle_mesh_core::deployment::StoreStatus;
 use wattle_mesh_core::health::list;
+use wattle_mesh_core::stores::has_lost_entries;
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{ReplicaInfo, ReplicaRole, ReplicaSet};
 
@@ -49,10 +50,15 @@ impl Judge<'_> {
             let is_tiebreaker = member.map(|one| one.member.is_tiebreaker);
             let is_tiebreaker = status.map(|own| own.is_tiebreaker).or(is_tiebreaker) == Some(true);
             let voter = member.is_some_and(|one| one.member.is_voter);
+            let is_rolled_back = best
+                .zip(member)
+                .zip(status)
+                .is_some_and(|(((_, leader), member), own)| has_lost_entries(leader, member, own));
             let role = match status.map(|status| (current(status), status.state)) {
                 Some((false, _)) => ReplicaRole::Fenced,
                 Some((_, ReplicaState::Detached)) => ReplicaRole::Detached,
                 Some((_, ReplicaState::Copying)) => ReplicaRole::Learner,
+                _ if is_rolled_back => ReplicaRole::Detached,
                 // It has lost its replica.
                 None if reports.contains_key(&node) => ReplicaRole::Learner,
                 Some((_, ReplicaState::Leader)) if best.is_some_and(|(id, _)| id == node) => {
@@ -71,7 +77,7 @@ impl Judge<'_> {
                 role,
                 voter,
                 reachable: reports.contains_key(&node),
-                lag: member.and_then(|one| one.lag),
+                lag: member.and_then(|one| one.lag).filter(|_| !is_rolled_back),
                 log: log
                     .map(|status| (status.lineage.epoch().0, status.last.term, status.last.index)),
                 problem: status.and_then(|status| status.problem.clone()),
@@ -199,7 +205,7 @@ impl Judge<'_> {
         members.sort_by_key(|one| one.role.clone());
         let eligible = self.group.nodes.iter().filter(|node| node.status != NodeStatus::Left);
         ReplicaSet {
-            mode: self.replication().map_or(ReplicationMode::Majority, |one| one.mode),
+            mode: self.replication().map_or(ReplicationMode::Majority, |one| one.mode).into(),
             declared: match self.replication().map_or(1, |one| one.replicas) {
                 Replication::ALL => u32::try_from(eligible.count()).unwrap_or(u32::MAX),
                 count => count,

@@ -58,7 +58,11 @@ pub(super) async fn load(
         store.providers.forget_schema(&store.id);
     }
     written.map_err(|error| {
-        anyhow!("{error:#}; `{}` may have only a part of the backup now: restore it again with --replace", store.id)
+        anyhow!(
+            "{error:#}; `{0}` may have only a part of the backup now: restore it again with --replace. If the store is \
+             damaged, first run: wattle store repair {0}",
+            store.id
+        )
     })
 }
 

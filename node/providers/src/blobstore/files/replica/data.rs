@@ -12,7 +12,7 @@ use std::thread;
 use bytes::Bytes;
 use tempfile::TempPath;
 use wattle_node_local::data_dir::make_private_folder;
-use wattle_node_storage::state::{PLAIN_FILES, Reserve};
+use wattle_node_storage::state::{PLAIN_FILES, Reserve, note_damage};
 
 use super::effect::{Change, Part};
 use super::staging::{OF_COPY, STAGED, Staging};
@@ -34,6 +34,10 @@ pub(super) struct Data {
     unsynced: BTreeSet<PathBuf>,
     /// Whether a copy may have left a staged file, of an object that changed while it was read.
     was_copied: bool,
+    /// Whether effects may be older than the files.
+    is_replaying: bool,
+    /// Whether an object was marked as lost, and no check was requested yet.
+    has_loss: bool,
 }
 
 impl Data {
@@ -45,6 +49,8 @@ impl Data {
             staging: Staging::new(root),
             unsynced: BTreeSet::new(),
             was_copied: true,
+            is_replaying: true,
+            has_loss: false,
         }
     }
 
@@ -108,6 +114,11 @@ impl Data {
         Ok(())
     }
 
+    pub(super) fn caught_up(&mut self) {
+        self.is_replaying = false;
+        self.report_loss();
+    }
+
     pub(super) fn flush(&mut self) -> Result<(), BackendError> {
         let sync = || -> io::Result<()> {
             self.staging.sync()?;
@@ -126,6 +137,7 @@ impl Data {
 
     pub(super) fn clear(&mut self) -> Result<(), BackendError> {
         self.staging = Staging::new(&self.root);
+        self.is_replaying = true;
         for name in names_in(&self.root).map_err(|error| self.failed("delete", &error))? {
             if name != DRAFTS {
                 Container::at(&self.root, &name.to_string_lossy()).remove()?;
@@ -210,7 +222,7 @@ impl Data {
     }
 
     fn write(&mut self, part: &Part, draft: Option<TempPath>) -> io::Result<()> {
-        let complete = match &draft {
+        let mut complete = match &draft {
             Some(draft) => Some(draft.to_path_buf()),
             None => {
                 self.touch_staged();
@@ -221,6 +233,10 @@ impl Data {
         let container = Container::at(&self.root, container);
         let target = container.path(&part.header.name);
         self.touch(&target);
+        if complete.is_none() && lacks(&target, part)? {
+            complete = Some(self.staging.write_lost(part)?);
+            self.has_loss = true;
+        }
         if let (Some(file), Some(shard), Ok(())) =
             (complete, target.parent(), container.check_exists())
         {
@@ -232,7 +248,15 @@ impl Data {
         }
         // The log may no longer have the first parts, so the new name must not get lost.
         self.sync_path(&target)?;
+        self.report_loss();
         self.staging.delete(part.transfer)
+    }
+
+    /// Requests a check, which names and repairs lost objects. A replay may still replace them.
+    fn report_loss(&mut self) {
+        if !self.is_replaying && std::mem::take(&mut self.has_loss) {
+            note_damage();
+        }
     }
 
     /// Syncs the folders from the root to `file`.
@@ -284,4 +308,19 @@ enum Step {
     Change(Change),
     /// The effect with this index is applied.
     Done(u64),
+}
+
+/// Whether the object at `path` is missing, or is not the one that ends with `last`. A damaged one may yet be mended.
+fn lacks(path: &Path, last: &Part) -> io::Result<bool> {
+    let differs = container::open_object(path).and_then(|mut object| {
+        let end = last.offset.saturating_add(last.data.len() as u64);
+        Ok(object.header != last.header
+            || object.size != end
+            || object.read(last.offset, end)? != last.data)
+    });
+    match differs {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
+        Err(error) if error.kind() == ErrorKind::InvalidData => Ok(false),
+        differs => differs,
+    }
 }

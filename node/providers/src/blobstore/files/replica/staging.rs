@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr};
 use wattle_node_local::data_dir::{make_private_folder, open_private};
 
 use super::effect::Part;
@@ -16,6 +17,9 @@ pub(super) const STAGED: &str = ".tmp-staged";
 
 /// The bit that marks a transfer as part of a copy. Such a file is not part of the replicated data.
 pub(super) const OF_COPY: u64 = 1 << 63;
+
+/// The attribute of a staged file that has its size and its digest at the last flush.
+const FLUSHED: &str = "user.wattle.flushed";
 
 /// The staged files of one replica.
 pub(super) struct Staging {
@@ -70,9 +74,27 @@ impl Staging {
             self.hashers.insert(part.transfer, hasher);
             return Ok(None);
         }
+        _ = fremovexattr(&file, FLUSHED);
         hasher.store(&file)?;
         file.sync_all()?;
         Ok(Some(path))
+    }
+
+    /// Returns a synced file that stands for the object of `part`, and counts as damaged.
+    pub(super) fn write_lost(&mut self, part: &Part) -> io::Result<PathBuf> {
+        let path = self.path(part.transfer);
+        make_private_folder(&self.folder)?;
+        self.delete(part.transfer)?;
+
+        let mut file = open_private(&path)?;
+        let mut hasher = Hasher::new(&part.header);
+        hasher.mark_damaged();
+        // The header lets a check name the object. Without checksums, it would pass for an empty one.
+        if hasher.store(&file)? {
+            file.write_all(&part.header.encode())?;
+        }
+        file.sync_all()?;
+        Ok(path)
     }
 
     /// Deletes the file of a transfer, unless it is gone.
@@ -93,8 +115,16 @@ impl Staging {
 
     /// Syncs the contents of all files.
     pub(super) fn sync(&self) -> io::Result<()> {
-        let sync = |transfer| File::open(self.path(transfer))?.sync_all();
-        self.transfers()?.into_iter().try_for_each(sync)
+        for transfer in self.transfers()? {
+            let file = File::open(self.path(transfer))?;
+            if let Some(hasher) = self.hashers.get(&transfer) {
+                let value = [hasher.size(), hasher.digest()].map(u64::to_be_bytes);
+                // Some file systems have no attributes. An earlier value stays true of its part of the file.
+                _ = fsetxattr(&file, FLUSHED, value.as_flattened(), XattrFlags::empty());
+            }
+            file.sync_all()?;
+        }
+        Ok(())
     }
 
     pub(super) fn path(&self, transfer: u64) -> PathBuf {
@@ -106,10 +136,66 @@ impl Staging {
 fn hash_again(file: &mut File, part: &Part) -> io::Result<Hasher> {
     let mut hasher = Hasher::new(&part.header);
     file.seek(SeekFrom::Start(part.header.size()))?;
-    while hasher.size() < part.offset {
-        let mut bytes = vec![0; (part.offset - hasher.size()).min(PART as u64) as usize];
+
+    // New checksums would vouch for bytes that were damaged meanwhile. Failing would stop the log, so only the object is lost.
+    if let Some((size, digest)) = last_flush(file).filter(|(size, _)| *size <= part.offset) {
+        hash_until(file, &mut hasher, size)?;
+        if hasher.digest() != digest {
+            hasher.mark_damaged();
+        }
+    }
+
+    hash_until(file, &mut hasher, part.offset)?;
+    Ok(hasher)
+}
+
+fn hash_until(file: &mut File, hasher: &mut Hasher, end: u64) -> io::Result<()> {
+    while hasher.size() < end {
+        let mut bytes = vec![0; (end - hasher.size()).min(PART as u64) as usize];
         file.read_exact(&mut bytes)?;
         hasher.update(&bytes);
     }
-    Ok(hasher)
+    Ok(())
+}
+
+fn last_flush(file: &File) -> Option<(u64, u64)> {
+    let mut value = [0_u8; 16];
+    let length = fgetxattr(file, FLUSHED, &mut value).ok()?;
+    let &[size, digest] = value.get(..length)?.as_chunks::<8>().0 else { return None };
+    Some((u64::from_be_bytes(size), u64::from_be_bytes(digest)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::FileExt as _;
+
+    use super::*;
+    use crate::blobstore::files::checksums::Object;
+    use crate::blobstore::files::header::Header;
+
+    #[test]
+    fn a_staged_file_that_is_damaged_before_a_restart_gives_a_damaged_object() {
+        for byte in *b"a?" {
+            let root = tempfile::tempdir().unwrap();
+            let mut part = Part {
+                transfer: 1,
+                header: Header::new("photo"),
+                offset: 0,
+                data: "abc".into(),
+                container: None,
+            };
+            let mut staging = Staging::new(root.path());
+            staging.write(&part).unwrap();
+            staging.sync().unwrap();
+            open_private(&staging.path(1))
+                .unwrap()
+                .write_all_at(&[byte], part.header.size())
+                .unwrap();
+
+            part.offset = 3;
+            part.container = Some("photos".into());
+            let path = Staging::new(root.path()).write(&part).unwrap().unwrap();
+            assert_eq!(File::open(path).and_then(Object::open).is_ok(), byte == b'a');
+        }
+    }
 }

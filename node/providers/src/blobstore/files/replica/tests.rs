@@ -344,3 +344,28 @@ async fn replicas_with_different_damage_in_one_object_mend_each_other() {
     }
     assert_eq!(pieces(&one).await, pieces(&other).await);
 }
+
+#[tokio::test]
+async fn an_object_whose_staged_file_is_lost_is_damaged_until_it_is_written_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut group = Group::lead(opened(&folder.path().join("leader")).await, Vec::new()).await;
+    let service = Arc::clone(&group.service);
+    group.run(service.create("photos")).await.unwrap();
+    let root = folder.path().join("follower");
+    let follower = opened(&root).await;
+
+    // The object is new in the first round, and has an old version in the second.
+    for _ in 0..2 {
+        group.run(write(&*service, "a", data(PART + 1))).await.unwrap();
+        let last = group.log.len() - 1;
+        follower.apply(group.log[..last].to_vec()).await.unwrap();
+        std::fs::remove_dir_all(root.join(STAGED)).unwrap();
+        follower.apply(group.log[last..].to_vec()).await.unwrap();
+        let all = follower.read(Vec::new(), usize::MAX).await;
+        assert!(matches!(all, Err(BackendError::Damaged(_))));
+
+        group.run(write(&*service, "a", data(10))).await.unwrap();
+        follower.apply(group.log[last..].to_vec()).await.unwrap();
+        assert_eq!(pieces(&follower).await, pieces(&group.machine).await);
+    }
+}

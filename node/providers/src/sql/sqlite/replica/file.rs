@@ -54,6 +54,8 @@ pub(super) struct State {
     pub(super) is_replaying: bool,
     /// An effect has failed halfway, and will be repeated.
     pub(super) is_torn: bool,
+    /// The last attempt to commit a staged transaction found it damaged, and wrote nothing.
+    pub(super) has_damaged_transaction: bool,
     /// The open views, by id.
     pub(super) overlays: BTreeMap<u64, Overlay>,
     /// The effects of this tenure that are not applied yet, oldest first.
@@ -199,12 +201,16 @@ impl DatabaseFile {
         };
 
         // A part that is damaged or does not fit must be found while the database is still whole.
-        staged.each_part(step.transaction, length, |part| {
+        let verified = staged.each_part(step.transaction, length, |part| {
             self.check_fit(&part.changes, is_replay)?;
             on_progress();
             Ok(())
-        })?;
+        });
+        self.state.write().has_damaged_transaction =
+            verified.as_ref().is_err_and(|error| error.kind() == ErrorKind::InvalidData);
+        verified?;
 
+        staged.begin_commit()?;
         let mut unsynced = 0;
         staged.each_part(step.transaction, length, |part| {
             // Views read between the parts, and keep seeing the pages from before.

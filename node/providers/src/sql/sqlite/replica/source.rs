@@ -67,6 +67,11 @@ impl Source {
         }
     }
 
+    /// Whether a replica is stopped at the commit of a damaged transaction.
+    pub(in crate::sql::sqlite) fn has_damaged_transaction(&self) -> bool {
+        matches!(self, Self::Replica(view) if view.database.state.read().has_damaged_transaction)
+    }
+
     /// Fails unless the source has been a whole database so far. Otherwise a failed read does not prove damage.
     pub(in crate::sql::sqlite) fn check_settled(&self) -> io::Result<()> {
         let is_settled = match self {

@@ -36,6 +36,9 @@ pub(super) const STAGED: &str = ".staged/transaction";
 /// The folder beside it in which a running backup keeps a deleted file.
 const KEPT: &str = ".tmp-kept";
 
+/// Exists beside it from before its commit changes the database. Without it, a repair can drop the transaction alone.
+const COMMITTING: &str = ".tmp-committing";
+
 const FILE_HEAD_BYTES: u64 = 8;
 const PART_HEAD_BYTES: u64 = 16;
 
@@ -62,6 +65,9 @@ impl Staged {
                 file.read_exact_at(&mut head, 0)?;
             }
             open = Some((u64::from_be_bytes(head), file));
+        } else {
+            // After a crash, the mark of a finished commit would count against the next transaction.
+            remove_mark(&path)?;
         }
 
         // An earlier process may have left changes in the page cache.
@@ -142,6 +148,16 @@ impl Staged {
         Ok(())
     }
 
+    /// Notes durably that the database may have a part of the transaction from now on.
+    pub(super) fn begin_commit(&self) -> io::Result<()> {
+        open_private(&self.path.with_file_name(COMMITTING))?;
+        File::open(self.path.parent().unwrap_or(&self.path))?.sync_all()
+    }
+
+    pub(super) fn has_begun_commit(&self) -> io::Result<bool> {
+        self.path.with_file_name(COMMITTING).try_exists()
+    }
+
     /// Deletes the file, if there is one.
     pub(super) fn discard(&mut self, write: &StoreWrite) -> io::Result<()> {
         if self.open.is_none() {
@@ -152,6 +168,7 @@ impl Staged {
         if self.path.try_exists()? {
             fs::remove_file(&self.path)?;
         }
+        remove_mark(&self.path)?;
         self.open = None;
         self.is_unflushed = true;
         Ok(())
@@ -176,4 +193,15 @@ impl Staged {
     fn file(&self, transaction: u64) -> Option<&File> {
         self.open.as_ref().filter(|(own, _)| *own == transaction).map(|(_, file)| file)
     }
+}
+
+/// Deletes [`COMMITTING`], once the staged file at `path` is gone.
+fn remove_mark(path: &Path) -> io::Result<()> {
+    let mark = path.with_file_name(COMMITTING);
+    if mark.try_exists()? {
+        // A crash must not bring the file back without its mark.
+        File::open(path.parent().unwrap_or(path))?.sync_all()?;
+        fs::remove_file(mark)?;
+    }
+    Ok(())
 }

@@ -366,17 +366,78 @@ async fn a_transaction_without_room_for_its_copies_is_refused_before_it_streams(
 }
 
 #[tokio::test]
-async fn a_leader_is_flushed_only_when_its_proposals_are_in_its_files() {
+async fn a_salvage_replays_the_sound_databases_beside_a_missing_one() {
     let mut pair = Pair::new().await;
-    pair.execute(INSERT).await.unwrap();
-    assert!(!pair.leader.is_flushed().await.unwrap());
-    pair.leader.flush().await.unwrap();
-    assert!(pair.leader.is_flushed().await.unwrap());
-
+    let crashed = SqliteReplica::new(&pair.root.path().join("c/orders"));
+    fs::create_dir_all(folder(&crashed)).unwrap();
+    fs::copy(folder(&pair.follower).join(FILE), folder(&crashed).join(FILE)).unwrap();
     let service = Arc::clone(&pair.service);
-    let _write = tokio::spawn(async move { service.run(DEFAULT, execute(INSERT, &[])).await });
-    let _proposal = pair.requests.recv().await.unwrap();
-    assert!(!pair.leader.is_flushed().await.unwrap());
+    pair.commit(service.run("archive", execute("CREATE TABLE t (a)", &[]))).await.unwrap();
+    pair.execute(INSERT).await.unwrap();
+
+    let files = pair.leader.lasting_files().unwrap();
+    assert!(!crashed.salvage(pair.log.clone(), 0, files).await.unwrap());
+    assert_eq!(count_rows(&folder(&crashed)).unwrap(), 2);
+    assert!(!crashed.store.folder.join("archive").exists());
+}
+
+/// A replica that has stopped at the commit of a damaged transaction, and the number of effects that it had flushed.
+async fn stopped_at_a_damaged_transaction() -> (Pair, SqliteReplica, usize) {
+    let (mut pair, reply) = Pair::streaming(10, 3).await;
+    let flushed = pair.log.len();
+    let stopped = SqliteReplica::new(&pair.root.path().join("c/orders"));
+    let from = folder(&pair.follower);
+    let to = folder(&stopped);
+    fs::create_dir_all(to.join(STAGED).parent().unwrap()).unwrap();
+    fs::copy(from.join(FILE), to.join(FILE)).unwrap();
+    let mut staged = fs::read(from.join(STAGED)).unwrap();
+    staged[PART_BYTES / 2] ^= 1;
+    fs::write(to.join(STAGED), staged).unwrap();
+    assert!(pair.commit(reply).await.unwrap());
+
+    stopped.open(false).await.unwrap();
+    stopped.apply(pair.log[flushed..].to_vec()).await.unwrap_err();
+    assert_eq!(damage(&stopped.store.folder).unwrap(), 1);
+    (pair, stopped, flushed)
+}
+
+#[tokio::test]
+async fn a_damaged_transaction_is_staged_again_from_the_log() {
+    let (pair, stopped, flushed) = stopped_at_a_damaged_transaction().await;
+    stopped.restage(pair.log.clone()).await.unwrap();
+    stopped.apply(pair.log[flushed..].to_vec()).await.unwrap();
+    stopped.caught_up().await.unwrap();
+    assert_eq!(damage(&stopped.store.folder).unwrap(), 0);
+    assert_eq!(count_rows(&folder(&stopped)).unwrap(), 11);
+}
+
+#[tokio::test]
+async fn a_salvage_without_a_log_sets_aside_only_a_database_with_an_unfinished_commit() {
+    for is_finished in [false, true] {
+        let (_pair, stopped, _) = stopped_at_a_damaged_transaction().await;
+        stopped.store.databases()[0].staged.lock().begin_commit().unwrap();
+        if is_finished {
+            fs::remove_file(folder(&stopped).join(STAGED)).unwrap();
+        }
+
+        stopped.salvage(Vec::new(), 0, Vec::new()).await.unwrap();
+        assert_eq!(folder(&stopped).exists(), is_finished);
+    }
+}
+
+#[tokio::test]
+async fn a_salvage_drops_only_a_damaged_transaction_unless_its_commit_has_begun() {
+    for has_begun in [false, true] {
+        let (pair, stopped, flushed) = stopped_at_a_damaged_transaction().await;
+        if has_begun {
+            stopped.store.databases()[0].staged.lock().begin_commit().unwrap();
+        }
+
+        let log = pair.log[flushed..].to_vec();
+        assert!(!stopped.salvage(log, flushed as u64, Vec::new()).await.unwrap());
+        assert_eq!(folder(&stopped).exists(), !has_begun);
+        assert!(has_begun || count_rows(&folder(&stopped)).unwrap() == 1);
+    }
 }
 
 #[test]

@@ -1,0 +1,201 @@
+//! Prepares the repair of a store's only replica, which drops its log.
+//!
+//! The log may have acknowledged writes that the files lack. They are applied first, as far as the files allow. If any is
+//! left, the log is kept in a file, and the operator is told.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::sync::Weak;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::record::ProviderKind;
+use wattle_mesh_core::consensus::Saved;
+use wattle_mesh_core::stores::declaration;
+use wattle_node_api::Findings;
+use wattle_node_local::data_dir::make_private_folder;
+use wattle_node_local::store_report::Damage;
+use wattle_node_providers::replication::DAMAGED_FOLDER;
+use wattle_node_storage::state::Stamp;
+
+use super::ReplicaHost;
+use super::group::{Command, Group};
+
+/// Timeout for a replica's transactions to end, and for its files to close.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// Interval between two checks that the files are closed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+impl ReplicaHost {
+    /// The damage of the replica under the name `storage`, if it needs a new copy and is the only member.
+    pub(crate) fn stranded_damage(&self, storage: &ComponentId) -> Option<Damage> {
+        let group = self.groups().by_storage.get(storage).cloned()?;
+        group.with(|shared| shared.is_stranded).then(|| self.stranded(&group))
+    }
+
+    /// The damage of a replica that needs a new copy, and knows no other member.
+    pub(super) fn stranded(&self, group: &Group) -> Damage {
+        let storage = group.name.storage.to_string();
+        if self.is_declared_alone(group) {
+            return Damage::lost(&storage, "the store's only replica has no usable log");
+        }
+
+        let remedy = format!(
+            "start the store's other nodes; if no other one has its data, apply it with `replicas = 1`, no tiebreaker \
+             and --wait 0, and then run: wattle store repair {storage}"
+        );
+        Damage { remedy, ..Damage::lost(&storage, "its replica has no usable log") }
+    }
+
+    /// A founder that has lost its log may have forgotten the other members, and a repair would fence them.
+    pub(super) fn is_declared_alone(&self, group: &Group) -> bool {
+        declaration(&self.state.desired(), &group.instance).is_some_and(|spec| {
+            spec.replication.as_ref().is_none_or(|it| it.replicas == 1 && it.tiebreaker.is_none())
+        })
+    }
+
+    /// Runs `repair` on the data under the name `storage`. A replica whose log may not survive that is closed and salvaged first.
+    pub(crate) async fn with_salvage(
+        &self,
+        storage: &ComponentId,
+        has_loss: bool,
+        repair: BoxFuture<'_, Result<Findings>>,
+    ) -> Result<Findings> {
+        let group = self.groups().by_storage.get(storage).cloned();
+        let Some(group) = group else { return repair.await };
+        // Other stores lose single keys or objects, and their logs still fit afterwards.
+        let loses_database = has_loss
+            && ProviderKind::embedded(&group.name.contract).is_some_and(|kind| kind.is_sql());
+        let is_stranded = group.with(|shared| shared.is_stranded);
+        ensure!(!is_stranded || self.is_declared_alone(&group), self.stranded(&group));
+        if !loses_database && !is_stranded && self.stamp_mismatch(&group).await?.is_none() {
+            return repair.await;
+        }
+
+        let serving = group.with(|shared| shared.serving.clone());
+        let mut seal = None;
+        if let Some((_, tenure)) = serving {
+            let sealed = tenure.gate().seal(CLOSE_TIMEOUT).await;
+            seal = Some(sealed.context("a transaction does not end: try again")?);
+        }
+
+        let machine = group.machine.lock().await;
+        // A replica that is being loaded again is closed already, and waits for the lock.
+        if machine.as_ref().map_or(0, Weak::strong_count) > 0 {
+            group.send(Command::Close).await;
+        }
+        let closed = async {
+            while machine.as_ref().map_or(0, Weak::strong_count) > 0 {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        timeout(CLOSE_TIMEOUT, closed).await.context("the replica does not close its files")?;
+        drop(seal);
+
+        let salvaged = if is_stranded {
+            self.salvage_without_log(&group).await.map(Some)
+        } else {
+            self.salvage(&group).await
+        };
+        let note = salvaged.context("the last writes can't be saved, so the repair has stopped")?;
+        let mut findings = repair.await?;
+        findings.notes.extend(note);
+        Ok(findings)
+    }
+
+    /// The log of a replica as it is on disk.
+    pub(super) async fn saved_log(&self, group: &Group) -> Result<Saved> {
+        let logs = self.logs.clone();
+        let storage = group.name.storage.clone();
+        spawn_blocking(move || logs.load(&storage)).await?
+    }
+
+    /// Sets aside the databases that a crash has torn, since no log completes them. Returns a note for the operator.
+    async fn salvage_without_log(&self, group: &Group) -> Result<String> {
+        // Damaged pages would fail the first write of the new log.
+        let logs = self.logs.clone();
+        spawn_blocking(move || logs.drop_damaged_pages()).await??;
+
+        let storage = &group.name.storage;
+        let machine = self.machine(&group.name.contract, storage)?;
+        machine.salvage(Vec::new(), 0, Vec::new()).await?;
+
+        let note = format!(
+            "{storage} continues without its log, so its last writes may be missing or incomplete; any damaged SQL database is kept in {}",
+            self.files.of(storage).join(DAMAGED_FOLDER).display()
+        );
+        tracing::warn!("{note}");
+        Ok(note)
+    }
+
+    /// Applies the log of a closed replica. Returns a note for the operator if some of it is left.
+    async fn salvage(&self, group: &Group) -> Result<Option<String>> {
+        let saved = self.saved_log(group).await?;
+        if !saved.is_only_replica() {
+            return Ok(None);
+        }
+        let storage = &group.name.storage;
+        let applied = saved.meta.applied;
+        let mut log = saved.effects();
+
+        // Effects would corrupt older or foreign files.
+        let stamp = group.with(|shared| shared.stamp.clone());
+        let mut is_stamped = false;
+        if let Some(stamp) = stamp.clone() {
+            let folder = self.files.of(storage);
+            is_stamped = spawn_blocking(move || stamp.is_continued_in(&folder)).await??;
+        }
+        if is_stamped || stamp.is_none() {
+            let files = stamp.map(|stamp| stamp.files().to_vec()).unwrap_or_default();
+            let machine = self.machine(&group.name.contract, storage)?;
+            if machine.salvage(log.clone(), applied, files).await? {
+                return Ok(None);
+            }
+        }
+
+        log.retain(|(index, _)| *index > applied);
+        if log.is_empty() {
+            return Ok(None);
+        }
+        let folder = self.files.of(storage);
+        let keep = move || -> Result<PathBuf> {
+            let path = keep_log(&folder, &log)?;
+            // From now on the replica refuses to replay its log, also after a crash, until its files are accepted.
+            if is_stamped {
+                Stamp::remove(&folder)?;
+            }
+            Ok(path)
+        };
+        let path = spawn_blocking(keep).await??;
+
+        let note = format!(
+            "{storage} continues without some of its last writes, which may have been acknowledged; their log is kept in {}",
+            path.display()
+        );
+        tracing::warn!("{note}");
+        Ok(Some(note))
+    }
+}
+
+/// Writes `log` to a new file in the store's `folder`, durably: for each effect its index, its length and its bytes. Blocks.
+fn keep_log(folder: &Path, log: &[(u64, Bytes)]) -> Result<PathBuf> {
+    let place = folder.join(DAMAGED_FOLDER);
+    make_private_folder(&place)?;
+    let mut file = tempfile::Builder::new().prefix("log-").tempfile_in(&place)?;
+    for (index, effect) in log {
+        file.write_all([*index, effect.len() as u64].map(u64::to_be_bytes).as_flattened())?;
+        file.write_all(effect)?;
+    }
+
+    file.as_file().sync_all()?;
+    let (_, path) = file.keep()?;
+    place.ancestors().take(3).try_for_each(|folder| File::open(folder)?.sync_all())?;
+    Ok(path)
+}
