@@ -15,6 +15,7 @@ mod known_files;
 mod leader_call;
 mod leader_search;
 mod reports;
+mod restored_mesh;
 #[cfg(test)]
 mod tests;
 
@@ -28,10 +29,11 @@ pub use self::epochs::{EpochDirectory, Histories, next_record};
 pub use self::founding::{FoundingWait, LISTEN_TIME, Surroundings};
 pub use self::holds::{DataLedger, StoreHold};
 pub use self::implied::keep_groups;
-pub use self::known_files::{KnownFiles, KnownFolder};
+pub use self::known_files::{KnownFiles, KnownFolder, OtherHome};
 pub use self::leader_call::{AttemptFailure, LeaderCall};
 pub use self::leader_search::{Leader, LeaderSearch};
 pub use self::reports::has_lost_entries;
+pub use self::restored_mesh::{RestoredMesh, RestoredPeer};
 use crate::consensus::{Placement, Seat, Standing};
 use crate::desired_state::DesiredState;
 

@@ -11,6 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::ComponentId;
 
+use crate::membership::NodeStatus;
+use crate::statement::Runs;
+
 /// The files that a node's unreplicated stores must have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -34,6 +37,17 @@ pub struct KnownFolder {
     pub id: Option<String>,
     /// The files that no app can delete.
     pub files: BTreeSet<String>,
+}
+
+/// Another node that the records name as a store's home.
+#[derive(Debug, Clone, Copy)]
+pub struct OtherHome<'a> {
+    /// Its status.
+    pub status: NodeStatus,
+    /// Its report of what it serves.
+    pub runs: &'a Runs,
+    /// Whether that comes from the summary of another cell, which can be as outdated as any record.
+    pub is_from_summary: bool,
 }
 
 impl KnownFolder {
@@ -67,6 +81,22 @@ impl KnownFiles {
     /// Whether `store` is one of them.
     pub fn is_missing(&self, store: &ComponentId) -> bool {
         self.missing.contains(store) || self.lost_values.contains(store)
+    }
+
+    /// The missing stores of which the node had only an unused copy. Such a loss must not stop its backups, or keep it from
+    /// getting a replica. The home itself must report the store: a node that has lost its database may get outdated records.
+    pub fn unused_losses<'a>(
+        &self,
+        home_of: impl Fn(&ComponentId) -> Option<OtherHome<'a>>,
+    ) -> impl Iterator<Item = &ComponentId> {
+        self.missing().filter(move |store| {
+            home_of(store).is_some_and(|home| {
+                !home.is_from_summary
+                    && home.status == NodeStatus::Alive
+                    && home.runs.components.contains_key(*store)
+                    && !home.runs.failing.contains_key(*store)
+            })
+        })
     }
 
     /// Notes whether the database has values of `store`. A held store can't write, so its values show that the file is back.
@@ -173,6 +203,28 @@ mod tests {
 
         files.note_values(&store, true);
         assert!(!files.is_missing(&store));
+    }
+
+    #[test]
+    fn a_loss_is_forgotten_only_on_the_report_of_a_live_home() {
+        let store: ComponentId = "shop/data".parse().unwrap();
+        let mut files = KnownFiles::default();
+        files.note(&store, Vec::new());
+        files.find_missing(|_, _| true);
+
+        let idle = Runs::default();
+        let mut serving = Runs::default();
+        serving.components.insert(store.clone(), Default::default());
+        let home = OtherHome { status: NodeStatus::Alive, runs: &serving, is_from_summary: false };
+        assert!(files.unused_losses(|_| Some(home)).eq([&store]));
+        for doubtful in [
+            None,
+            Some(OtherHome { runs: &idle, ..home }),
+            Some(OtherHome { is_from_summary: true, ..home }),
+            Some(OtherHome { status: NodeStatus::Suspect, ..home }),
+        ] {
+            assert_eq!(files.unused_losses(|_| doubtful).count(), 0, "{doubtful:?}");
+        }
     }
 
     #[test]

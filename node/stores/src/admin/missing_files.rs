@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::ComponentId;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_net::NodeStatus;
+use wattle_mesh_core::stores::OtherHome;
 use wattle_node_base::holds::Survey;
 use wattle_node_storage::state::note_damage;
 
@@ -98,18 +98,13 @@ impl StoreAdmin {
         let noted = known.folders().keys().chain(known.values());
         let replicas: Vec<ComponentId> =
             noted.filter(|store| self.has_joined_replicas(store)).cloned().collect();
-        // The loss of an unused copy must not stop this node's backups, or keep it from getting a replica. The record alone
-        // does not show that it was one: a node that has lost its database may first get outdated records.
         let view = self.state.view().unwrap_or_default();
-        let copies = known.missing().filter(|store| {
-            let home = self.home_of(&desired, store).and_then(|home| view.node(home));
-            home.is_some_and(|home| {
-                // The summary of another cell can be as outdated as the record.
-                !home.is_self
-                    && !home.from_summary
-                    && home.status == NodeStatus::Alive
-                    && home.runs.components.contains_key(*store)
-                    && !home.runs.failing.contains_key(*store)
+        let copies = known.unused_losses(|store| {
+            let home = view.node(self.home_of(&desired, store)?).filter(|home| !home.is_self)?;
+            Some(OtherHome {
+                status: home.status,
+                runs: &home.runs,
+                is_from_summary: home.from_summary,
             })
         });
         survey.ended = copies.chain(&replicas).cloned().collect();

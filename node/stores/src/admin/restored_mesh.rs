@@ -1,15 +1,11 @@
-//! Releases the stores of a mesh in which every member was restored, so that none has current records to offer.
-//!
-//! In each cell that sees all members, the one with the lowest id asks them. Its records then count as current, and the
-//! others catch up with it.
+//! Drives [`RestoredMesh`], which releases the stores of a mesh in which every member was restored.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use tokio::time::sleep;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_mesh_core::stores::DataLedger;
-use wattle_mesh_net::NodeStatus;
+use wattle_mesh_core::stores::{DataLedger, RestoredMesh, RestoredPeer};
 use wattle_node_api::STORES_OF_ALL;
 
 use super::StoreAdmin;
@@ -24,11 +20,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 impl StoreAdmin {
     /// Runs for as long as this node awaits records.
     pub(super) async fn release_restored_mesh(&self) {
-        let mut was_synced = false;
+        let mut release = RestoredMesh::new(self.state.id());
         while self.state.holds().read(DataLedger::awaits_records) {
-            // The second round gives the records of the last member time to spread.
-            let is_synced = self.have_all_synced().await.unwrap_or(false);
-            if was_synced && is_synced {
+            let is_unanimous = self.have_all_synced(&release).await.unwrap_or(false);
+            if release.end_round(is_unanimous) {
                 self.refresher.fresh_desired_state();
                 match self.release_restored().await {
                     Ok(()) => tracing::info!(
@@ -38,7 +33,6 @@ impl StoreAdmin {
                 }
             }
 
-            was_synced = is_synced;
             sleep(ROUND_INTERVAL).await;
         }
     }
@@ -51,7 +45,7 @@ impl StoreAdmin {
     }
 
     /// Whether it is this node's turn to ask, and all members have only restored records.
-    async fn have_all_synced(&self) -> Result<bool> {
+    async fn have_all_synced(&self, release: &RestoredMesh) -> Result<bool> {
         let me = self.state.id();
         let records = self.state.mesh_started()?.records();
         let desired = self.state.published();
@@ -61,15 +55,16 @@ impl StoreAdmin {
             .collect();
 
         let view = self.state.view()?;
-        let can_ask = others.iter().all(|&node| {
-            self.state.reads_0_4(node)
-                && view.node(node).is_some_and(|other| {
-                    other.status == NodeStatus::Alive && (me < node || other.from_summary)
-                })
-        });
+        let describe = |&node: &NodeId| RestoredPeer {
+            node,
+            status: view.node(node).map(|other| other.status),
+            can_answer: self.state.reads_0_4(node),
+            is_of_other_cell: view.node(node).is_some_and(|other| other.from_summary),
+        };
+        let peers: Vec<RestoredPeer> = others.iter().map(describe).collect();
         // An offline site is a leaf too, but sees all members on its side of the gap.
         let is_partial = view.is_partial && desired.own_offline_site().is_none();
-        if is_partial || !can_ask || !self.has_only_restored_records() {
+        if is_partial || !release.asks(&peers) || !self.has_only_restored_records() {
             return Ok(false);
         }
 
