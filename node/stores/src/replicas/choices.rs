@@ -102,8 +102,7 @@ impl ReplicaHost {
         storage: &ComponentId,
     ) -> Result<Option<StoreInstance>> {
         let Some(group) = self.groups().by_storage.get(storage).cloned() else { return Ok(None) };
-        if group.with(|shared| shared.is_stranded) {
-            ensure!(self.is_declared_alone(&group), self.stranded(&group));
+        if self.continues_without_log(&group)? {
             self.begin_lineage(&group, Source::Files).await?;
         } else {
             let Some(mismatch) = self.stamp_mismatch(&group).await? else { return Ok(None) };

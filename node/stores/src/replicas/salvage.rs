@@ -34,7 +34,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(35);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ReplicaHost {
-    /// The damage of the replica under the name `storage`, if it needs a new copy and is the only member.
+    /// The damage of the replica under the name `storage`, if it needs a new copy and knows no other member.
     pub(crate) fn stranded_damage(&self, storage: &ComponentId) -> Option<Damage> {
         let group = self.groups().by_storage.get(storage).cloned()?;
         group.with(|shared| shared.is_stranded).then(|| self.stranded(&group))
@@ -54,8 +54,15 @@ impl ReplicaHost {
         Damage { remedy, ..Damage::lost(&storage, "its replica has no usable log") }
     }
 
+    /// Whether a repair continues `group` without its log. Fails if the log is lost, but other members may exist.
+    pub(super) fn continues_without_log(&self, group: &Group) -> Result<bool> {
+        let is_stranded = group.with(|shared| shared.is_stranded);
+        ensure!(!is_stranded || self.is_declared_alone(group), self.stranded(group));
+        Ok(is_stranded)
+    }
+
     /// A founder that has lost its log may have forgotten the other members, and a repair would fence them.
-    pub(super) fn is_declared_alone(&self, group: &Group) -> bool {
+    fn is_declared_alone(&self, group: &Group) -> bool {
         declaration(&self.state.desired(), &group.instance).is_some_and(|spec| {
             spec.replication.as_ref().is_none_or(|it| it.replicas == 1 && it.tiebreaker.is_none())
         })
@@ -73,8 +80,7 @@ impl ReplicaHost {
         // Other stores lose single keys or objects, and their logs still fit afterwards.
         let loses_database = has_loss
             && ProviderKind::embedded(&group.name.contract).is_some_and(|kind| kind.is_sql());
-        let is_stranded = group.with(|shared| shared.is_stranded);
-        ensure!(!is_stranded || self.is_declared_alone(&group), self.stranded(&group));
+        let is_stranded = self.continues_without_log(&group)?;
         if !loses_database && !is_stranded && self.stamp_mismatch(&group).await?.is_none() {
             return repair.await;
         }
