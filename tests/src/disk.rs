@@ -142,6 +142,11 @@ impl Drop for SmallDisk {
     }
 }
 
+/// Copies a folder as a disk image would, with its times and permissions. `to` must not exist.
+pub fn copy_folder(from: &Path, to: &Path) {
+    run(Command::new("cp").arg("-a").arg(from).arg(to));
+}
+
 /// A disk whose writes hang. Declare it after the nodes, so that a panic thaws it first: a hung process can't be killed.
 #[derive(Debug)]
 #[must_use]

@@ -1,13 +1,12 @@
 //! The copy with which a store continues after take-overs, lost machines and a hung disk.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use wattle_tests::clock::{Clock, HOUR};
-use wattle_tests::disk::SmallDisk;
+use wattle_tests::disk::{SmallDisk, copy_folder};
 use wattle_tests::network::{Network, Shape};
 use wattle_tests::node::meet;
 use wattle_tests::requirement::{block_devices, networks, programs};
@@ -417,8 +416,7 @@ async fn a_leader_that_two_disk_images_have_left_behind_keeps_its_writes_as_a_fo
     let image = |node: &TestNode| node.data().with_extension("image");
     for node in &mut nodes[1..] {
         node.stop(PATIENCE).await;
-        let copy = Command::new("cp").arg("-a").arg(node.data()).arg(image(node)).status();
-        assert!(copy.unwrap().success());
+        copy_folder(node.data(), &image(node));
         node.restart().await;
         listed(node, "it is back", |store| is_whole(store, 3)).await;
     }

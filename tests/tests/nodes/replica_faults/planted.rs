@@ -1,8 +1,6 @@
 //! Faults that no store can survive, to show that the checks catch them. The binary is the one that ships.
 
-use std::path::Path;
-use std::process::Command;
-
+use wattle_tests::disk::copy_folder;
 use wattle_tests::wait::{eventually, holds};
 
 use super::cluster::{Cluster, STORES};
@@ -75,8 +73,4 @@ async fn is_caught(planted: &str, load: Load, part: &str) {
         let found = violations.iter().find(|it| it.starts_with(start) && it.contains(part));
         println!("{planted}: {}", found.unwrap_or_else(|| panic!("{planted}: {violations:#?}")));
     }
-}
-
-fn copy_folder(from: &Path, to: &Path) {
-    assert!(Command::new("cp").arg("-a").arg(from).arg(to).status().unwrap().success());
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use wattle_tests::disk::copy_folder;
 use wattle_tests::wait::{PATIENCE, eventually};
 
 use super::audit::Holdings;
@@ -261,5 +261,5 @@ fn replace_folder(folder: &Path, source: &Path) {
     if folder.exists() {
         fs::remove_dir_all(folder).unwrap();
     }
-    assert!(Command::new("cp").arg("-a").arg(source).arg(folder).status().unwrap().success());
+    copy_folder(source, folder);
 }
