@@ -57,6 +57,18 @@ const MAX_ANSWERS: usize = 256;
 
 static ANSWERS: Semaphore = Semaphore::const_new(MAX_ANSWERS);
 
+/// The questions that change a store according to its declaration, which must reach the other node first.
+const STORE_CHANGES: [&str; 8] = [
+    "assign-store",
+    "copy-store",
+    "delete-store",
+    "move-store",
+    "open-store",
+    "repair-store",
+    CONTINUE_STORE_QUESTION,
+    TAKE_OVER_QUESTION,
+];
+
 /// Answers operators' questions about this node, and forwards those about other nodes.
 pub(crate) struct QuestionService {
     state: Arc<NodeState>,
@@ -106,7 +118,7 @@ impl QuestionService {
             "stores" => Ok(self.stores.answer_stores(question)),
             "check-stores" => Ok(self.stores.answer_check(question)),
             "repair-store" => Ok(self.stores.answer_repair(question)),
-            "move-store" => self.stores.answer_move(question).await,
+            "move-store" => self.stores.answer_move(question),
             "assign-store" => self.stores.answer_assign(question),
             TAKE_OVER_QUESTION => self.answer_take_over(question, question.read()?, None),
             CONTINUE_STORE_QUESTION => {
@@ -247,6 +259,10 @@ impl QuestionService {
             }
             (true, None) => return Err(CallError::new(ErrorKind::NotAllowed, UNSIGNED)),
         };
+        if STORE_CHANGES.contains(&question.name.as_str()) {
+            Box::pin(self.stores.await_records_on(to, &question.target)).await;
+        }
+
         let upload = Duration::from_secs(payload.len() as u64 / MIN_UPLOAD_RATE);
         let timeout = ANSWER_TIMEOUT + upload;
         let route = Arc::new(CallRoute {

@@ -15,6 +15,7 @@ mod move_recovery;
 mod move_sender;
 mod move_steps;
 mod move_task;
+mod propagation;
 mod questions;
 mod replica_sets;
 mod requests;

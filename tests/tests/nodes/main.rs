@@ -59,6 +59,7 @@ mod input;
 mod integrations;
 mod key_rotation;
 mod languages;
+mod late_records;
 mod leaves;
 mod lifecycle;
 mod limits;

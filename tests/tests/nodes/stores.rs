@@ -142,6 +142,7 @@ async fn a_former_home_serves_no_old_values_when_a_change_from_elsewhere_names_i
     let home = gate.apps().await.provider(STORE).unwrap().home.clone().unwrap();
     let (old, new) = if home == a.id() { (a, b) } else { (b, a) };
 
+    far.sees_running("counter/counter", &[&gate]).await;
     network.cut_off(&far_wire);
     gate.verb(["store", "mv", STORE, "--to", new.id()]).await.ok();
     assert_eq!(served(http, "any.example", "/").await.number(), 2);

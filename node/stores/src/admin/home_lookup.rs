@@ -187,7 +187,8 @@ impl StoreAdmin {
     }
 }
 
-fn answers_transfers(state: &NodeState, other: NodeId) -> bool {
+/// Whether `other` is another node that is reachable, and newer than Wattle 0.1.
+pub(super) fn answers_transfers(state: &NodeState, other: NodeId) -> bool {
     let view = state.view();
     view.is_ok_and(|view| {
         let found = view.node(other).filter(|node| !node.is_self && node.is_reachable());
@@ -239,7 +240,7 @@ async fn switched_on(
 }
 
 /// The answer of `node`, if it gives one quickly.
-async fn look_up(
+pub(super) async fn look_up(
     state: &NodeState,
     node: NodeId,
     store: &ComponentId,

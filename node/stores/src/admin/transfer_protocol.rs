@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::provider::{KeyValueReply, KeyValueRequest};
-use wattle_contracts::record::{HomeRole, Record, StoreInstance, StoreSite};
+use wattle_contracts::record::{HomeRole, Record, RecordKey, StoreInstance, StoreSite, Version};
 use wattle_contracts::store_identity::Incarnation;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_contracts::wire::{self, WireError};
@@ -30,6 +30,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Maximum connection outage that a request survives, unless it is a parcel.
 const MAX_OUTAGE: Duration = Duration::from_secs(5);
+
+/// The refusal of a store from a node that is not its home in this node's records.
+const NOT_THE_HOME: &str = "the sender is not the store's home, as far as the receiver knows: try again, or see in \
+     the receiver's log why it stores no records";
 
 /// Limits the parts of stores that are received at once. Each may hold a value of the largest size.
 static PARTS: Semaphore = Semaphore::const_new(4);
@@ -85,6 +89,8 @@ pub(super) enum Transfer {
     IsAt { site: Option<StoreSite>, incarnation: Incarnation },
     /// Whether the receiver was restored, and has synced only with other restored nodes. It needs Wattle 0.4.
     IsRestored,
+    /// Whether the receiver has these versions of records, or later ones. It needs Wattle 0.4.
+    HasRecords { versions: Vec<(RecordKey, Version)> },
 }
 
 impl rpc::Request for Transfer {
@@ -192,7 +198,7 @@ impl StoreAdmin {
                 let instance = StoreInstance { store: store.clone(), site };
                 anyhow::ensure!(
                     desired.homes().role(from, &instance) == Some(HomeRole::Home),
-                    "the sender is not the store's home, as far as the receiver knows"
+                    NOT_THE_HOME
                 );
                 let own = desired.elected_store(store).filter(|own| own.instance == instance);
                 anyhow::ensure!(
@@ -213,6 +219,9 @@ impl StoreAdmin {
                 return Ok(Answer::Is(self.state.data_incarnation(&instance) == incarnation));
             }
             Transfer::IsRestored => return Ok(Answer::Is(self.has_only_restored_records())),
+            Transfer::HasRecords { versions } => {
+                return Ok(Answer::Is(self.has_records(&versions)));
+            }
             Transfer::Holds => {
                 return Ok(Answer::Is(desired.homes().held_by(self.state.id(), store).is_some()));
             }
@@ -300,10 +309,7 @@ impl StoreAdmin {
         record: &Record,
     ) -> anyhow::Result<()> {
         let mesh = self.state.mesh_started()?;
-        anyhow::ensure!(
-            home == Some(from),
-            "the sender is not the store's home, as far as the receiver knows"
-        );
+        anyhow::ensure!(home == Some(from), NOT_THE_HOME);
         record.verify()?;
         mesh.rights().prove(record)?;
         mesh.rights().check(record)?;

@@ -1,0 +1,77 @@
+//! Keeps an operator's command from overtaking the records that it follows.
+//!
+//! Records spread by gossip, and count on a node only once they are on its disk. A request goes there directly, so it can
+//! meet the state from before the operator's previous command.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::record::{RecordKey, Version};
+use wattle_mesh_core::desired_state::app_of;
+
+use super::StoreAdmin;
+use super::home_lookup::{answers_transfers, look_up};
+use super::transfer_protocol::{Answer, Transfer};
+
+/// Maximum wait for records to reach another node on a local network.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The interval of the checks doubles between these bounds, which spares a thin line.
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+
+impl StoreAdmin {
+    /// Waits until `node` has the records about `store` that this node has now.
+    ///
+    /// It never fails: a node whose disk is full takes no records, and must still get the commands that free it. That node's
+    /// own checks decide then, as they do on a node before Wattle 0.4.
+    pub async fn await_records_on(&self, node: NodeId, store: &ComponentId) {
+        self.state.await_versions(&[node]).await;
+        if !answers_transfers(&self.state, node) || !self.state.reads_0_4(node) {
+            return;
+        }
+
+        let question = Transfer::HasRecords { versions: self.versions_about(store) };
+        let until = Instant::now() + self.state.timeout(node, PROPAGATION_TIMEOUT);
+        let mut interval = MIN_INTERVAL;
+        while look_up(&self.state, node, store, &question).await == Some(Answer::Is(false)) {
+            if Instant::now() >= until {
+                let node = self.state.node_name(node);
+                tracing::warn!("node {node} has not stored the latest records about {store}");
+                return;
+            }
+            sleep(interval).await;
+            interval = MAX_INTERVAL.min(interval * 2);
+        }
+    }
+
+    /// Whether this node's desired state includes these versions of records, or later ones.
+    pub(super) fn has_records(&self, versions: &[(RecordKey, Version)]) -> bool {
+        let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+        // After the snapshot, so that the desired state is at least as new as the answer.
+        self.refresher.fresh_desired_state();
+        versions
+            .iter()
+            .all(|(key, version)| records.get(key).is_some_and(|own| own.version >= *version))
+    }
+
+    /// The versions of the records that declare `store` and its links, and of the claims that make its home known here.
+    fn versions_about(&self, store: &ComponentId) -> Vec<(RecordKey, Version)> {
+        let desired = self.refresher.fresh_desired_state();
+        let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+        let declarations = records.iter().filter(|record| {
+            app_of(&record.key) == Some(&store.app) && !matches!(record.key, RecordKey::Config(_))
+        });
+
+        let homes = desired.homes();
+        let claims_store = |node: &NodeId| {
+            homes.claims(*node).is_some_and(|it| it.roles.keys().any(|one| one.store == *store))
+        };
+        let other_home = self.home_of(&desired, store).filter(|home| *home != self.state.id());
+        let claimants = other_home.into_iter().chain([self.state.id()]).filter(claims_store);
+        let claims = claimants.filter_map(|node| homes.record_of(node, |key| records.get(key)));
+
+        declarations.chain(claims).map(|record| (record.key.clone(), record.version)).collect()
+    }
+}

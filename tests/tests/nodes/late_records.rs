@@ -1,0 +1,132 @@
+//! Store commands that follow a change of the app which one of their nodes has not stored yet.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use wattle_tests::disk::{FrozenDisk, SmallDisk};
+use wattle_tests::node::meet;
+use wattle_tests::requirement::{block_devices, programs};
+use wattle_tests::wait::PATIENCE;
+use wattle_tests::{TestMesh, TestNode, Up};
+
+const STORE: &str = "shop/data";
+
+/// The time for which a disk hangs after a command has begun.
+const HANG: Duration = Duration::from_millis(1500);
+
+/// The node that takes the commands, and two that may have the store.
+struct Shop {
+    desk: TestNode,
+    old: TestNode,
+    new: TestNode,
+    /// The disk of the node that is late.
+    disk: SmallDisk,
+    mesh: TestMesh,
+}
+
+impl Shop {
+    /// `None` if this machine can't make a disk hang.
+    async fn start(test: &str, late: &str) -> Option<Self> {
+        if !block_devices(test) || !programs(test, &["fsfreeze"]) {
+            return None;
+        }
+        let mesh = TestMesh::new().await;
+        let disk = SmallDisk::ext4(&mesh.folder().join("disk"), 128);
+        let [desk, old, new] = Up::start_all(["desk", "old", "new"].map(|name| {
+            if name == late {
+                mesh.node(name).data(disk.folder().join(name))
+            } else {
+                mesh.node(name)
+            }
+        }))
+        .await;
+        meet(&[&desk, &old, &new], PATIENCE).await;
+        Some(Self { desk, old, new, disk, mesh })
+    }
+
+    /// Declares the store with `rest` after it, without waiting for any other node.
+    async fn declare(&self, rest: &str) {
+        let text =
+            format!("app = \"shop\"\n[provider.data]\ncontract = \"wasi:keyvalue\"\n{rest}\n");
+        let path = self.mesh.write("app.toml", text);
+        self.desk.verb(["apply", "--wait", "0", path.to_str().unwrap()]).await.ok();
+    }
+
+    /// Creates the store on the old home, with a value.
+    async fn create(&self) {
+        self.declare("on = { name = \"old\" }").await;
+        self.desk.verb(["kv", "put", STORE, "receipts", "9"]).await.ok();
+        assert_eq!(self.home().await, self.old.id());
+    }
+
+    async fn home(&self) -> String {
+        self.desk.apps().await.provider(STORE).unwrap().home.clone().unwrap()
+    }
+
+    async fn move_store(&self) {
+        self.desk.verb(["store", "mv", STORE, "--to", self.new.id()]).await.ok();
+        assert_eq!(self.home().await, self.new.id());
+        self.has_value(STORE).await;
+    }
+
+    async fn has_value(&self, store: &str) {
+        assert_eq!(self.desk.verb(["kv", "get", store, "receipts"]).await.ok().trim(), "9");
+    }
+}
+
+/// Runs `commands`, during which the disk recovers.
+async fn thawing(frozen: FrozenDisk<'_>, commands: impl Future<Output = ()>) {
+    tokio::join!(commands, async move {
+        sleep(HANG).await;
+        drop(frozen);
+    });
+}
+
+#[tokio::test]
+async fn a_store_moves_to_a_node_that_has_not_stored_its_app_yet() {
+    let test = "a_store_moves_to_a_node_that_has_not_stored_its_app_yet";
+    let Some(shop) = Shop::start(test, "new").await else { return };
+    let frozen = shop.disk.freeze();
+    shop.create().await;
+    shop.declare("").await;
+    thawing(frozen, shop.move_store()).await;
+}
+
+#[tokio::test]
+async fn a_store_moves_from_a_node_that_has_not_stored_the_last_change_yet() {
+    let test = "a_store_moves_from_a_node_that_has_not_stored_the_last_change_yet";
+    let Some(shop) = Shop::start(test, "old").await else { return };
+    shop.create().await;
+    let frozen = shop.disk.freeze();
+    shop.declare("on = { name = \"new\" }").await;
+    thawing(frozen, shop.move_store()).await;
+}
+
+#[tokio::test]
+async fn a_change_right_after_a_move_keeps_the_new_home() {
+    let test = "a_change_right_after_a_move_keeps_the_new_home";
+    let Some(shop) = Shop::start(test, "desk").await else { return };
+    shop.create().await;
+    shop.declare("").await;
+    thawing(shop.disk.freeze(), async {
+        shop.move_store().await;
+        shop.declare("on = { name = \"new\" }").await;
+    })
+    .await;
+    assert_eq!(shop.home().await, shop.new.id());
+    shop.has_value(STORE).await;
+}
+
+#[tokio::test]
+async fn a_store_is_copied_to_a_node_that_has_not_stored_the_destination_yet() {
+    let test = "a_store_is_copied_to_a_node_that_has_not_stored_the_destination_yet";
+    let Some(shop) = Shop::start(test, "new").await else { return };
+    shop.create().await;
+    let frozen = shop.disk.freeze();
+    shop.declare("[provider.spare]\ncontract = \"wasi:keyvalue\"\non = { name = \"new\" }").await;
+    thawing(frozen, async {
+        shop.desk.verb(["store", "copy", STORE, "shop/spare"]).await.ok();
+    })
+    .await;
+    shop.has_value("shop/spare").await;
+}
