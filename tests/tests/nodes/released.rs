@@ -152,6 +152,10 @@ async fn replaced(release: Release, old: &Path, new: &Path) -> Vec<String> {
     meet(&[&nodes[0], &nodes[1], &nodes[2]], 2 * PATIENCE).await;
     served(nodes[1].http().await, "any.example", "/").await;
     if new != old && release == V0_1 {
+        // The downgraded node may have compiled first, and so have served every request since the upgrade.
+        nodes[0].sees_running("counter/counter", &nodes.each_ref()).await;
+        served(nodes[0].http().await, "any.example", "/").await;
+
         // The node that can't answer is named, and the lines of the others are shown.
         let key = admin.to_str().unwrap();
         eventually("it is known to be of version 0.1 again", PATIENCE, async || {
