@@ -160,6 +160,10 @@ impl StoreArgs {
         }
 
         let is_divided = elected.as_ref().is_some_and(|one| one.homes.len() > 1);
+        let home = elected
+            .as_ref()
+            .filter(|one| one.problem.is_none())
+            .and_then(|one| one.homes.first().copied());
         let problem = elected.and_then(|one| one.problem);
         if let Some(why) = problem.as_deref().filter(|_| is_divided || instance.is_err()) {
             bail!("{}", shown(why));
@@ -170,7 +174,7 @@ impl StoreArgs {
         };
         let node = match &replicas {
             Some(set) => serving_replica(set, nodes),
-            None => serving_node(store, spec, &candidates),
+            None => serving_node(store, spec, home.as_slice(), &candidates),
         };
         let Some(node) = node else {
             let is_far = !candidates.is_empty()
@@ -189,13 +193,15 @@ impl StoreArgs {
     }
 }
 
-/// The live node that serves `store`, among the nodes of one site or of the whole mesh.
+/// The live node that serves `store`, among the nodes of one site or of the whole mesh. Its `elected` homes count
+/// before the nodes' own reports, which lag behind a move.
 pub(crate) fn serving_node<'a>(
     store: &ComponentId,
     spec: &ProviderSpec,
+    elected: &[NodeId],
     nodes: &[&'a NodeInfo],
 ) -> Option<&'a NodeInfo> {
-    let is_home = |node: &NodeInfo| spec.node == Some(node.id);
+    let is_home = |node: &NodeInfo| spec.node == Some(node.id) || elected.contains(&node.id);
     let serves = |node: &&NodeInfo| {
         if spec.kind.is_stateful() {
             is_home(node) || node.runs.contains(store)

@@ -20,7 +20,7 @@ use wattle_node_api::{
     BACKUP_STORE_QUESTION, CONFLICTS_QUESTION, CONTINUE_STORE_QUESTION, ComponentCalls,
     ContinueStore, ContinueWith, KEY_VALUE_QUESTION, LogQuery, MAX_ARGUMENTS, MIGRATIONS_QUESTION,
     OFFICE_COPIES_QUESTION, OFFLINE_LOGS_QUESTION, OUTBOX_CHANGE_QUESTION, OUTBOX_QUESTION,
-    PARKED_QUESTION, RESTORE_STORE_QUESTION, SQL_QUESTION, TAKE_OVER_QUESTION,
+    PARKED_QUESTION, RESTORE_STORE_QUESTION, RestoreStep, SQL_QUESTION, TAKE_OVER_QUESTION,
 };
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_base::rpc::Protocol;
@@ -56,18 +56,6 @@ const WRITE_GRACE: Duration = Duration::from_secs(5);
 const MAX_ANSWERS: usize = 256;
 
 static ANSWERS: Semaphore = Semaphore::const_new(MAX_ANSWERS);
-
-/// The questions that change a store according to its declaration, which must reach the other node first.
-const STORE_CHANGES: [&str; 8] = [
-    "assign-store",
-    "copy-store",
-    "delete-store",
-    "move-store",
-    "open-store",
-    "repair-store",
-    CONTINUE_STORE_QUESTION,
-    TAKE_OVER_QUESTION,
-];
 
 /// Answers operators' questions about this node, and forwards those about other nodes.
 pub(crate) struct QuestionService {
@@ -249,6 +237,7 @@ impl QuestionService {
         }
         self.state.await_versions(&[to]).await;
         self.check_answers(to)?;
+        let needs_records = acts_on_declaration(&question);
         let (encoding, payload) = match (self.state.has_operators(), signed) {
             (false, _) => (Encoding::Wave, question.arguments.into_bytes()),
             (true, Some(proof)) => {
@@ -259,7 +248,7 @@ impl QuestionService {
             }
             (true, None) => return Err(CallError::new(ErrorKind::NotAllowed, UNSIGNED)),
         };
-        if STORE_CHANGES.contains(&question.name.as_str()) {
+        if needs_records {
             Box::pin(self.stores.await_records_on(to, &question.target)).await;
         }
 
@@ -329,6 +318,25 @@ impl QuestionService {
                 tokio::time::sleep(WRITE_GRACE).await;
             }
         }))
+    }
+}
+
+/// Whether `question` uses or changes a store according to its declaration, which must then reach the other node first.
+fn acts_on_declaration(question: &Question) -> bool {
+    match question.name.as_str() {
+        RESTORE_STORE_QUESTION => matches!(question.read(), Ok(RestoreStep::Begin { .. })),
+        "assign-store"
+        | "copy-store"
+        | "delete-store"
+        | "move-store"
+        | "open-store"
+        | "repair-store"
+        | BACKUP_STORE_QUESTION
+        | CONTINUE_STORE_QUESTION
+        | KEY_VALUE_QUESTION
+        | SQL_QUESTION
+        | TAKE_OVER_QUESTION => true,
+        _ => false,
     }
 }
 

@@ -54,7 +54,7 @@ pub struct DataAccess {
 }
 
 impl DataAccess {
-    /// Waits briefly until this node knows `store`: a command right after `wattle apply` can overtake the declaration.
+    /// Waits briefly until this node knows `store`: a command through a node of Wattle 0.3 can overtake the declaration.
     pub async fn await_declaration(&self, store: &ComponentId) {
         let until = Instant::now() + DECLARATION_TIMEOUT;
         let is_known = || {

@@ -6,10 +6,13 @@ use tokio::time::sleep;
 use wattle_tests::disk::{FrozenDisk, SmallDisk};
 use wattle_tests::node::meet;
 use wattle_tests::requirement::{block_devices, programs};
-use wattle_tests::wait::PATIENCE;
+use wattle_tests::wait::{PATIENCE, eventually};
 use wattle_tests::{TestMesh, TestNode, Up};
 
 const STORE: &str = "shop/data";
+
+/// The declaration of a second store.
+const SPARE: &str = "[provider.spare]\ncontract = \"wasi:keyvalue\"\non = { name = \"new\" }";
 
 /// The time for which a disk hangs after a command has begun.
 const HANG: Duration = Duration::from_millis(1500);
@@ -33,11 +36,8 @@ impl Shop {
         let mesh = TestMesh::new().await;
         let disk = SmallDisk::ext4(&mesh.folder().join("disk"), 128);
         let [desk, old, new] = Up::start_all(["desk", "old", "new"].map(|name| {
-            if name == late {
-                mesh.node(name).data(disk.folder().join(name))
-            } else {
-                mesh.node(name)
-            }
+            let node = mesh.node(name).label("shop", "north");
+            if name == late { node.data(disk.folder().join(name)) } else { node }
         }))
         .await;
         meet(&[&desk, &old, &new], PATIENCE).await;
@@ -98,8 +98,12 @@ async fn a_store_moves_from_a_node_that_has_not_stored_the_last_change_yet() {
     let Some(shop) = Shop::start(test, "old").await else { return };
     shop.create().await;
     let frozen = shop.disk.freeze();
-    shop.declare("on = { name = \"new\" }").await;
+    shop.declare(SPARE).await;
     thawing(frozen, shop.move_store()).await;
+    assert!(
+        shop.desk.apps().await.provider("shop/spare").is_some(),
+        "the move has undone the change"
+    );
 }
 
 #[tokio::test]
@@ -123,10 +127,32 @@ async fn a_store_is_copied_to_a_node_that_has_not_stored_the_destination_yet() {
     let Some(shop) = Shop::start(test, "new").await else { return };
     shop.create().await;
     let frozen = shop.disk.freeze();
-    shop.declare("[provider.spare]\ncontract = \"wasi:keyvalue\"\non = { name = \"new\" }").await;
+    shop.declare(SPARE).await;
     thawing(frozen, async {
         shop.desk.verb(["store", "copy", STORE, "shop/spare"]).await.ok();
     })
     .await;
     shop.has_value("shop/spare").await;
+}
+
+#[tokio::test]
+async fn the_store_of_a_site_is_used_and_moved_again_right_after_a_move() {
+    let test = "the_store_of_a_site_is_used_and_moved_again_right_after_a_move";
+    let Some(shop) = Shop::start(test, "desk").await else { return };
+    shop.declare("per = \"shop\"\non = { name = [\"old\", \"new\"] }").await;
+    let home = eventually("the site has elected a home", PATIENCE, async || {
+        let stores = shop.desk.api("/v1/stores").await;
+        stores[0]["homes"][0].as_str().map(str::to_owned).ok_or_else(|| stores.to_string())
+    })
+    .await;
+    shop.desk.verb(["kv", "put", STORE, "receipts", "9"]).await.ok();
+
+    let other = if home == shop.old.id() { shop.new.id() } else { shop.old.id() };
+    thawing(shop.disk.freeze(), async {
+        for to in [other, &home] {
+            shop.desk.verb(["store", "mv", STORE, "--to", to]).await.ok();
+            shop.has_value(STORE).await;
+        }
+    })
+    .await;
 }

@@ -148,15 +148,18 @@ impl MigrationWatch<'_> {
             }
             None => vec![nodes.nodes.iter().collect()],
         };
-        let replicated = match spec.replication {
-            Some(_) => declared_stores(&client, &[("store", &provider.to_string())]).await?,
-            None => Vec::new(),
+        let listed = if spec.is_elected() || spec.replication.is_some() {
+            declared_stores(&client, &[("store", &provider.to_string())]).await?
+        } else {
+            Vec::new()
         };
         let leaders: BTreeSet<NodeId> =
-            replicated.iter().filter_map(|one| one.replication.as_ref()?.leader).collect();
+            listed.iter().filter_map(|one| one.replication.as_ref()?.leader).collect();
+        let serving = listed.iter().filter(|one| one.problem.is_none());
+        let homes: Vec<NodeId> = serving.flat_map(|one| &one.homes).copied().collect();
         let server = |site: &[&NodeInfo]| match spec.replication {
             Some(_) => site.iter().map(|node| node.id).find(|node| leaders.contains(node)),
-            None => serving_node(provider, spec, site).map(|node| node.id),
+            None => serving_node(provider, spec, &homes, site).map(|node| node.id),
         };
         let (asker, names) = (Asker::new(self.node, &nodes)?, nodes.names());
         let waits = stream::iter(&sites).map(async |site| match server(site) {

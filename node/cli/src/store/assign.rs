@@ -9,7 +9,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_node_api::{AssignStatus, AssignStore, Names, NodesReply, StoreState};
 
 use super::ls::{Row, stored};
-use super::sites::{declared_stores, named};
+use super::sites::{await_home, declared_stores, named};
 use super::{bytes, find_node, is_there};
 use crate::NodeArgs;
 use crate::deploy::{confirm, is_interactive};
@@ -99,6 +99,8 @@ impl Assign {
         for node in former.iter().chain([&to.id]) {
             ask(*node, false).await?;
         }
+        await_home(&client, &instance, to.id).await;
+
         let outcome =
             json!({ "store": store, "site": instance.site, "home": to.id, "former_homes": former });
         let text = shown(&format!("node {} is the home of {instance}", names.short(to.id)));

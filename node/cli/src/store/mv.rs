@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use futures::StreamExt as _;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{Record, RecordKey};
+use wattle_contracts::record::{Record, RecordKey, StoreInstance};
 use wattle_node_api::signing::{Asked, sign_draft};
 use wattle_node_api::{
     Base64Wire, Draft, IfKnown, MovePlan, MoveStatus, MoveStore, NodesReply, PlanMove, with_home,
@@ -13,7 +13,7 @@ use wattle_node_local::data_dir;
 
 use super::find_node;
 use super::progress::Progress;
-use super::sites::check_in_site;
+use super::sites::{await_home, check_in_site};
 use crate::NodeArgs;
 use crate::output::{notes, print, print_json, shown};
 use crate::questions::Asker;
@@ -66,6 +66,9 @@ impl Mv {
                 }
                 done @ MoveStatus::Moved { .. } => {
                     progress.end();
+                    let instance =
+                        StoreInstance { store: self.store.clone(), site: plan.site.clone() };
+                    await_home(&client, &instance, to).await;
                     return if self.node.json {
                         print_json(&done)
                     } else {

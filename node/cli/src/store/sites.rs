@@ -1,14 +1,20 @@
 //! The homes of elected stores, and the nodes that a site's flags select for a `store` command.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use tokio::time::{sleep, timeout};
 use wattle_contracts::id::{AppName, Labels, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_node_api::{Client, ClientError, DeclaredStore, Names, NodeInfo, NodesReply};
 
 use crate::output::shown;
 use crate::site::SiteArgs;
+
+/// Maximum wait for the record of a new home, and the interval of the checks.
+const HOME_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The elected and the replicated stores that `query` selects. A node older than 0.3 has none.
 pub(crate) async fn declared_stores(
@@ -40,6 +46,26 @@ pub(crate) async fn find_store(
     let mut query = vec![("store", store.as_str())];
     query.extend(site.as_deref().map(|site| ("site", site)));
     Ok(declared_stores(client, &query).await?.into_iter().find(|one| one.instance == *instance))
+}
+
+/// Waits until the node of `client` knows that `home` has the unreplicated store `instance`. The operator's next command
+/// would otherwise act on the old home, and an `apply` would name it again.
+pub(super) async fn await_home(client: &Client, instance: &StoreInstance, home: NodeId) {
+    let store = instance.store.to_string();
+    let query = [("store", store.as_str()), ("all", "true"), ("replicas", "false")];
+    let is_outdated = |one: &DeclaredStore| one.instance == *instance && one.homes != [home];
+    let known = async {
+        while !declared_stores(client, &query).await.is_ok_and(|all| !all.iter().any(is_outdated)) {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    if timeout(HOME_TIMEOUT, known).await.is_err() {
+        eprintln!(
+            "warning: this node does not know the new home of {} yet; don't change the store or its app here until it does; \
+             see: wattle apps",
+            shown(&instance.to_string())
+        );
+    }
 }
 
 /// The site that the flags name, if any.

@@ -240,7 +240,7 @@ async fn switched_on(
 }
 
 /// The answer of `node`, if it gives one quickly.
-pub(super) async fn look_up(
+async fn look_up(
     state: &NodeState,
     node: NodeId,
     store: &ComponentId,

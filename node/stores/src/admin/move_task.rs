@@ -121,7 +121,11 @@ impl Move {
         let why = self.why.take().unwrap_or_default();
         tracing::info!(%store, %to, ?end, why, "the move of a store has ended");
         let last = match end {
-            End::Moved => MoveStatus::Moved { to },
+            End::Moved => {
+                // It serves only once it has the record.
+                self.stores.await_records_on(to, store).await;
+                MoveStatus::Moved { to }
+            }
             End::Stayed if self.is_resumable => MoveStatus::Failed {
                 why: format!("`{store}` stays where it is: {why}; repeat the move to resume it"),
             },

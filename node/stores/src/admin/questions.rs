@@ -4,12 +4,11 @@ use std::future::{pending, ready};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::join_all;
-use futures::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _, stream};
+use futures::{FutureExt as _, Stream, StreamExt as _, stream};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{
@@ -56,39 +55,18 @@ impl StoreAdmin {
         let stores = Arc::clone(self);
         let store = question.target.clone();
         let request = question.read()?;
-        let asker = question.from;
 
         // The response begins at once, since the move may first wait for the new home.
         let progress = async move {
-            let status = match stores.move_store(&store, request).await {
-                Ok(status) => told(status),
+            match stores.move_store(&store, request).await {
+                Ok(status) => told(status).left_stream(),
                 Err(error) => {
                     let why = format!("{error:#}");
-                    return stream::iter([Ok(MoveStatus::Failed { why })]).boxed();
+                    stream::iter([Ok(MoveStatus::Failed { why })]).right_stream()
                 }
-            };
-            status
-                .and_then(move |line| {
-                    Arc::clone(&stores).once_known(store.clone(), asker, line).map(Ok)
-                })
-                .boxed()
+            }
         };
         Ok(lines(progress.flatten_stream()))
-    }
-
-    /// Holds back the `line` that reports a move until the new home and the `asker` know of it. The operator's next change
-    /// of the app would otherwise name the old home again.
-    async fn once_known(
-        self: Arc<Self>,
-        store: ComponentId,
-        asker: Option<NodeId>,
-        line: MoveStatus,
-    ) -> MoveStatus {
-        if let MoveStatus::Moved { to } = line {
-            let nodes = asker.filter(|asker| *asker != to).into_iter().chain([to]);
-            join_all(nodes.map(|node| self.await_records_on(node, &store))).await;
-        }
-        line
     }
 
     /// Lets another node use a store of this one, as long as the answer is read.
