@@ -275,6 +275,15 @@ impl TestNode {
         .await;
     }
 
+    /// Waits until this node lists the admin that [`TestMesh::admin`](crate::TestMesh::admin) has added through another.
+    pub async fn knows_admin(&self) {
+        eventually(&format!("{} knows the admin", self.name()), PATIENCE, async || {
+            let operators = self.verb(["operator", "ls"]).await.ok();
+            holds(operators.contains("ops"), operators)
+        })
+        .await;
+    }
+
     /// Calls a function with arguments in WAVE.
     pub async fn call(
         &self,

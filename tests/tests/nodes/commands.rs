@@ -74,6 +74,7 @@ async fn a_command_runs_from_every_node_with_all_of_its_input() {
 
     // If the mesh has operators, one must sign a run on another node.
     let key = mesh.admin(&other).await;
+    tools.knows_admin().await;
     let unsigned = run(&other, &[], &["cat"], b"").await;
     assert_eq!(unsigned.status.code(), Some(125), "{unsigned:?}");
     assert!(text(&unsigned.stderr).contains("--operator-key"), "{unsigned:?}");

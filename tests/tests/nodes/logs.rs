@@ -102,11 +102,7 @@ async fn the_lines_of_all_nodes_are_shown_in_order() {
 
     // If the mesh has operators, another node responds only to requests that one of them has signed.
     let admin = mesh.admin(&near).await;
-    eventually("the other node knows the operator", PATIENCE, async || {
-        let operators = far.verb(["operator", "ls"]).await.ok();
-        holds(operators.contains("ops"), operators)
-    })
-    .await;
+    far.knows_admin().await;
     let unsigned = near.verb(["logs", "counter"]).await;
     assert!(unsigned.stderr.contains("--operator-key"), "{unsigned:?}");
     assert_eq!(unsigned.ok().lines().count(), 2);
