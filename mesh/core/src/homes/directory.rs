@@ -143,6 +143,25 @@ impl HomeDirectory {
         })
     }
 
+    /// The instances of `store` that may have data, each with a node that may have it, the known homes first. An instance can
+    /// occur several times. Claims arrive in any order, so after a move or an election, only other nodes may name its home.
+    pub fn possible_holders(
+        &self,
+        store: &ComponentId,
+    ) -> impl Iterator<Item = (&StoreInstance, NodeId)> {
+        let members = self.nodes.iter().filter(|(node, _)| !self.revoked.contains(node));
+        let roles = members.flat_map(|(_, (_, claims))| &claims.roles);
+        let named = roles.filter_map(|(instance, role)| {
+            let (HomeRole::Gave { to: home, .. } | HomeRole::Follower(home)) = *role else {
+                return None;
+            };
+            // A home that has deleted the store has no role, while a follower that is away still names it.
+            let takes_part = self.claims(home).is_none_or(|it| it.roles.contains_key(instance));
+            (takes_part && !self.is_gone(home)).then(|| (instance, self.present(home)))
+        });
+        self.holders().chain(named).filter(move |(instance, _)| instance.store == *store)
+    }
+
     /// The state of one instance, whose provider has these labels in `on`. For all sites, use [`Self::states`].
     pub fn state(&self, instance: &StoreInstance, on: &LabelSelector) -> HomeState {
         self.judge(instance, on, self.claimants())

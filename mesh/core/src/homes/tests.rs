@@ -282,6 +282,33 @@ fn a_moved_store_has_no_home_until_the_receiver_has_its_copy() {
     assert_eq!((sites.homes(), sites.nodes[1].elected().home), (vec![next], Some(to)));
 }
 
+#[test]
+fn a_moved_store_may_have_data_whichever_claims_have_arrived_until_its_home_deletes_it() {
+    let mut sites = TestSites::new(&["north"]);
+    sites.settle(&[0, 1]);
+    let next = sites.join(till("north"));
+    sites.settle(&[0, 1, next]);
+    let instance = sites.nodes[1].elected().instance;
+    let to = sites.nodes[next].id;
+    let holders = |sites: &TestSites| -> Vec<NodeId> {
+        let desired = sites.nodes[OFFICE].desired();
+        desired.homes().possible_holders(&store()).map(|(_, node)| node).collect()
+    };
+
+    for role in [HomeRole::Gave { to, attempt: Some(7) }, HomeRole::Follower(to)] {
+        sites.set_role(1, &instance, role);
+        sites.replicate(1, OFFICE);
+        assert_eq!(sites.nodes[OFFICE].desired().homes().holders().count(), 0);
+        assert!(holders(&sites).contains(&to), "{role:?}");
+    }
+
+    let mut claims = sites.nodes[next].desired().homes().claims(to).unwrap().clone();
+    claims.roles.clear();
+    sites.write(next, claims.to_record(to));
+    sites.replicate(next, OFFICE);
+    assert_eq!(holders(&sites), []);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 

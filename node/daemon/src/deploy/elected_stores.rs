@@ -35,7 +35,7 @@ impl Deployer {
         let newest = desired.update(&store.app).map(|update| &update.declared.providers);
         let newest = newest.and_then(|all| all.get(&store.name)).filter(|_| declared.is_none());
         let was_elected = was_elected || newest.is_some_and(ProviderSpec::is_elected);
-        let holders = desired.homes().holders().filter(|(one, _)| one.store == *store);
+        let holders = desired.homes().possible_holders(store);
         let (same, other): (Vec<_>, Vec<_>) = holders
             .partition(|(one, _)| one.site.as_ref().map(|site| &site.label) == wanted.per.as_ref());
         if declared.map_or(same.is_empty(), |spec| spec.per != wanted.per) {

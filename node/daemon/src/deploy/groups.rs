@@ -139,7 +139,7 @@ impl Deployer {
         let view = self.state.view().unwrap_or_default();
         let holders = found.holders.iter().filter_map(|node| view.node(*node));
 
-        let is_claimed = desired.homes().holders().any(|(one, _)| one.store == *store);
+        let is_claimed = desired.homes().possible_holders(store).next().is_some();
         let is_elected = wanted.per.is_some()
             || desired.elected_store(store).is_some()
             || (declared.is_none() && is_claimed);

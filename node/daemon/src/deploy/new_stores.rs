@@ -43,7 +43,7 @@ impl Deployer {
         let desired = self.state.desired();
         let last = declared.cloned().or_else(|| self.last_declaration(store));
         let has_sites = last.as_ref().is_some_and(|spec| spec.per.is_some())
-            || desired.homes().holders().any(|(one, _)| one.store == *store && one.site.is_some());
+            || desired.homes().possible_holders(store).any(|(one, _)| one.site.is_some());
         let is_plain = !has_sites && last.as_ref().is_some_and(|spec| spec.replication.is_none());
 
         let is_lost = match group {

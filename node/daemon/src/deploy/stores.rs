@@ -434,8 +434,8 @@ impl Deployer {
                 return Some((store, "on its replicas".to_owned()));
             }
             if spec.per.is_some() {
-                let homes = desired.homes().holders().filter(|(one, _)| one.store == store).count();
-                return (homes > 0).then(|| (store, "at its sites".to_owned()));
+                let has_data = desired.homes().possible_holders(&store).next().is_some();
+                return has_data.then(|| (store, "at its sites".to_owned()));
             }
             let home = spec.node.filter(|home| !self.state.is_gone(*home))?;
             Some((store, format!("on node {}", self.name_of(home))))
