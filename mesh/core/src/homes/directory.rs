@@ -150,14 +150,16 @@ impl HomeDirectory {
         store: &ComponentId,
     ) -> impl Iterator<Item = (&StoreInstance, NodeId)> {
         let members = self.nodes.iter().filter(|(node, _)| !self.revoked.contains(node));
-        let roles = members.flat_map(|(_, (_, claims))| &claims.roles);
-        let named = roles.filter_map(|(instance, role)| {
-            let (HomeRole::Gave { to: home, .. } | HomeRole::Follower(home)) = *role else {
+        let roles = members.flat_map(|(_, (version, claims))| {
+            claims.roles.iter().map(move |(instance, role)| (instance, *role, *version))
+        });
+        let named = roles.filter_map(|(instance, role, version)| {
+            let (HomeRole::Gave { to: home, .. } | HomeRole::Follower(home)) = role else {
                 return None;
             };
-            // A home that has deleted the store has no role, while a follower that is away still names it.
-            let takes_part = self.claims(home).is_none_or(|it| it.roles.contains_key(instance));
-            (takes_part && !self.is_gone(home)).then(|| (instance, self.present(home)))
+            // That node's later claims count instead: it may have deleted the store while a follower was away.
+            let is_outdated = self.version(home) > Some(version) || self.is_gone(home);
+            (!is_outdated).then(|| (instance, self.present(home)))
         });
         self.holders().chain(named).filter(move |(instance, _)| instance.store == *store)
     }

@@ -307,6 +307,11 @@ fn a_moved_store_may_have_data_whichever_claims_have_arrived_until_its_home_dele
     sites.write(next, claims.to_record(to));
     sites.replicate(next, OFFICE);
     assert_eq!(holders(&sites), []);
+
+    // The store is declared again, and the follower is still away.
+    sites.set_role(next, &instance, HomeRole::Candidate { ballot: 9 });
+    sites.replicate(next, OFFICE);
+    assert_eq!(holders(&sites), []);
 }
 
 proptest! {
