@@ -1,5 +1,6 @@
 //! The replicated stores, backups and bundle that version 0.3 wrote are whole. `tests/released/README.md` describes them.
 
+use futures::future::join_all;
 use serde_json::Value;
 use wattle_tests::node::meet;
 use wattle_tests::wait::{PATIENCE, eventually, holds};
@@ -48,8 +49,14 @@ async fn replicated_stores_and_waiting_messages_of_version_0_3_open_whole() {
     dissolving_groups_finish(&a).await;
 
     a.verb(["store", "check"]).await.ok();
+    // Only a node that has dialled reports a handshake, and either end of a connection may have.
+    let handshake = "/handshake_rtt_millis";
+    let replies = join_all([&a, &b, &c].map(|node| node.api("/v1/nodes"))).await;
+    assert!(replies.iter().any(|reply| reply.pointer(handshake).is_some()), "{replies:?}");
+    let fields =
+        include_str!("../../../released/0.3/api.txt").replace(&format!("  {handshake}\n"), "");
     eventually("the API has every field of version 0.3", PATIENCE, async || {
-        let missing = missing_fields(&a, include_str!("../../../released/0.3/api.txt")).await;
+        let missing = missing_fields(&a, &fields).await;
         holds(missing.is_empty(), missing)
     })
     .await;
