@@ -1,12 +1,13 @@
 //! Store commands that follow a change of the app which one of their nodes has not stored yet.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use wattle_tests::disk::{FrozenDisk, SmallDisk};
 use wattle_tests::node::meet;
 use wattle_tests::requirement::{block_devices, programs};
-use wattle_tests::wait::{PATIENCE, eventually};
+use wattle_tests::wait::{PATIENCE, eventually, holds};
 use wattle_tests::{TestMesh, TestNode, Up};
 
 const STORE: &str = "shop/data";
@@ -44,12 +45,16 @@ impl Shop {
         Some(Self { desk, old, new, disk, mesh })
     }
 
-    /// Declares the store with `rest` after it, without waiting for any other node.
-    async fn declare(&self, rest: &str) {
+    /// Writes a manifest with `rest` after the store's contract.
+    fn manifest(&self, rest: &str) -> PathBuf {
         let text =
             format!("app = \"shop\"\n[provider.data]\ncontract = \"wasi:keyvalue\"\n{rest}\n");
-        let path = self.mesh.write("app.toml", text);
-        self.desk.verb(["apply", "--wait", "0", path.to_str().unwrap()]).await.ok();
+        self.mesh.write("app.toml", text)
+    }
+
+    /// Applies such a manifest without waiting for any other node.
+    async fn declare(&self, rest: &str) {
+        self.desk.verb(["apply", "--wait", "0", self.manifest(rest).to_str().unwrap()]).await.ok();
     }
 
     /// Creates the store on the old home, with a value.
@@ -126,6 +131,12 @@ async fn a_store_is_copied_to_a_node_that_has_not_stored_the_destination_yet() {
     let test = "a_store_is_copied_to_a_node_that_has_not_stored_the_destination_yet";
     let Some(shop) = Shop::start(test, "new").await else { return };
     shop.create().await;
+    // A node whose disk hangs while it notes a new home stops responding, and is unreachable instead of late.
+    eventually("the destination knows the first version", PATIENCE, async || {
+        let apps = shop.new.apps().await;
+        holds(apps.provider(STORE).is_some(), apps)
+    })
+    .await;
     let frozen = shop.disk.freeze();
     shop.declare(SPARE).await;
     thawing(frozen, async {
@@ -139,17 +150,17 @@ async fn a_store_is_copied_to_a_node_that_has_not_stored_the_destination_yet() {
 async fn the_store_of_a_site_is_used_and_moved_again_right_after_a_move() {
     let test = "the_store_of_a_site_is_used_and_moved_again_right_after_a_move";
     let Some(shop) = Shop::start(test, "desk").await else { return };
-    shop.declare("per = \"shop\"\non = { name = [\"old\", \"new\"] }").await;
-    let home = eventually("the site has elected a home", PATIENCE, async || {
-        let stores = shop.desk.api("/v1/stores").await;
-        stores[0]["homes"][0].as_str().map(str::to_owned).ok_or_else(|| stores.to_string())
-    })
-    .await;
+    shop.desk
+        .apply(&shop.manifest("per = \"shop\"\non = { name = [\"old\", \"new\"] }"))
+        .await
+        .ok();
+    let stores = shop.desk.api("/v1/stores").await;
+    let home = stores[0]["homes"][0].as_str().unwrap_or_else(|| panic!("no home: {stores}"));
     shop.desk.verb(["kv", "put", STORE, "receipts", "9"]).await.ok();
 
     let other = if home == shop.old.id() { shop.new.id() } else { shop.old.id() };
     thawing(shop.disk.freeze(), async {
-        for to in [other, &home] {
+        for to in [other, home] {
             shop.desk.verb(["store", "mv", STORE, "--to", to]).await.ok();
             shop.has_value(STORE).await;
         }

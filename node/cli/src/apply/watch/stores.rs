@@ -1,9 +1,11 @@
 //! Waiting until the stores of an app serve: each has its home, or all the replicas for which nodes exist.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use anyhow::Result;
 use wattle_contracts::id::LabelSelector;
+use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{AppInfo, Client, DeclaredStore, NodeInfo, ProviderInfo, ReplicaRole};
 
@@ -54,7 +56,15 @@ pub(super) async fn until_serving(
                 .any(|node| is_alive(node) && carries(&node.labels, &spec.on))
     };
     let (begun, mut notes) = (Instant::now(), Vec::new());
-    let mut all = declared_stores(client, &[("app", app.name.as_str())]).await?;
+    let mut all = loop {
+        let all = declared_stores(client, &[("app", app.name.as_str())]).await?;
+        let Some(instance) = unlisted(&all, app, (nodes, only)) else { break all };
+        if Instant::now() >= until.unwrap_or(begun + START_TIMEOUT) {
+            let why = shown(&format!("no node has begun to elect the home of {instance}"));
+            return Err(NotRunning::StoreNotReady { app: app.name.clone(), why }.into());
+        }
+        tokio::time::sleep(POLL_INTERVAL * 2).await;
+    };
     all.retain(has_contact);
     'stores: for mut store in all {
         while !serves(&store) {
@@ -101,6 +111,26 @@ pub(super) async fn until_serving(
         notes.push(format!("{more} more stores need attention; see: wattle store ls {}", app.name));
     }
     Ok(notes)
+}
+
+/// An unreplicated store that is not `listed` for a site with a live node. Unless an invitation names a site, it is listed
+/// only once one of its nodes has joined the election.
+fn unlisted(
+    listed: &[DeclaredStore],
+    app: &AppInfo,
+    (nodes, only): (&[NodeInfo], &LabelSelector),
+) -> Option<StoreInstance> {
+    let known: BTreeSet<&StoreInstance> = listed.iter().map(|one| &one.instance).collect();
+    app.providers.iter().filter(|spec| spec.replication.is_none()).find_map(|spec| {
+        let per = listed.iter().find(|one| one.instance.store == spec.id)?.per.as_deref()?;
+        nodes
+            .iter()
+            .filter(|node| {
+                is_alive(node) && carries(&node.labels, only) && carries(&node.labels, &spec.on)
+            })
+            .filter_map(|node| StoreInstance::of(spec.id.clone(), Some(per), &node.labels))
+            .find(|instance| !known.contains(instance))
+    })
 }
 
 /// Whether all replicas of a store with a leader are on nodes that lack its labels.
