@@ -9,6 +9,7 @@ use clap::Args;
 use futures::TryStreamExt as _;
 use serde::Serialize;
 use tokio::time::sleep;
+use wattle_contracts::call::ErrorKind;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::manifest::read_limited;
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
@@ -16,8 +17,8 @@ use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
-    BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, DataLine, KEY_VALUE_QUESTION, MemberStatus,
-    NodeInfo, NodesReply, SQL_QUESTION,
+    BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, KEY_VALUE_QUESTION,
+    MemberStatus, NodeInfo, NodesReply, SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
 
@@ -111,6 +112,14 @@ impl StoreArgs {
         };
         let mut lines = match lines {
             Err(error) if has_moved(&error.to_string()) => bail!(NotBegun),
+            // A leader that stops hands over first, and then closes its connections.
+            Err(ClientError::Refused(error))
+                if is_replicated
+                    && error.not_begun
+                    && error.kind == Some(ErrorKind::Unreachable) =>
+            {
+                return Err(anyhow!(error.error).context(NotBegun).context(on_node()));
+            }
             lines => Box::pin(lines.with_context(on_node)?),
         };
         let mut has_begun = false;

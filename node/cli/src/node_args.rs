@@ -119,7 +119,7 @@ impl NodeArgs {
         if self.json {
             output::print_json(&error)?;
         }
-        let ApiError { error, kind } = error;
+        let ApiError { error, kind, .. } = error;
         let kind = kind.map(|kind| format!("{kind}: ")).unwrap_or_default();
         Err(anyhow::anyhow!("{kind}{error}"))
     }

@@ -301,7 +301,7 @@ impl QuestionService {
             ),
             Some(_) => return Ok(()),
         };
-        Err(CallError::new(kind, why))
+        Err(CallError::unprocessed(kind, why))
     }
 
     /// An answer that may go on for long must not keep this node from stopping.

@@ -215,7 +215,7 @@ fn key(link: &LinkInfo) -> LinkKey {
 /// Explains a failed request, with advice if the node does not support copying.
 fn refused(error: ClientError, node: NodeId, names: &Names) -> anyhow::Error {
     match error {
-        ClientError::Refused(ApiError { error, kind: Some(ErrorKind::NotLinked) }) => {
+        ClientError::Refused(ApiError { error, kind: Some(ErrorKind::NotLinked), .. }) => {
             anyhow!("node {} can't copy stores: {error}; update it first", names.short(node))
         }
         error => error.into(),

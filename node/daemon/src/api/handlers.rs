@@ -167,7 +167,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
 
 pub(super) fn failure(status: StatusCode, error: impl ToString) -> Response {
     let error = redact(&error.to_string()).into_owned();
-    (status, Json(ApiError { error, kind: None })).into_response()
+    (status, Json(ApiError { error, kind: None, not_begun: false })).into_response()
 }
 
 async fn nodes(

@@ -72,7 +72,7 @@ fn refused(error: &PublishError) -> Response {
         PublishError::Full(_) => (StatusCode::SERVICE_UNAVAILABLE, Some(ErrorKind::Overloaded)),
         PublishError::Other(_) => (StatusCode::INTERNAL_SERVER_ERROR, Some(ErrorKind::Internal)),
     };
-    (status, Json(ApiError { error: error.to_string(), kind })).into_response()
+    (status, Json(ApiError { error: error.to_string(), kind, not_begun: false })).into_response()
 }
 
 async fn outbox(
