@@ -100,7 +100,7 @@ pub(super) async fn until_running(
         }
         let info = reply.apps.iter().find(|info| info.name == *name);
         if let (Some(state), Some(info)) = (verdict?, info) {
-            let nodes: NodesReply = client.get("/v1/nodes").await.with_context(lost)?;
+            let mut nodes: NodesReply = client.get("/v1/nodes").await.with_context(lost)?;
             let sites = info.update.as_ref().and_then(|update| update.sites.as_ref());
             if sites.is_none() {
                 check_sleepers(info, &nodes.nodes)?;
@@ -111,9 +111,11 @@ pub(super) async fn until_running(
             if state != State::Paused || !changes.only.is_empty() {
                 let only = LabelSelector::from_iter(changes.only.clone());
                 let until = patience.map(|patience| begun + patience);
-                notes = stores::until_serving(client, info, (&nodes.nodes, &only), until, arrivals)
-                    .await?;
+                let served =
+                    stores::until_serving(client, info, (&mut nodes.nodes, &only), until, arrivals)
+                        .await;
                 check_not_replaced(client, app).await?;
+                notes = served?;
             }
             if let Some(all) = sites {
                 let version = versions::of(client, name).await?.version;

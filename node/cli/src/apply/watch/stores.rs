@@ -7,7 +7,9 @@ use anyhow::Result;
 use wattle_contracts::id::LabelSelector;
 use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::routing::carries;
-use wattle_node_api::{AppInfo, Client, DeclaredStore, NodeInfo, ProviderInfo, ReplicaRole};
+use wattle_node_api::{
+    AppInfo, Client, DeclaredStore, NodeInfo, NodesReply, ProviderInfo, ReplicaRole,
+};
 
 use super::{MAX_START_TIMEOUT, NotRunning, POLL_INTERVAL, START_TIMEOUT, is_alive};
 use crate::output::{selector, shown};
@@ -33,13 +35,28 @@ pub(super) fn check_nodes(app: &AppInfo, nodes: &[NodeInfo]) -> Result<(), NotRu
 pub(super) async fn until_serving(
     client: &Client,
     app: &AppInfo,
-    (nodes, only): (&[NodeInfo], &LabelSelector),
+    (nodes, only): (&mut Vec<NodeInfo>, &LabelSelector),
     until: Option<Instant>,
     arrivals: &Arrivals,
 ) -> Result<Vec<String>> {
     if app.providers.iter().all(|one| !one.is_store) {
         return Ok(Vec::new());
     }
+
+    let begun = Instant::now();
+    let mut all = loop {
+        let all = declared_stores(client, &[("app", app.name.as_str())]).await?;
+        let Some(instance) = unlisted(&all, app, (nodes, only)) else { break all };
+        if Instant::now() >= until.unwrap_or(begun + START_TIMEOUT) {
+            let why = shown(&format!("no node has begun to elect the home of {instance}"));
+            return Err(NotRunning::StoreNotReady { app: app.name.clone(), why }.into());
+        }
+        tokio::time::sleep(POLL_INTERVAL * 2).await;
+        // A site that goes dark meanwhile must not fail the command.
+        let reply: NodesReply = client.get("/v1/nodes").await?;
+        *nodes = reply.nodes;
+    };
+
     let has_contact = |store: &DeclaredStore| {
         let Some(spec) = app.providers.iter().find(|one| one.id == store.instance.store) else {
             return false;
@@ -55,16 +72,7 @@ pub(super) async fn until_serving(
                 .filter(is_at_site)
                 .any(|node| is_alive(node) && carries(&node.labels, &spec.on))
     };
-    let (begun, mut notes) = (Instant::now(), Vec::new());
-    let mut all = loop {
-        let all = declared_stores(client, &[("app", app.name.as_str())]).await?;
-        let Some(instance) = unlisted(&all, app, (nodes, only)) else { break all };
-        if Instant::now() >= until.unwrap_or(begun + START_TIMEOUT) {
-            let why = shown(&format!("no node has begun to elect the home of {instance}"));
-            return Err(NotRunning::StoreNotReady { app: app.name.clone(), why }.into());
-        }
-        tokio::time::sleep(POLL_INTERVAL * 2).await;
-    };
+    let mut notes = Vec::new();
     all.retain(has_contact);
     'stores: for mut store in all {
         while !serves(&store) {
