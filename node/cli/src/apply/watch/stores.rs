@@ -44,6 +44,8 @@ pub(super) async fn until_serving(
     }
 
     let begun = Instant::now();
+    let had_nodes = check_nodes(app, nodes).is_ok();
+    let mut awaited = BTreeSet::new();
     let mut all = loop {
         let all = declared_stores(client, &[("app", app.name.as_str())]).await?;
         let Some(instance) = unlisted(&all, app, (nodes, only)) else { break all };
@@ -55,6 +57,11 @@ pub(super) async fn until_serving(
         // A site that goes dark meanwhile must not fail the command.
         let reply: NodesReply = client.get("/v1/nodes").await?;
         *nodes = reply.nodes;
+        awaited.insert(instance);
+        // The loss of the last node for a store that all sites share must fail it.
+        if had_nodes {
+            check_nodes(app, nodes)?;
+        }
     };
 
     let has_contact = |store: &DeclaredStore| {
@@ -72,8 +79,15 @@ pub(super) async fn until_serving(
                 .filter(is_at_site)
                 .any(|node| is_alive(node) && carries(&node.labels, &spec.on))
     };
-    let mut notes = Vec::new();
     all.retain(has_contact);
+    let mut notes: Vec<String> = awaited
+        .iter()
+        .filter(|instance| all.iter().all(|one| one.instance != **instance))
+        .map(|instance| {
+            shown(&format!("{instance} may have no home yet: its site is without contact"))
+        })
+        .collect();
+
     'stores: for mut store in all {
         while !serves(&store) {
             let mut members = store.replication.iter().flat_map(|set| &set.members);
