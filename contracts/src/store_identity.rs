@@ -1,4 +1,4 @@
-//! The identity of a store, and the order of its histories. See `docs/decisions/0067`.
+//! The identity of a store, and the order of its histories. See `docs/internals/decisions/0067`.
 
 use std::fmt;
 

@@ -61,7 +61,7 @@ def check_mesh(lab: Lab, containers: list[Container], arguments: list[str], prob
     eventually("three containers form a mesh", lambda: all(len(alive(one.nodes())) == 3 for one in members))
     ids = alive(first.nodes())
 
-    # The commands of "Manage a new mesh" in docs/integrations.md, through the published port.
+    # The commands of "Manage a new mesh" in docs/reference/integrations.md, through the published port.
     lab.counter()
     script = """
         wattle token --operator-key mesh.key --mesh "$MESH" --for 10m --out first-token

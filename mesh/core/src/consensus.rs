@@ -1,7 +1,7 @@
 //! One replica of a store in `majority` mode, from its invitation to its removal.
 //!
 //! Consensus is that of the crate `raft`, which only this module knows. Around it are the parts that Raft leaves to its
-//! user: who becomes a member, copies of the data, checksums, sleep, and take-overs. See `docs/decisions/0048`.
+//! user: who becomes a member, copies of the data, checksums, sleep, and take-overs. See `docs/internals/decisions/0048`.
 //!
 //! The driver calls any of the input methods, then [`Replica::poll`], and executes the outputs in order.
 

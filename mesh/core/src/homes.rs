@@ -2,7 +2,7 @@
 //!
 //! The app's record names no home for them. Each node writes its claims into a record of its own
 //! ([`HomeClaims`](wattle_contracts::record::HomeClaims)). The [`HomeDirectory`] reads all claims, and the
-//! [`HomeElection`] of each node decides what that node claims. See `docs/decisions/0044`.
+//! [`HomeElection`] of each node decides what that node claims. See `docs/internals/decisions/0044`.
 
 mod directory;
 mod election;

@@ -1,4 +1,4 @@
-//! Stores in `each-side` mode: every replica accepts writes, and replicas merge afterwards. See `docs/decisions/0050`.
+//! Stores in `each-side` mode: every replica accepts writes, and replicas merge afterwards. See `docs/internals/decisions/0050`.
 //!
 //! Each write has a [`Dot`], and each replica a [`Vector`] of the writes that it has seen. A key keeps the writes that no
 //! other write has replaced. In a merge, a write that the other side has seen and does not hold was replaced or deleted, and

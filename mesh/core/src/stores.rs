@@ -1,4 +1,4 @@
-//! The rules that decide which copy of a store is the store. See `docs/decisions/0067`.
+//! The rules that decide which copy of a store is the store. See `docs/internals/decisions/0067`.
 //!
 //! Raft keeps one history consistent. These rules are about everything before and between histories: whether a group may be
 //! founded, whose messages it listens to, and which data is no longer needed. A driver collects the [`StoreFacts`] of its

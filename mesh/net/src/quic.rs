@@ -1,4 +1,4 @@
-//! Our own libp2p QUIC transport, built on quinn (docs/decisions/0002).
+//! Our own libp2p QUIC transport, built on quinn (docs/internals/decisions/0002).
 //!
 //! It is wire-compatible with `libp2p-quic`, which has no settings for the cipher, the datagram
 //! size or the socket buffers.

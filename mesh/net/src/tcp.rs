@@ -1,4 +1,4 @@
-//! The TCP transport, for lines that don't carry UDP (docs/decisions/0054).
+//! The TCP transport, for lines that don't carry UDP (docs/internals/decisions/0054).
 //!
 //! A connection is a socket, possibly tunnelled through an HTTP proxy, then TLS 1.3 with the
 //! certificates that QUIC uses, then the admission handshake, then yamux. Nothing precedes TLS, so

@@ -2,7 +2,7 @@
 //!
 //! `wattle ui` serves it on the loopback address, and queries the node with its user's rights. A browser can't do
 //! that: it can neither open a Unix socket nor verify a node's key. The dashboard is read-only. Its files are in
-//! `page/`, and are served without a build step ([`files`]); docs/decisions/0034 explains why.
+//! `page/`, and are served without a build step ([`files`]); docs/internals/decisions/0034 explains why.
 
 mod call_table;
 mod files;

@@ -1,4 +1,4 @@
-//! Components in OCI registries and at HTTPS URLs. Only the command line fetches them: docs/decisions/0061.
+//! Components in OCI registries and at HTTPS URLs. Only the command line fetches them: docs/internals/decisions/0061.
 
 mod access;
 mod address;

@@ -1,7 +1,7 @@
 //! Stores in `majority` mode: the interface between a kind of store and its replicated log.
 //!
 //! The leader executes each request against its data and the effects that it has proposed so far, and proposes the
-//! *effect*: the bytes that change. No reply leaves before all that it has seen is committed. See `docs/decisions/0048`.
+//! *effect*: the bytes that change. No reply leaves before all that it has seen is committed. See `docs/internals/decisions/0048`.
 
 mod extent;
 mod tenure;

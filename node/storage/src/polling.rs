@@ -1,5 +1,5 @@
 //! Waits for another thread without sleeping. Waking a thread takes longer than a statement, and half as long as the sync
-//! of a fast disk (docs/decisions/0063).
+//! of a fast disk (docs/internals/decisions/0063).
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};

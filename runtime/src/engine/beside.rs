@@ -1,8 +1,8 @@
 //! Secondary engines, created on first use and only for the components that need them.
 //!
-//! One is for asynchronous functions, and makes calls several times slower (docs/decisions/0017).
-//! Another has no pool, for components whose memory limit exceeds a slot (docs/decisions/0041).
-//! A third runs baseline code (docs/decisions/0062).
+//! One is for asynchronous functions, and makes calls several times slower (docs/internals/decisions/0017).
+//! Another has no pool, for components whose memory limit exceeds a slot (docs/internals/decisions/0041).
+//! A third runs baseline code (docs/internals/decisions/0062).
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -62,7 +62,7 @@ fn common(config: &EngineConfig, abi: Abi) -> Config {
     let mut common = Config::new();
     common
         .wasm_component_model(true)
-        // Enable proposals explicitly, instead of depending on the library's defaults: docs/decisions/0017.
+        // Enable proposals explicitly, instead of depending on the library's defaults: docs/internals/decisions/0017.
         .wasm_multi_value(true)
         .wasm_bulk_memory(true)
         .wasm_simd(true)
@@ -151,7 +151,7 @@ pub(super) fn pooled(config: &EngineConfig, abi: Abi) -> wasmtime::Result<wasmti
         .table_elements(TABLE_ELEMENTS)
         .linear_memory_keep_resident(config.keep_resident(free_memory()))
         .table_keep_resident(KEEP_RESIDENT)
-        // Wipes only the pages that were written, on Linux 6.7 and later (docs/decisions/0001).
+        // Wipes only the pages that were written, on Linux 6.7 and later (docs/internals/decisions/0001).
         .pagemap_scan(wasmtime::Enabled::Auto);
     let mut config = common(config, abi);
     config.allocation_strategy(pool);

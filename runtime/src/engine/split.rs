@@ -1,4 +1,4 @@
-//! Takes the large core modules out of a component, so that versions and apps share their code (docs/decisions/0064).
+//! Takes the large core modules out of a component, so that versions and apps share their code (docs/internals/decisions/0064).
 //!
 //! The component imports them instead. Nothing is validated here: if the compiler refuses the result, it gets the original.
 

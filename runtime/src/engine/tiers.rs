@@ -1,5 +1,5 @@
 //! Obtains a component's code: from the cache, from the baseline compiler, or from the optimizing one
-//! (docs/decisions/0062).
+//! (docs/internals/decisions/0062).
 
 use wattle_contracts::artifact::LineTable;
 use wattle_contracts::id::Digest;

@@ -296,7 +296,7 @@ async fn compiling_is_bounded() {
     assert_eq!(answer[0], 1, "{}", String::from_utf8_lossy(&answer));
 }
 
-/// docs/decisions/0017 lists the enabled proposals. This test covers the disabled ones.
+/// docs/internals/decisions/0017 lists the enabled proposals. This test covers the disabled ones.
 #[test]
 fn proposals_that_are_off_are_refused() {
     let engine = engine();

@@ -60,7 +60,7 @@ impl Machine {
     }
 
     /// Whether the version of `id` that all nodes are to run can't be started here. That is this node's failure alone
-    /// (docs/decisions/0031).
+    /// (docs/internals/decisions/0031).
     pub(crate) fn is_left_behind(&self, id: &ComponentId) -> bool {
         self.desired.update(&id.app).is_none_or(|update| !update.outcome.is_mixed())
             && self.desired.digest(id).is_some_and(|version| self.refuses(&version))

@@ -2,7 +2,7 @@
 //!
 //! Every comparison alternates between the two sides in rounds and takes medians, because a machine's
 //! performance varies during a run. Slow results never fail the run. A full run writes its results into
-//! `docs/performance.md`.
+//! `docs/internals/performance.md`.
 
 mod across;
 mod adapters;
@@ -163,7 +163,7 @@ async fn measure(options: &Options) -> Result<()> {
     }
     let mut over_lines = Report::default();
     let lines = lines::measure(options, &mut over_lines);
-    let path = places::root().join("docs/performance.md");
+    let path = places::root().join("docs/internals/performance.md");
     for (section, report, is_complete) in [
         ("Results", report, options.measures_results()),
         ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
@@ -173,7 +173,7 @@ async fn measure(options: &Options) -> Result<()> {
         println!("\n{}", report.tables(true));
         if is_complete {
             report.write(&path, section, &machine)?;
-            println!("written to \"{section}\" in docs/performance.md");
+            println!("written to \"{section}\" in docs/internals/performance.md");
         }
     }
     lines

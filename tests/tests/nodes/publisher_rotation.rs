@@ -1,4 +1,4 @@
-//! Rotates a publisher's key as docs/security.md describes: trust the new key, sign and apply the component
+//! Rotates a publisher's key as docs/operate/security.md describes: trust the new key, sign and apply the component
 //! again, and revoke the old key. The app keeps running throughout.
 
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-//! The example `retail`, as `docs/sites.md` walks through it: on nodes in network namespaces, and in the simulator.
+//! The example `retail`, as `docs/start/sites.md` walks through it: on nodes in network namespaces, and in the simulator.
 
 use std::fs;
 use std::path::{Path, PathBuf};

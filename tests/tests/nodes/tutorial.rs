@@ -1,4 +1,4 @@
-//! docs/tutorial.md, followed to the letter on two machines.
+//! docs/start/tutorial.md, followed to the letter on two machines.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -34,7 +34,7 @@ async fn the_tutorial_does_what_it_says() {
     if !is_built_without_network().await {
         return left_out(test, "the packages that a new project needs can't be had here");
     }
-    let page = fs::read_to_string(paths::in_repository("docs/tutorial.md")).unwrap();
+    let page = fs::read_to_string(paths::in_repository("docs/start/tutorial.md")).unwrap();
     let mut network = Network::new();
     let mut machines: BTreeMap<char, Machine> =
         ['A', 'B'].map(|name| (name, Machine::new(name, network.place()))).into();

@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn common_entry_points_are_defined_where_the_code_map_says() {
         let root = crate::paths::root();
-        let pages = ["CONTRIBUTING.md", "docs/architecture.md"]
+        let pages = ["CONTRIBUTING.md", "docs/internals/architecture.md"]
             .map(|page| fs::read_to_string(root.join(page)).unwrap_or_default());
         let rows = pages.iter().flat_map(|page| page.lines()).filter_map(|line| {
             let [_, name, file] = line.trim_matches('|').split('|').collect::<Vec<_>>()[..] else {

@@ -1,4 +1,4 @@
-//! Tests the dependencies between the crates against `docs/architecture.md`.
+//! Tests the dependencies between the crates against `docs/internals/architecture.md`.
 
 use std::fs;
 

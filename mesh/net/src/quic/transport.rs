@@ -82,7 +82,7 @@ impl Transport for QuicTransport {
         self.listeners.iter().find(|listener| listener.id == id).map(Listener::close).is_some()
     }
 
-    /// Always dials as the client. For hole punching, both nodes dial (docs/decisions/0013).
+    /// Always dials as the client. For hole punching, both nodes dial (docs/internals/decisions/0013).
     fn dial(&mut self, to: Multiaddr, _: DialOpts) -> Result<Handshake, TransportError<io::Error>> {
         let remote = socket_address(&to).filter(|to| to.port() != 0 && !to.ip().is_unspecified());
         let remote = remote.ok_or(TransportError::MultiaddrNotSupported(to))?;

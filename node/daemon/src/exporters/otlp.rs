@@ -1,7 +1,7 @@
 //! Exports traces, metrics and logs by OTLP over HTTP.
 //!
 //! This uses the protocol's messages directly, with one task per signal. OpenTelemetry's SDK would count everything a
-//! second time (docs/decisions/0033).
+//! second time (docs/internals/decisions/0033).
 
 mod collector;
 mod messages;

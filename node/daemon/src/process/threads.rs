@@ -1,7 +1,7 @@
 //! The threads of a node.
 //!
 //! The mesh, its calls and the API share **one** thread, so a short call is received, run and answered without waking
-//! another, which costs more than the call itself (docs/decisions/0007). External requests and long computations go to
+//! another, which costs more than the call itself (docs/internals/decisions/0007). External requests and long computations go to
 //! a pool with one thread per core, which keeps the mesh thread free.
 
 use std::io;

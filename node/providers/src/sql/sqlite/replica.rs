@@ -1,4 +1,4 @@
-//! The databases of a replicated store. See `docs/decisions/0049`.
+//! The databases of a replicated store. See `docs/internals/decisions/0049`.
 //!
 //! On every replica, a [database's file](file) has the applied effects and nothing else. On the leader, the embedded
 //! backend works on [views](view) of the files, and a [recorder] proposes its commits. Large ones [stream].
