@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use toml::{Spanned, Value};
+use toml::Value;
 
 use super::position::{ManifestError, Text};
 use super::process::Process;
 use super::raw::RawProvider;
+use super::spanned::Spanned;
 use super::values;
 use crate::id::ContractId;
 use crate::record::Backend;

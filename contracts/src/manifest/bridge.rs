@@ -2,12 +2,11 @@
 
 use std::ops::Range;
 
-use toml::Spanned;
-
 use super::messaging::patterns;
 use super::parse::{Names, listed, parsed};
 use super::position::ManifestError;
 use super::raw::{RawBridge, RawManifest};
+use super::spanned::Spanned;
 use crate::id::LocalName;
 use crate::record::{BridgeDirection, BridgeSpec, Outlet, SubscriptionSpec};
 

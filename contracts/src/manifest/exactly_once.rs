@@ -1,10 +1,9 @@
 //! Checks `outbox` of a messaging provider and `inbox` of a subscription.
 
-use toml::Spanned;
-
 use super::parse::{Names, listed, parsed};
 use super::position::ManifestError;
 use super::raw::RawManifest;
+use super::spanned::Spanned;
 use crate::id::LocalName;
 use crate::record::{LinkSpec, ProviderKind, SubscriptionSpec};
 

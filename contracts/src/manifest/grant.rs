@@ -2,12 +2,11 @@
 
 use std::ops::Range;
 
-use toml::Spanned;
-
 use super::parse::parsed;
 use super::position::{ManifestError, Text};
 use super::quantities::size;
 use super::raw::RawLink;
+use super::spanned::Spanned;
 use crate::record::{Grant, ProviderKind, Rule};
 
 type Texts = Spanned<Vec<Spanned<String>>>;

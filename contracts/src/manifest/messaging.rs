@@ -1,11 +1,10 @@
 //! Parses messaging providers and subscriptions.
 
-use toml::Spanned;
-
 use super::bridge::broker;
 use super::parse::{Names, parsed};
 use super::position::{ManifestError, Text};
 use super::raw::{RawManifest, RawProvider};
+use super::spanned::Spanned;
 use crate::id::{ContractId, LocalName, SubjectPattern};
 use crate::record::{ProviderKind, SubscriptionSpec};
 

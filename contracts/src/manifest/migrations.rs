@@ -5,9 +5,10 @@ use std::fmt::{self, Write as _};
 use std::path::PathBuf;
 
 use serde::Deserialize;
-use toml::{Spanned, Value};
+use toml::Value;
 
 use super::position::{ManifestError, Text};
+use super::spanned::Spanned;
 use super::{quoted, quoted_pairs};
 use crate::id::Digest;
 use crate::provider::SqlDialect;

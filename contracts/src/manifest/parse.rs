@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 use std::time::Duration;
 
-use toml::Spanned;
-
 use super::position::{ManifestError, Text};
 use super::quantities::{millis, size};
 use super::raw::{
     RawComponent, RawLimits, RawLink, RawManifest, RawProvider, RawRoute, RawSelector,
 };
+use super::spanned::Spanned;
 use super::{Manifest, ManifestComponent, ManifestProvider};
 use super::{
     as_toml, backend, bridge, grant, messaging, replicas, route, timer, update, uses, values,

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use toml::Spanned;
-
 use super::position::{ManifestError, Text};
+use super::spanned::Spanned;
 use crate::quantity::{self, QuantityError, WHOLE_SHARE, format_millis};
 
 /// A quantity that a manifest can't hold.

@@ -3,11 +3,10 @@
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
-use toml::Spanned;
-
 use super::position::{ManifestError, Text};
 use super::quantities::{parse_millis, size};
 use super::raw::RawProvider;
+use super::spanned::Spanned;
 use crate::quantity::{format_millis, format_size};
 use crate::record::{ProviderKind, QueueLimits, Retention};
 

@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
-use toml::{Spanned, Value};
+use toml::Value;
 
 use super::position::{ManifestError, Text};
 use super::quantities::{millis, parse_percent};
 use super::raw::{RawComponent, RawManifest, RawScaling};
+use super::spanned::Spanned;
 use super::{ManifestComponent, quoted, with_hint};
 use crate::id::LocalName;
 use crate::record::{ComponentSpec, ReplicaRange};
 
 /// The maximum number of replicas of one component.
-const MAX_REPLICAS: u32 = 10_000;
+pub(super) const MAX_REPLICAS: u32 = 10_000;
 
 /// Parses the number of replicas and the autoscaling range, if any.
 pub(super) fn replicas(

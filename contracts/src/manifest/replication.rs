@@ -2,12 +2,13 @@
 
 use std::fmt::{self, Write as _};
 
-use toml::{Spanned, Value};
+use toml::Value;
 
 use super::parse::{label, selector};
 use super::position::{ManifestError, Text};
 use super::quoted;
 use super::raw::RawProvider;
+use super::spanned::Spanned;
 use crate::record::{ProviderKind, Replication, ReplicationMode};
 
 const TWO_REPLICAS: &str = "two replicas can't tell a dead partner from a broken line, so choose what happens when one is \

@@ -1,10 +1,10 @@
 //! Parses and normalizes HTTP routes.
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use toml::Spanned;
 
 use super::position::{ManifestError, Text};
 use super::raw::RawRoute;
+use super::spanned::Spanned;
 use crate::id::LocalName;
 use crate::record::HttpRoute;
 

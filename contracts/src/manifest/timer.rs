@@ -3,13 +3,12 @@
 use std::fmt::{self, Write as _};
 use std::time::Duration;
 
-use toml::Spanned;
-
 use super::parse::{Names, parsed};
 use super::position::{ManifestError, Text};
 use super::quantities::millis;
 use super::quoted;
 use super::raw::{RawManifest, RawTimer};
+use super::spanned::Spanned;
 use crate::id::LocalName;
 use crate::quantity::format_millis;
 use crate::record::{CatchUp, DuringPartition, TimerSpec};

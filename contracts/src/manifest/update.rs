@@ -2,12 +2,11 @@
 
 use std::fmt::{self, Write as _};
 
-use toml::Spanned;
-
 use super::position::{ManifestError, Text};
 use super::quantities::{millis, parse_percent};
 use super::quoted;
 use super::raw::RawUpdate;
+use super::spanned::Spanned;
 use crate::quantity::format_millis;
 use crate::record::{HttpRoute, UpdatePolicy};
 

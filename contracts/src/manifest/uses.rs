@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use toml::Spanned;
-
 use super::Manifest;
 use super::parse::{Names, listed, parsed};
 use super::position::ManifestError;
 use super::raw::RawManifest;
+use super::spanned::Spanned;
 use crate::id::{ContractId, LinkName, LocalName};
 use crate::record::{LinkOptions, LinkSpec, ProviderKind};
 

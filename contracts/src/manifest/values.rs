@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use toml::{Spanned, Value};
+use toml::Value;
 
 use super::parse::{label, parsed};
 use super::position::{ManifestError, Text};
 use super::raw::RawComponent;
+use super::spanned::Spanned;
 use super::with_hint;
 use super::write::quoted;
 use crate::id::{ConfigName, NodeValueName};

@@ -16,7 +16,9 @@ use std::path::{Path, PathBuf};
 pub use capability::Capability;
 use edits::Edits;
 use wattle_contracts::id::{AppName, LocalName};
+use wattle_contracts::manifest::json_schema;
 
+use crate::template::SCHEMA_FILE;
 use crate::{Language, Part, Project, ProjectError};
 
 /// The arguments of [`add`].
@@ -90,7 +92,7 @@ fn uneditable(path: &Path, why: impl ToString) -> AddError {
     AddError::Uneditable { path: path.into(), why: why.to_string() }
 }
 
-/// Edits the project that `start` is in. Whatever is already there stays as it is, except for the copy of the SDK.
+/// Edits the project that `start` is in. Whatever is already there stays as it is, except for the copies of the SDK and the schema.
 pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
     let project = Project::find(start)?;
     let root = project.manifest.parent().unwrap_or(start);
@@ -113,6 +115,12 @@ pub fn add(start: &Path, addition: &Addition) -> Result<Added, AddError> {
             _ => {}
         }
     }
+    // The schema of an older version may lack the keys that were just added.
+    let schema = root.join(SCHEMA_FILE);
+    if edits.read(&project.manifest)?.starts_with(&format!("#:schema ./{SCHEMA_FILE}\n")) {
+        edits.set(&schema, &json_schema());
+    }
+
     let changed = edits.write()?;
     let changed =
         changed.iter().map(|path| path.strip_prefix(root).unwrap_or(path).into()).collect();

@@ -24,7 +24,7 @@ pub enum ProjectError {
     /// A file other than the project's manifest was named.
     #[error(
         "{} is a file: expected a project's folder, or its {MANIFEST}. To declare another manifest: \
-         wattle apply FILE",
+         wattle app apply FILE",
         .path.display()
     )]
     NotAFolder {

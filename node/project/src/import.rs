@@ -135,7 +135,7 @@ pub fn import(
     for route in &manifest.http {
         if let Some(first) = route.shadowed_by(&manifest.http) {
             imported.notes.push(format!(
-                "component `{}`: its route `{}` is the same as that of `{}`, which `wattle apply` \
+                "component `{}`: its route `{}` is the same as that of `{}`, which `wattle app apply` \
                  refuses: give one of them another `path` or `host`",
                 route.component, route.path, first.component
             ));

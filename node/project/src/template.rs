@@ -9,9 +9,13 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use wattle_contracts::id::AppName;
+use wattle_contracts::manifest::json_schema;
 
 use crate::error::UnknownName;
 use crate::{Language, ProjectError};
+
+/// The JSON Schema that the first line of a new manifest refers to. It is a copy, so that editors need no network.
+pub(crate) const SCHEMA_FILE: &str = "app.schema.json";
 
 /// The template of a new project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -77,7 +81,7 @@ pub fn create(
     let absolute = std::path::absolute(folder)
         .map_err(|why| ProjectError::Unwritable { path: folder.to_path_buf(), why })?;
     let app = app_name(&absolute)?;
-    let Some(files) = files::of(template, language) else {
+    let Some(mut files) = files::of(template, language) else {
         let languages =
             Language::ALL.into_iter().filter(|other| files::of(template, *other).is_some());
         let languages = languages.map(|language| language.to_string()).collect();
@@ -93,6 +97,7 @@ pub fn create(
         Err(why) if why.kind() == io::ErrorKind::NotFound => {}
         Err(why) => return Err(ProjectError::Unwritable { path: folder.to_path_buf(), why }),
     }
+    files.insert(0, (SCHEMA_FILE.into(), json_schema()));
     let written = write(&absolute, &app, &files);
     written.map_err(|(path, why)| ProjectError::Unwritable { path, why })?;
     let files = files.into_iter().map(|(path, _)| path.into()).collect();
@@ -165,6 +170,9 @@ mod tests {
                 let inside = made.folder.join(made.files.last().unwrap());
                 let project = Project::find(inside.parent().unwrap()).unwrap();
                 assert!(project.manifest.ends_with("hello/app.toml"));
+                let manifest = fs::read_to_string(&project.manifest).unwrap();
+                let schema = manifest.lines().next().unwrap().strip_prefix("#:schema ").unwrap();
+                assert_eq!(fs::read_to_string(made.folder.join(schema)).unwrap(), json_schema());
                 for part in &project.parts {
                     assert_eq!(part.language, language, "{}", part.folder.display());
                     assert!(!part.sources().is_empty());

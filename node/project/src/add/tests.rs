@@ -45,6 +45,19 @@ fn a_second_run_changes_nothing_in_any_language() {
 }
 
 #[test]
+fn the_schema_is_refreshed_only_if_the_manifest_refers_to_it() {
+    let project = Fixture::new(Template::Http, Language::Rust);
+    project.write(SCHEMA_FILE, "{}");
+    assert!(project.add("", "kv").unwrap().changed.contains(&SCHEMA_FILE.into()));
+    assert_eq!(project.read(SCHEMA_FILE), json_schema());
+
+    project.write(SCHEMA_FILE, "{}");
+    project.write("app.toml", &project.read("app.toml").replace("#:schema", "#"));
+    project.add("", "sql").unwrap();
+    assert_eq!(project.read(SCHEMA_FILE), "{}");
+}
+
+#[test]
 fn each_capability_brings_the_packages_that_it_needs() {
     for (_, capability) in Capability::NAMED {
         let project = Fixture::new(Template::Messages, Language::Go);

@@ -132,7 +132,7 @@ pub(super) fn import(application: &Value, folder: &Path) -> Result<Draft, Import
     for part in &parts {
         if part.properties.image.is_empty() {
             draft.notes.push(format!(
-                "`{}` has no `image`: if it belongs to another app, link it with `wattle link put`",
+                "`{}` has no `image`: if it belongs to another app, link it with `wattle app link put`",
                 part.name
             ));
         } else if matches!(part.kind.as_str(), "component" | "actor") {

@@ -40,7 +40,7 @@ pub(super) fn convert(
         }
         ("command", _) => {
             let app = &draft.manifest.app;
-            draft.note(name, format!("it runs on demand: wattle run {app}/{name}"));
+            draft.note(name, format!("it runs on demand: wattle app run {app}/{name}"));
         }
         _ => {
             draft.note(name, format!("its `{kind}` trigger is left out: supported are `http` with a `route`, `redis` \

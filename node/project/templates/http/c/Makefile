@@ -1,4 +1,4 @@
-# `wattle build` builds the component; this file is only for the tests.
+# `wattle component build` builds the component; this file is only for the tests.
 test:
 	mkdir -p build
 	$(CC) -Wall -Wextra -o build/test test/greeting.c src/greeting.c
