@@ -42,7 +42,7 @@ pub enum ArtifactError {
     /// The component has no signature.
     #[error(
         "the component is not signed; expected a signature by {}. \
-         Sign it: wattle sign FILE --key PUBLISHER.key", expected(.trusted)
+         Sign it: wattle component sign FILE --key PUBLISHER.key", expected(.trusted)
     )]
     Unsigned {
         /// The publishers whose signatures would be accepted.
@@ -51,7 +51,7 @@ pub enum ArtifactError {
     /// No trusted publisher has signed it.
     #[error(
         "the component is signed by {}, which is not trusted here; expected {}. \
-         To trust it: wattle publisher add {key}, or wattle up --trust {key}",
+         To trust it: wattle access publisher add {key}, or wattle up --trust {key}",
         listed(.signers), expected(.trusted), key = first(.signers)
     )]
     Untrusted {
@@ -217,7 +217,7 @@ fn split(component: &[u8]) -> Result<(Option<SignatureSection>, &[u8]), Artifact
     }
     let body = component.strip_prefix(&COMPONENT_HEADER).ok_or_else(|| {
         ArtifactError::NotAComponent(if component.starts_with(&MODULE_HEADER) {
-            "it is a core module; `wattle sign FILE` converts it to a component".into()
+            "it is a core module; `wattle component sign FILE` converts it to a component".into()
         } else {
             "it has no component header".into()
         })

@@ -104,7 +104,7 @@ async fn a_tampered_or_wrong_kind_of_invitation_is_refused_with_the_reason() {
     assert!(said.contains("checksum"), "{said}");
     let operators = mesh.invite(["--role", "operator", "--app", "echo"]).await;
     let said = up(&operators.token).await;
-    assert!(said.contains("wattle operator accept"), "{said}");
+    assert!(said.contains("wattle access operator accept"), "{said}");
     // One key for two meshes.
     let elsewhere = TestMesh::new().await.invite(["--uses", "1"]).await;
     let mut node = mesh.node("x").invited(&invite.token).start().await;

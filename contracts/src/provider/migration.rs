@@ -52,7 +52,7 @@ pub enum MigrationSetError {
     /// A limit is exceeded.
     #[error(
         "a provider can have {MAX_FILES} migrations of {} MiB together, for {MAX_DATABASES} databases: load large data with \
-         wattle sql --file",
+         wattle store sql --file",
         MAX_BYTES >> 20
     )]
     TooLarge,

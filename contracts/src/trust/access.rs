@@ -41,7 +41,7 @@ pub struct AccessToken {
 #[non_exhaustive]
 pub enum AccessError {
     /// It can't be decoded or encoded.
-    #[error("it is not a token from wattle token: {0}")]
+    #[error("it is not a token from wattle access token: {0}")]
     Malformed(String),
     /// It is for another mesh.
     #[error("it is for {0}, and this node belongs to another mesh")]
@@ -56,7 +56,7 @@ pub enum AccessError {
     #[error("it is valid for {0:?}, but the maximum is {max:?}", max = AccessToken::MAX_LIFE)]
     TooLong(Duration),
     /// It has expired, or the node's clock is ahead.
-    #[error("it expired {0:?} ago by this node's clock: create a new one (wattle token)")]
+    #[error("it expired {0:?} ago by this node's clock: create a new one (wattle access token)")]
     Expired(Duration),
     /// It is not valid yet, or the node's clock is behind.
     #[error("it is only valid in {0:?} by this node's clock; is a clock wrong?")]

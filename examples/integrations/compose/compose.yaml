@@ -15,7 +15,7 @@ x-node: &node
   # Healthy if the node responds, unless all peers that it reaches refuse it.
   healthcheck:
     test: >-
-      nodes=$$(wattle nodes --json) && case $$nodes in *'"connected": true'*) ;; *'"refused_by"'*) exit 1 ;; esac
+      nodes=$$(wattle node ls --json) && case $$nodes in *'"connected": true'*) ;; *'"refused_by"'*) exit 1 ;; esac
     interval: 10s
 
 services:

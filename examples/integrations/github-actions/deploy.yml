@@ -35,7 +35,7 @@ jobs:
       - name: Build
         run: |
           rustup target add wasm32-wasip2
-          wattle build
+          wattle component build
 
       - name: Sign and deploy
         env:
@@ -50,5 +50,5 @@ jobs:
           printenv OPERATOR_KEY >"$keys/operator.key"
           printenv PUBLISHER_KEY >"$keys/publisher.key"
           export WATTLE_OPERATOR_KEY="$keys/operator.key"
-          wattle token --mesh "$MESH" --for 30m --out "$keys/token"
+          wattle access token --mesh "$MESH" --for 30m --out "$keys/token"
           wattle deploy --no-build --key "$keys/publisher.key" --token "$keys/token"

@@ -6,7 +6,7 @@ terraform {
 }
 
 variable "projects" {
-  description = "Folders with an app.toml, in which `wattle build` has run"
+  description = "Folders with an app.toml, in which `wattle component build` has run"
   type        = set(string)
 }
 
@@ -41,7 +41,7 @@ resource "terraform_data" "app" {
   provisioner "local-exec" {
     when        = destroy
     command     = <<-SHELL
-      output=$(wattle rm "$APP" 2>&1); status=$?
+      output=$(wattle app rm "$APP" 2>&1); status=$?
       echo "$output"
       case $output in *"no app \`$APP\`"*) exit 0 ;; *) exit $status ;; esac
     SHELL

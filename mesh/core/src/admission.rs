@@ -55,7 +55,7 @@ pub enum HandshakeError {
     /// The peer does not know the mesh.
     #[error(
         "it does not know the id of this node's mesh: it belongs to another mesh, or to none; if it \
-         should belong to this one, compare what `wattle nodes` prints first on both"
+         should belong to this one, compare what `wattle node ls` prints first on both"
     )]
     UnknownMesh,
     /// The peer knows the mesh, but speaks an incompatible protocol version.

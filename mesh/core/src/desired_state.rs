@@ -398,7 +398,7 @@ impl DesiredState {
             let named = contract.unversioned();
             let message = format!(
                 "`{source}` imports `{contract}`, and that import has no link; add a [[link]] \
-                 with from = \"{}\" and contract = \"{named}\" to the app, or run: wattle link \
+                 with from = \"{}\" and contract = \"{named}\" to the app, or run: wattle app link \
                  put {source} {named} TARGET",
                 source.name,
             );

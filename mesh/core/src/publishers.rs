@@ -23,7 +23,7 @@ pub enum PublisherRefusal {
     #[error("{0} is not trusted")]
     Unknown(PublisherKey),
     /// The publisher is trusted, but not for this component.
-    #[error("publisher `{name}` may not sign it (rule: {rule}); see: wattle publisher ls")]
+    #[error("publisher `{name}` may not sign it (rule: {rule}); see: wattle access publisher ls")]
     Rule {
         /// Its name.
         name: String,
@@ -31,7 +31,9 @@ pub enum PublisherRefusal {
         rule: wattle_contracts::record::PublisherRule,
     },
     /// The component is reserved for another publisher.
-    #[error("it may come from publisher `{0}` only (rule: exclusive); see: wattle publisher ls")]
+    #[error(
+        "it may come from publisher `{0}` only (rule: exclusive); see: wattle access publisher ls"
+    )]
     Reserved(String),
 }
 

@@ -48,7 +48,7 @@ const MAX_REASON: usize = 300;
 
 /// The explanation of a refusal with [`Reason::NotOfThisMesh`].
 const OTHER_MESH: &str = "the two nodes belong to different meshes: that node is not of this mesh, \
-     or this node has another mesh's certificate; compare what `wattle nodes` \
+     or this node has another mesh's certificate; compare what `wattle node ls` \
      prints first on both";
 
 /// The shared state of admission handshakes.

@@ -61,7 +61,7 @@ pub enum DialFailure {
     /// The port belongs to a server that does not speak TLS.
     #[error(
         "the port speaks {0}, not Wattle's protocol; check the port, which must be one that \
-         `wattle nodes` lists on that node"
+         `wattle node ls` lists on that node"
     )]
     OtherProtocol(OtherProtocol),
     /// The port belongs to a TLS server that is not a node.

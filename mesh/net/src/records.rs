@@ -196,7 +196,7 @@ impl Driver {
                     self.metrics.records_lost.one();
                     let writer = version.writer;
                     self.audit.note(AuditEvent::RecordLost { key: key.to_string(), writer });
-                    tracing::info!(%key, %writer, "a change was superseded by a concurrent one; see `wattle history`");
+                    tracing::info!(%key, %writer, "a change was superseded by a concurrent one; see `wattle app history`");
                     changed.push(key);
                 }
                 SetOutput::Send { to, message } => {

@@ -1,4 +1,4 @@
-//! `wattle apply`, and the path by which `deploy` and `revert` declare an app as well.
+//! `wattle app apply`, and the path by which `deploy` and `revert` declare an app as well.
 
 mod first_calls;
 mod migrations;
@@ -52,7 +52,7 @@ pub(super) struct Declare {
 /// The permitted side effects and the preconditions of a declaration.
 #[derive(Args, Debug, Clone, Default)]
 pub(crate) struct Changes {
-    /// Change nothing unless the app is still at this version, as listed by `wattle history`; 0 if it must not be
+    /// Change nothing unless the app is still at this version, as listed by `wattle app history`; 0 if it must not be
     /// declared yet.
     #[arg(long = "if", value_name = "VERSION")]
     if_version: Option<u64>,
@@ -123,7 +123,8 @@ impl Applied {
 impl Apply {
     pub(super) async fn run(self) -> Result<()> {
         let client = self.node.client()?;
-        let command = command_line(&self.node, &["apply", &self.manifest.display().to_string()]);
+        let command =
+            command_line(&self.node, &["app", "apply", &self.manifest.display().to_string()]);
         let app = SignedApp::read(&self.manifest, |_, file| Ok(file))?.declared_by(command);
         let applied = self.declare.run(&self.node, &client, &app).await?;
         if self.node.json { print_json(&applied) } else { print(&applied.text()) }

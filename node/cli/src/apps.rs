@@ -1,4 +1,4 @@
-//! `wattle apps`.
+//! `wattle app ls`.
 
 use anyhow::Result;
 use clap::Args;
@@ -37,7 +37,7 @@ impl Apps {
         }
         if reply.apps.is_empty() {
             return print(
-                "no app is declared in this mesh; declare one with: wattle apply APP.toml\n",
+                "no app is declared in this mesh; declare one with: wattle app apply APP.toml\n",
             );
         }
         let rows: Vec<_> = reply.apps.iter().flat_map(|app| rows(app, &reply.names)).collect();

@@ -1,4 +1,4 @@
-//! `wattle audit`: the log of a node's admissions, refusals, changes and runs. It is read from the data folder,
+//! `wattle access audit`: the log of a node's admissions, refusals, changes and runs. It is read from the data folder,
 //! whether or not the node is running.
 
 use std::collections::VecDeque;
@@ -271,7 +271,7 @@ impl Query {
             print(&(line + "\n"))?;
         }
         if !is_whole {
-            eprintln!("wattle: this log is not intact: see `wattle audit verify`");
+            eprintln!("wattle: this log is not intact: see `wattle access audit verify`");
             return Ok(ExitCode::FAILURE);
         }
         Ok(ExitCode::SUCCESS)
@@ -318,7 +318,7 @@ impl Export {
         })?;
         out.flush()?;
         if !report.is_good() {
-            eprintln!("wattle: this log is not intact: see `wattle audit verify`");
+            eprintln!("wattle: this log is not intact: see `wattle access audit verify`");
             return Ok(ExitCode::FAILURE);
         }
         Ok(ExitCode::SUCCESS)

@@ -1,4 +1,4 @@
-//! `wattle backup` and `wattle restore`.
+//! `wattle node backup` and `wattle node restore`.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
@@ -74,7 +74,7 @@ impl Backup {
             };
         clear();
         print(&format!("{}\n", to.display()))?;
-        eprintln!("backed up {node}; to restore it: wattle restore {}", to.display());
+        eprintln!("backed up {node}; to restore it: wattle node restore {}", to.display());
         if !verified {
             eprintln!(
                 "the node runs Wattle 0.2, which neither verifies a backup nor copies all stores at one moment: \

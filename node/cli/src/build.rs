@@ -1,4 +1,4 @@
-//! `wattle build`.
+//! `wattle component build`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `wattle call`.
+//! `wattle app call`.
 
 use anyhow::{Context as _, Result};
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `wattle config`.
+//! `wattle app config`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(super) enum ConfigVerb {
     /// Override a component's configuration values, without applying its app again.
     ///
     /// Each value is stored as a separate record. It takes precedence over the app's value of that name until it is
-    /// removed with `wattle config rm`. Calls in progress keep the old values.
+    /// removed with `wattle app config rm`. Calls in progress keep the old values.
     Put(Put),
     /// Remove overrides, so that the app's own values apply again.
     Rm(Rm),

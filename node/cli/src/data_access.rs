@@ -1,4 +1,4 @@
-//! The path of `wattle sql` and `wattle kv` to the node that serves a store.
+//! The path of `wattle store sql` and `wattle store kv` to the node that serves a store.
 
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
@@ -76,7 +76,7 @@ impl StoreArgs {
         let client = self.node.client()?;
         let app = declared_app(&client, store).await?;
         let Some(spec) = app.as_ref().and_then(|app| app.providers.get(&store.name)) else {
-            bail!("no provider `{store}` is declared in this mesh; see: wattle apps");
+            bail!("no provider `{store}` is declared in this mesh; see: wattle app ls");
         };
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let asker = Asker::new(&self.node, &nodes)?;

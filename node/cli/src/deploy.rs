@@ -173,7 +173,7 @@ async fn check_trust(client: &Client, key: &SigningKey) -> Result<()> {
         name.map_or("me".to_owned(), |name: wattle_contracts::id::LocalName| name.to_string());
     bail!(
         "this mesh does not trust you as a publisher, so nothing that you sign would run. An \
-         admin can change that: wattle publisher add {key} --name {name}"
+         admin can change that: wattle access publisher add {key} --name {name}"
     )
 }
 

@@ -11,7 +11,8 @@ use clap::{Arg, ArgMatches, Command, CommandFactory as _};
 pub(super) use elsewhere::explain;
 pub(super) use examples::of as examples_of;
 
-use super::{Cli, output};
+use super::commands::aliases;
+use super::{Cli, manual, output};
 
 /// The quick start: five commands to an app on two machines.
 pub(super) const FIRST: &[(&str, &str)] = &[
@@ -22,37 +23,12 @@ pub(super) const FIRST: &[(&str, &str)] = &[
     ("wattle deploy", "build, sign and run the app in the mesh"),
 ];
 
-/// The commands by purpose, as the overview lists them.
+/// The commands by what they act on, as the overview lists them.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Write an app", &["new", "add", "build", "dev", "key", "sign", "inspect", "import"]),
-    (
-        "Run apps",
-        &["deploy", "plan", "apply", "apps", "status", "why", "logs", "call", "run", "rm"],
-    ),
-    ("Versions of apps", &["history", "revert", "push", "pull"]),
-    ("Configure running apps", &["link", "config", "secret", "publish", "outbox"]),
-    ("Data of apps", &["sql", "kv", "store"]),
-    (
-        "Machines",
-        &[
-            "up",
-            "leave",
-            "nodes",
-            "doctor",
-            "survive",
-            "upgrade",
-            "ui",
-            "metrics",
-            "id",
-            "backup",
-            "restore",
-            "rotate-key",
-        ],
-    ),
-    ("Sites without a network", &["bundle"]),
-    ("Access control", &["mesh", "invite", "revoke", "operator", "publisher", "token", "audit"]),
-    ("Try and simulate", &["demo", "sim"]),
-    ("This program", &["completions", "help"]),
+    ("Apps", &["new", "add", "dev", "deploy", "status", "logs", "app", "component"]),
+    ("Data", &["store", "message", "secret"]),
+    ("Nodes", &["up", "invite", "doctor", "node"]),
+    ("Mesh", &["ui", "mesh", "access", "bundle", "sim", "demo"]),
 ];
 
 /// Lines longer than this are hard to read, however wide the terminal is.
@@ -60,10 +36,19 @@ const MAX_WIDTH: usize = 100;
 
 /// Parses the arguments of this process, or exits with help or an error.
 pub(super) fn parse_arguments() -> ArgMatches {
+    let arguments = aliases::expand(std::env::args_os());
+    if let [_, help, topic] = arguments.as_slice()
+        && help == "help"
+        && let Some(page) = topic.to_str().and_then(manual::recovery_page)
+    {
+        let printed = output::print(&page).inspect_err(output::print_error);
+        std::process::exit(printed.is_err().into());
+    }
+
     // Laying out the overview and the examples would slow every start, so only help and errors get them.
     without_empty_variables(Cli::command())
-        .try_get_matches()
-        .or_else(|_| command().try_get_matches())
+        .try_get_matches_from(&arguments)
+        .or_else(|_| command().try_get_matches_from(&arguments))
         .unwrap_or_else(|error| explain(error))
 }
 
@@ -121,9 +106,8 @@ fn first_page(command: &Command, width: usize) -> String {
     for (group, verbs) in GROUPS {
         let abouts: Vec<(&str, String)> = verbs
             .iter()
-            .filter_map(|name| match *name {
-                "help" => Some((*name, "Explain a command, with an example".to_owned())),
-                _ => Some((*name, command.find_subcommand(name)?.get_about()?.to_string())),
+            .filter_map(|name| {
+                Some((*name, command.find_subcommand(name)?.get_about()?.to_string()))
             })
             .collect();
         let _ = write!(page, "\n{header}{group}:{header:#}\n");
@@ -131,6 +115,7 @@ fn first_page(command: &Command, width: usize) -> String {
         page.push_str(&list(rows, literal, width));
     }
     page.push_str("\nDetails of a command: wattle COMMAND --help. Version: -V, --version.\n");
+    page.push_str("In an emergency: wattle help recover\n");
     page
 }
 
@@ -141,7 +126,7 @@ fn list<'a>(
     width: usize,
 ) -> String {
     // The commands of all groups line up.
-    let longest = rows.clone().map(|(name, _)| name.len()).max().unwrap_or_default().max(11);
+    let longest = rows.clone().map(|(name, _)| name.len()).max().unwrap_or_default().max(9);
     let indent = longest + 4;
     let mut text = String::new();
     for (name, about) in rows {
@@ -162,13 +147,23 @@ mod tests {
     }
 
     #[test]
+    fn the_command_line_is_consistent() {
+        command().debug_assert();
+    }
+
+    #[test]
+    fn the_overview_has_at_most_24_commands_in_under_45_lines() {
+        assert!(GROUPS.iter().flat_map(|(_, verbs)| *verbs).count() <= 24);
+        assert!(plain(80).lines().count() < 45, "{}", plain(80));
+    }
+
+    #[test]
     fn each_verb_is_in_one_group() {
         let mut verbs: Vec<String> = Cli::command()
             .get_subcommands()
             .filter(|verb| !verb.is_hide_set())
             .map(|verb| verb.get_name().to_owned())
             .collect();
-        verbs.push("help".into());
         verbs.sort();
         let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, verbs)| *verbs).copied().collect();
         listed.sort_unstable();

@@ -1,4 +1,4 @@
-//! `wattle history`.
+//! `wattle app history`.
 
 use anyhow::{Context as _, Result};
 use clap::Args;

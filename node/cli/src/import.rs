@@ -1,4 +1,4 @@
-//! `wattle import`.
+//! `wattle app import`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `wattle inspect`.
+//! `wattle component inspect`.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ use super::output::{print, print_json};
 
 #[derive(Args)]
 pub(super) struct Inspect {
-    /// The component: a file, or an address as for `wattle pull`.
+    /// The component: a file, or an address as for `wattle component pull`.
     file: PathBuf,
     /// Print JSON.
     #[arg(long)]

@@ -100,7 +100,7 @@ impl Invite {
             As::Operator if self.apps.is_empty() => {
                 bail!(
                     "specify the apps that the operator may declare with --app (to add an admin: \
-                     wattle operator add --admin)"
+                     wattle access operator add --admin)"
                 )
             }
             As::Operator | As::Viewer => Invited::Operator(self.apps.into_iter().collect()),
@@ -124,7 +124,7 @@ impl Invite {
         let (id, uses, expires) = (body.key, body.uses, body.expires);
         let verb = match body.invited {
             Invited::Node => "wattle up -d --invite TOKEN",
-            Invited::Operator(_) => "wattle operator accept TOKEN",
+            Invited::Operator(_) => "wattle access operator accept TOKEN",
         };
         let flag = self.replaces.as_ref().map(|old| format!(" --replaces {}", shown(old)));
         let flag = flag.unwrap_or_default();
@@ -144,7 +144,7 @@ impl Invite {
         // On standard error, so that the token alone can be piped.
         eprintln!(
             "{id}: valid for {uses} use(s), until {}; to use it: {verb}{flag}\n\
-             anyone who has this token can use it; to revoke it: wattle revoke {id}",
+             anyone who has this token can use it; to revoke it: wattle access revoke {id}",
             rfc3339(expires.0)
         );
         if is_for_node && self.replaces.is_none() {

@@ -1,4 +1,4 @@
-//! `wattle id` and `wattle key new`.
+//! `wattle node id` and `wattle access key new`.
 
 use std::path::PathBuf;
 

@@ -1,4 +1,4 @@
-//! `wattle kv`.
+//! `wattle store kv`.
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, IsTerminal as _, Write as _};

@@ -1,4 +1,4 @@
-//! `wattle leave`.
+//! `wattle node leave`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `wattle link`.
+//! `wattle app link`.
 
 use std::str::FromStr;
 
@@ -21,7 +21,7 @@ pub(super) enum LinkVerb {
     /// Override the target of an import, or add one, without applying its app again.
     ///
     /// The link is stored as a separate record. It takes precedence over the app's link with the same source,
-    /// contract and name until it is removed with `wattle link rm`.
+    /// contract and name until it is removed with `wattle app link rm`.
     Put(Box<Put>),
     /// Remove an override, so that the app's own link, if any, applies again.
     Rm(Rm),

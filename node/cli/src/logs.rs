@@ -208,7 +208,7 @@ impl Wanted {
         if declared.any(|id| self.covers(id)) {
             return Ok(());
         }
-        bail!("no app or component `{}` is declared; see: wattle apps", self.name())
+        bail!("no app or component `{}` is declared; see: wattle app ls", self.name())
     }
 }
 

@@ -19,7 +19,9 @@ use super::NodeArgs;
 use super::operator::{causal_context, put};
 use super::output::{print, print_outcome, rfc3339};
 use super::rotate_mesh::Rotate;
+use super::survive::Survive;
 use super::units::{DAYS, duration, lifetime};
+use super::upgrade::UpgradeArgs;
 use crate::user_keys::usual_mesh_key;
 
 #[derive(Subcommand)]
@@ -33,6 +35,9 @@ pub(super) enum MeshVerb {
     /// Let a node renew the certificates of members, without the mesh's key.
     Renewer(Renewer),
     Rotate(Rotate),
+    Upgrade(Box<UpgradeArgs>),
+    /// Show which failures of machines and lines the apps survive.
+    Survive(Survive),
 }
 
 #[derive(Args)]
@@ -44,7 +49,7 @@ pub(super) struct Init {
 
 #[derive(Args)]
 pub(super) struct Admit {
-    /// The node's id, as `wattle id` shows it on that machine.
+    /// The node's id, as `wattle node id` shows it on that machine.
     node: NodeId,
     /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
@@ -97,6 +102,8 @@ impl MeshVerb {
             Self::Renew(verb) => verb.run().await,
             Self::Renewer(verb) => verb.run().await,
             Self::Rotate(verb) => verb.run().await,
+            Self::Upgrade(verb) => verb.run().await,
+            Self::Survive(verb) => verb.run().await,
         }
     }
 }
@@ -188,7 +195,7 @@ impl Renewer {
             &outcome,
             &format!(
                 "{} renews the certificates of members until {until}; to revoke that: wattle \
-                 revoke renewer/{}\n",
+                 access revoke renewer/{}\n",
                 self.renewer, self.renewer
             ),
         )

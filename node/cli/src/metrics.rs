@@ -1,4 +1,4 @@
-//! `wattle metrics`.
+//! `wattle node metrics`.
 
 use anyhow::Result;
 use clap::Args;

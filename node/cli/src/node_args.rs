@@ -28,7 +28,7 @@ pub(super) struct NodeArgs {
     /// The expected id of the remote node, if the URL doesn't contain it.
     #[arg(id = "api_node", long = "node-id", value_name = "NODE-ID", requires = "api_address")]
     node: Option<NodeId>,
-    /// The token for the remote node (wattle token), or a file with it; `-` reads it from standard input.
+    /// The token for the remote node (wattle access token), or a file with it; `-` reads it from standard input.
     #[arg(
         id = "api_token",
         long = "token",
@@ -84,12 +84,12 @@ impl NodeArgs {
         let node = self.node.or(at.node).with_context(|| {
             format!(
                 "the id of the node at {at} is missing: use {at}#NODE-ID, or --node-id (wattle \
-                 id on that machine, or wattle nodes, shows it)"
+                 node id on that machine, or wattle node ls, shows it)"
             )
         })?;
         let token = self.token.as_deref().with_context(|| {
             format!(
-                "{at} requires a token: create one (wattle token --operator-key KEY), and pass \
+                "{at} requires a token: create one (wattle access token --operator-key KEY), and pass \
                  it with --token or $WATTLE_TOKEN"
             )
         })?;

@@ -1,4 +1,4 @@
-//! `wattle nodes`.
+//! `wattle node ls`.
 
 mod traffic;
 
@@ -121,7 +121,7 @@ fn overview(reply: &NodesReply, names: &Names) -> String {
     table(
         ["NAME", "ID", "CELL", "STATUS", "LINE", "RTT", "RUNS", "ADDRESS", "HTTP", "LABELS"],
         &rows,
-    ) + "(full ids and components: wattle nodes | cat, or --json)\n"
+    ) + "(full ids and components: wattle node ls | cat, or --json)\n"
 }
 
 /// The transport of the connection to a node.

@@ -1,4 +1,4 @@
-//! `wattle operator`: manages operators and their rights. Private keys stay with the operators; nodes only see signed
+//! `wattle access operator`: manages operators and their rights. Private keys stay with the operators; nodes only see signed
 //! records.
 
 use std::collections::BTreeSet;
@@ -46,7 +46,7 @@ pub(super) struct New {
 
 #[derive(Args)]
 pub(super) struct Add {
-    /// The public key, as printed by `wattle operator new`.
+    /// The public key, as printed by `wattle access operator new`.
     #[arg(value_name = "OPERATOR-KEY")]
     key: OperatorKey,
     /// The operator's name.
@@ -229,7 +229,7 @@ impl Accept {
                     let out = out.display();
                     return Err(error.context(format!(
                         "it is unknown whether you are an operator now: keep the private key in \
-                         {out}, and check when the node responds: wattle operator ls"
+                         {out}, and check when the node responds: wattle access operator ls"
                     )));
                 }
             }
@@ -272,7 +272,7 @@ impl Ls {
         let mut text = if reply.only_operators {
             String::new()
         } else {
-            "no admin yet: every member may declare (wattle operator add --admin)\n".into()
+            "no admin yet: every member may declare (wattle access operator add --admin)\n".into()
         };
         if !rows.is_empty() {
             text.push_str(&table(["NAME", "ROLE", "APPS", "KEY"], &rows));

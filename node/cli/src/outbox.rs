@@ -1,4 +1,4 @@
-//! `wattle outbox`.
+//! `wattle message outbox`.
 
 mod holders;
 
@@ -134,7 +134,7 @@ impl DropMessages {
             let left = outbox.groups.iter().filter(|left| group.includes(&left.queue()));
             if let left @ 1.. = left.map(|left| left.waiting).sum::<u64>() {
                 eprintln!(
-                    "{left} more wait for delivery; to delete them too: wattle outbox drop {group} --waiting"
+                    "{left} more wait for delivery; to delete them too: wattle message outbox drop {group} --waiting"
                 );
             }
         }

@@ -1,4 +1,4 @@
-//! `wattle plan`.
+//! `wattle app plan`.
 
 mod offline;
 mod placement;
@@ -43,7 +43,7 @@ const FAILED: u8 = 255;
 ///
 /// Nothing is changed. Exits with status 0 if nothing would change, 1 if something would, 3 if a rehearsal went
 /// wrong, 4 if the new version failed in the rehearsal, and 255 if the result is unknown. The output ends with the
-/// app's version number: `wattle apply --if NUMBER APP.toml` refuses if the app has changed since.
+/// app's version number: `wattle app apply --if NUMBER APP.toml` refuses if the app has changed since.
 #[derive(Args)]
 pub(super) struct PlanVerb {
     /// The manifest, or a folder in a project. Components are taken as last built, and signed as `wattle deploy`
@@ -114,7 +114,7 @@ impl PlanVerb {
         ensure!(
             !needs_signing || path.ends_with(MANIFEST),
             "{} names a file that is not signed, and is not a project that wattle deploy would \
-             sign: wattle sign FILE",
+             sign: wattle component sign FILE",
             path.display()
         );
         let client = self.node.client()?;
@@ -170,7 +170,7 @@ impl PlanVerb {
                 let file = path.display().to_string();
                 command_line(
                     &self.node,
-                    &[&["apply"], condition.as_slice(), &[file.as_str()]].concat(),
+                    &[&["app", "apply"], condition.as_slice(), &[file.as_str()]].concat(),
                 )
             };
             print(&text(&planned, &history, &nodes.names(), &command))?;
@@ -222,7 +222,7 @@ impl PlanVerb {
             None => UserKeys::open()?.publisher_key_path(),
         };
         data_dir::read_key(&path).context(
-            "it is not signed, so no node would run it: sign it (wattle sign FILE), or name the key of wattle deploy with --key",
+            "it is not signed, so no node would run it: sign it (wattle component sign FILE), or name the key of wattle deploy with --key",
         )
     }
 }

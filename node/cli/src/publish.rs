@@ -1,4 +1,4 @@
-//! `wattle publish`.
+//! `wattle message publish`.
 
 use std::io::{BufRead as _, Read as _};
 use std::path::PathBuf;

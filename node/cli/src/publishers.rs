@@ -1,4 +1,4 @@
-//! `wattle publisher`.
+//! `wattle access publisher`.
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
@@ -23,7 +23,7 @@ pub(super) enum PublisherVerb {
 
 #[derive(Args)]
 pub(super) struct Add {
-    /// Its public key (publisher:…), as `wattle key show` prints it.
+    /// Its public key (publisher:…), as `wattle access key show` prints it.
     #[arg(value_name = "PUBLISHER-KEY")]
     key: PublisherKey,
     /// The publisher's name. Default: derived from its key.
@@ -99,7 +99,7 @@ impl Rm {
                 let Some(found) = found else {
                     bail!(
                         "`{}` is neither a publisher's key (publisher:…) nor the name of one; see: \
-                         wattle publisher ls",
+                         wattle access publisher ls",
                         self.publisher
                     );
                 };
@@ -147,7 +147,7 @@ impl Ls {
         });
         let rows: Vec<_> = rows.chain(own).collect();
         if rows.is_empty() {
-            return print("no publisher is trusted; trust one with: wattle publisher add\n");
+            return print("no publisher is trusted; trust one with: wattle access publisher add\n");
         }
         print(&table(["NAME", "KEY", "MAY SIGN", "THROUGH", "AT"], &rows))
     }

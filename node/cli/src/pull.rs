@@ -1,4 +1,4 @@
-//! `wattle pull`.
+//! `wattle component pull`.
 
 use std::fs;
 use std::path::PathBuf;

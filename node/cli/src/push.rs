@@ -1,4 +1,4 @@
-//! `wattle push`.
+//! `wattle component push`.
 
 use std::path::PathBuf;
 
@@ -27,7 +27,7 @@ impl Push {
         let name = self.file.display();
         ensure!(
             !self.file.is_dir(),
-            "{name} is a folder: expected a component, as from wattle build"
+            "{name} is a folder: expected a component, as from wattle component build"
         );
         let file = sign::read(&self.file)?;
         let failed = || format!("can't push {name}");
@@ -40,8 +40,8 @@ impl Push {
         let pinned = registry::push(component, &self.address)?;
         if !is_signed {
             eprintln!(
-                "wattle: note: {name} is not signed, so wattle deploy signs it and wattle apply \
-                 refuses it; to sign it before a push: wattle sign FILE"
+                "wattle: note: {name} is not signed, so wattle deploy signs it and wattle app apply \
+                 refuses it; to sign it before a push: wattle component sign FILE"
             );
         }
         print(&format!("{pinned}\n"))

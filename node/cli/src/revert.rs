@@ -1,4 +1,4 @@
-//! `wattle revert`.
+//! `wattle app revert`.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
@@ -23,7 +23,7 @@ use super::{NodeArgs, output};
 pub(super) struct Revert {
     /// The app, which may have been removed.
     app: AppName,
-    /// The version, as `wattle history APP` numbers them. The default is the last healthy one that differs from the
+    /// The version, as `wattle app history APP` numbers them. The default is the last healthy one that differs from the
     /// current declaration.
     #[arg(value_name = "VERSION")]
     to: Option<u64>,
@@ -85,7 +85,8 @@ impl Revert {
             let update = policy(app, all.iter().filter_map(|(_, app)| app.as_ref()));
             let manifest = Manifest { update, ..manifest_of(app) };
             let file = format!("version {to} of {name}");
-            let command = command_line(&self.node, &["revert", name.as_str(), &to.to_string()]);
+            let command =
+                command_line(&self.node, &["app", "revert", name.as_str(), &to.to_string()]);
             let app = SignedApp::of_version(file, manifest, AppFiles::of(app)).declared_by(command);
             // The plan that was shown must still hold.
             Some(self.declare.if_still(history.version).run(&self.node, &client, &app).await?)
@@ -113,7 +114,7 @@ impl Revert {
         let Some(number) = self.to.or_else(|| Timeline::new(current, earlier).revert_target())
         else {
             bail!(
-                "`{name}` has no other version that was healthy, so nothing was changed; see: wattle history {name}"
+                "`{name}` has no other version that was healthy, so nothing was changed; see: wattle app history {name}"
             );
         };
         let Some(chosen) = all.iter().find(|(info, _)| info.number == number) else {

@@ -1,4 +1,4 @@
-//! `wattle revoke`.
+//! `wattle access revoke`.
 
 pub(crate) mod replacement;
 mod stores;

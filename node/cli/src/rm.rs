@@ -1,4 +1,4 @@
-//! `wattle rm`.
+//! `wattle app rm`.
 
 use anyhow::Result;
 use clap::Args;
@@ -41,7 +41,7 @@ impl Rm {
             reply.notes.push(format!("its secrets were deleted: {names}"));
         } else if !secrets.is_empty() {
             reply.notes.push(format!(
-                "its secrets stay, and the next app of this name gets them: {names}; to delete them: wattle rm {app} --secrets"
+                "its secrets stay, and the next app of this name gets them: {names}; to delete them: wattle app rm {app} --secrets"
             ));
         }
         if self.node.json {

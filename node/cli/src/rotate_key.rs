@@ -1,4 +1,4 @@
-//! `wattle rotate-key`.
+//! `wattle node rotate-key`.
 
 use std::path::PathBuf;
 

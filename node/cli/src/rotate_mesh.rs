@@ -126,7 +126,7 @@ impl Rotate {
                 "the authority of {mesh} is {key} from now on; its private key is in {out}\n\
                  {given} nodes have a certificate signed by it, and {renewers} the right to \
                  renew certificates\n\
-                 admins and operators keep their roles: see wattle operator ls\n\
+                 admins and operators keep their roles: see wattle access operator ls\n\
                  the old key's signatures for nodes are accepted until {}. A node that joins \
                  with one meanwhile, or is unknown to this node, needs a new certificate before \
                  then: run this again, also on a node of each other cell, or: wattle mesh renew \

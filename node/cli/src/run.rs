@@ -1,4 +1,4 @@
-//! `wattle run`.
+//! `wattle app run`.
 
 use std::io::{ErrorKind, IsTerminal as _, Read as _, Write};
 use std::process::ExitCode;
@@ -34,7 +34,7 @@ const INPUT_NOTE: Duration = Duration::from_secs(5);
 /// Run a component as a command-line program.
 ///
 /// The component gets the arguments, its configuration as environment variables, and standard input unless that is a
-/// terminal. `wattle run` exits with the component's status, or with 125 if it could not run to completion.
+/// terminal. `wattle app run` exits with the component's status, or with 125 if it could not run to completion.
 #[derive(Args)]
 pub(super) struct Run {
     /// The component (app/component) and its arguments. Flags for wattle must come first.

@@ -1,4 +1,4 @@
-//! `wattle sign`.
+//! `wattle component sign`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub(super) struct Sign {
     /// The file for the signed component. Default: replace the unsigned one.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Leave the component unchanged, and write a detached signature to --out or FILE.sig. `wattle apply` reads both
+    /// Leave the component unchanged, and write a detached signature to --out or FILE.sig. `wattle app apply` reads both
     /// files.
     #[arg(long)]
     detached: bool,

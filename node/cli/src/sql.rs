@@ -1,4 +1,4 @@
-//! `wattle sql`.
+//! `wattle store sql`.
 
 mod results;
 

@@ -43,7 +43,7 @@ const MAX_QUERIED_REPLICAS: usize = 48;
 #[derive(Args)]
 #[command(mut_arg("site_cell", |arg| arg.help("Show this cell in detail")))]
 pub(super) struct Status {
-    /// The app. Without it, the nodes are listed, as by `wattle nodes`.
+    /// The app. Without it, the nodes are listed, as by `wattle node ls`.
     app: Option<AppName>,
     /// List every site. By default, the healthy ones are only counted if there are many.
     #[arg(long, requires = "app")]
@@ -210,9 +210,9 @@ fn has_failures(app: &AppInfo, site: Option<&SiteHealthInfo>) -> bool {
 fn not_declared(app: &AppName, version: Option<u64>) -> String {
     match version {
         Some(_) => {
-            format!("no app `{app}` is declared; for earlier versions: wattle history {app}")
+            format!("no app `{app}` is declared; for earlier versions: wattle app history {app}")
         }
-        None => format!("no app `{app}` is declared; see: wattle apps"),
+        None => format!("no app `{app}` is declared; see: wattle app ls"),
     }
 }
 

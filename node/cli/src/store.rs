@@ -23,11 +23,17 @@ use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{MemberStatus, Names, NodeInfo, NodesReply};
 
 pub(crate) use self::sites::{declared_stores, find_store, query_string};
+use crate::kv::KvVerb;
+use crate::sql::Sql;
 
 #[derive(Subcommand)]
 pub(super) enum StoreVerb {
     /// List the stores and their nodes or replicas, including the stores of removed apps.
     Ls(ls::Ls),
+    Sql(Sql),
+    /// Read and change the keys of a key-value store.
+    #[command(subcommand)]
+    Kv(KvVerb),
     /// Move a store and its data to another node. Apps keep using it meanwhile.
     ///
     /// A store with `per` moves within the site of that node.
@@ -78,6 +84,8 @@ impl StoreVerb {
     pub(super) async fn run(self) -> Result<()> {
         match self {
             Self::Ls(verb) => verb.run().await,
+            Self::Sql(verb) => verb.run().await,
+            Self::Kv(verb) => verb.run().await,
             Self::Mv(verb) => verb.run().await,
             Self::Assign(verb) => verb.run().await,
             Self::TakeOver(verb) => verb.run().await,
@@ -106,7 +114,7 @@ fn find_node<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo> {
     let found: Vec<&NodeInfo> = nodes.nodes.iter().filter(is_meant).collect();
     match found.as_slice() {
         [node] => Ok(node),
-        [] => bail!("no node of this mesh matches `{text}`; see: wattle nodes"),
+        [] => bail!("no node of this mesh matches `{text}`; see: wattle node ls"),
         several => {
             let ids: Vec<String> = several.iter().map(|node| node.id.to_string()).collect();
             bail!("`{text}` may be {}: give more of the id", ids.join(" or "))

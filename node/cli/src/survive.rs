@@ -1,4 +1,4 @@
-//! `wattle survive`.
+//! `wattle mesh survive`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

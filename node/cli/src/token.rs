@@ -1,4 +1,4 @@
-//! `wattle token`, and the parsing of access tokens.
+//! `wattle access token`, and the parsing of access tokens.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Token {
         match certificate {
             Some(certificate) => Ok(certificate.body.mesh),
             None => bail!(
-                "the mesh is unknown, because there is no node in {}: use --mesh (wattle nodes \
+                "the mesh is unknown, because there is no node in {}: use --mesh (wattle node ls \
                  --json on any node shows it)",
                 self.data.display()
             ),

@@ -1,4 +1,4 @@
-//! `wattle upgrade`.
+//! `wattle mesh upgrade`.
 
 mod progress;
 
@@ -33,7 +33,7 @@ const PATH: &str = "/v1/upgrade";
 pub(super) struct UpgradeArgs {
     #[command(subcommand)]
     verb: Option<UpgradeVerb>,
-    /// The `wattle` program of the release, signed with `wattle sign`: one file for each processor.
+    /// The `wattle` program of the release, signed with `wattle component sign`: one file for each processor.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Upgrade only this cell. Repeatable.
@@ -74,7 +74,7 @@ struct UpgradeStatus {
     node: NodeArgs,
 }
 
-/// The output of `wattle upgrade status` in JSON.
+/// The output of `wattle mesh upgrade status` in JSON.
 #[derive(serde::Serialize)]
 struct Overview {
     #[serde(flatten)]
@@ -142,7 +142,10 @@ impl UpgradeArgs {
         if self.node.json {
             print_json(&reply)?;
         } else if self.no_wait {
-            print(&format!("declared Wattle {}; see: wattle upgrade status\n", upgrade.version))?;
+            print(&format!(
+                "declared Wattle {}; see: wattle mesh upgrade status\n",
+                upgrade.version
+            ))?;
         } else if outcome.is_ok() {
             print(&(progress::summary(&reply) + &notes(&progress::absentees(&reply))))?;
         }
@@ -180,7 +183,7 @@ fn read_release(paths: &[PathBuf]) -> Result<(ReleaseVersion, ReleaseFiles<'_>)>
         let found = ReleaseIdentity::of(program).with_context(|| format!("can't use {name}"))?;
         ensure!(
             !artifact::signers(&file)?.is_empty(),
-            "{name} is not signed; sign it as a trusted publisher: wattle sign {name}"
+            "{name} is not signed; sign it as a trusted publisher: wattle component sign {name}"
         );
         let first = version.get_or_insert_with(|| found.version.clone());
         ensure!(
@@ -200,7 +203,7 @@ fn check(upgrade: &Upgrade, now: &UpgradeReply) -> Result<()> {
     let cells = now.nodes.iter().map(|node| &node.cell).chain(&now.offline_sites);
     let cells: BTreeSet<&CellName> = cells.collect();
     if let Some(cell) = upgrade.cells.iter().find(|cell| !now.partial && !cells.contains(cell)) {
-        bail!("this node knows no cell `{cell}`; see: wattle nodes");
+        bail!("this node knows no cell `{cell}`; see: wattle node ls");
     }
     let covered = now.nodes.iter().filter(|node| upgrade.covers(&node.cell));
     match covered.map(|node| node.version.as_ref()).min().flatten() {

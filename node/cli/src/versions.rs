@@ -13,7 +13,7 @@ use super::deploy::Plan;
 
 /// The explanation for a mesh that does not count versions.
 pub(super) const NOT_COUNTED: &str = "versions of apps are not counted until all members of the mesh are known to run Wattle 0.2 \
-     (update those that `wattle nodes` lists, and revoke those that are permanently gone)";
+     (update those that `wattle node ls` lists, and revoke those that are permanently gone)";
 
 /// The history of the declarations of `app`.
 pub(super) async fn of(client: &Client, app: &AppName) -> Result<HistoryReply> {

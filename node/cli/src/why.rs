@@ -1,4 +1,4 @@
-//! `wattle why`.
+//! `wattle app why`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,7 +108,7 @@ impl Why {
         }
         if explained.is_empty() {
             let of = shown(&self.of);
-            bail!("no app, component or provider `{of}` is declared; see: wattle apps");
+            bail!("no app, component or provider `{of}` is declared; see: wattle app ls");
         }
         if self.node.json {
             return print_json(&explained);

@@ -65,7 +65,7 @@ impl DataDir {
         if self.root.join(BACKUP).exists() {
             bail!(
                 "{root} is a backup, or a part of one, so a node can't run on it; to restore it: \
-                 wattle restore {root} --data FOLDER"
+                 wattle node restore {root} --data FOLDER"
             );
         }
         let lock = DataDirLock::take(&self.root, RELEASE)?;
@@ -80,7 +80,7 @@ impl DataDir {
     pub fn node_key(&self) -> Result<SigningKey> {
         if self.root.join(NEXT_NODE_KEY).exists() {
             bail!(
-                "a key rotation in {} was not finished; to finish it: wattle rotate-key",
+                "a key rotation in {} was not finished; to finish it: wattle node rotate-key",
                 self.root.display()
             );
         }

@@ -30,7 +30,7 @@ impl Damage {
     /// Damage that has destroyed data.
     pub fn lost(store: &str, problem: impl Into<String>) -> Self {
         let remedy = format!(
-            "restore a backup (wattle restore), or continue without the damaged data: wattle \
+            "restore a backup (wattle node restore), or continue without the damaged data: wattle \
              store repair {store}"
         );
         Self { store: store.into(), problem: problem.into(), remedy, is_lossy: true }

@@ -47,7 +47,7 @@ impl Actor {
         let export = self.exports.command().ok_or_else(|| {
             let message = format!(
                 "{} is not a command-line component: it does not export wasi:cli/run; it has {}, \
-                 which you can call with `wattle call`",
+                 which you can call with `wattle app call`",
                 self.id(),
                 self.exports
             );

@@ -213,7 +213,7 @@ impl Code {
                 if plan.arguments.is_none() && !function.signature.starts_with("func()") {
                     let signature = &function.signature;
                     return wrong(format!(
-                        "with --wasm it needs `arguments`, as for `wattle call`: it is {signature}"
+                        "with --wasm it needs `arguments`, as for `wattle app call`: it is {signature}"
                     ));
                 }
             }

@@ -7,7 +7,7 @@
     "shop-87": { state: "failing", notes: ["the data of chain/shop is on till-1, which can't be reached"] },
     "shop-42": { state: "no-contact", version: "2", since, waiting: 17 },
     "shop-9": { version: "2", notes: ["rolled back: <img src=x> answered the probe with status 500"] },
-    "shop-63": { parked: 3, notes: ["3 messages are parked; see: wattle outbox parked"] },
+    "shop-63": { parked: 3, notes: ["3 messages are parked; see: wattle message outbox parked"] },
   };
   const names = ["hq", ...Array.from({ length: 100 }, (_, at) => `shop-${at + 1}`)];
   const site = (name) => [name, { state: "serving", version: "3", attention: name in troubled, ...troubled[name] }];

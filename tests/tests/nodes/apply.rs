@@ -225,7 +225,7 @@ async fn an_app_is_planned_and_reverted_also_on_a_node_that_joined_later() {
     let plan = a.verb(["plan", &second]).await;
     assert_eq!(plan.code, Some(1), "{plan:?}");
     let changes = "config.bucket: \"first\" -> \"second\"";
-    says(&plan.stdout, &[changes, "counter/counter changes on a ", "wattle apply --if 1 "]);
+    says(&plan.stdout, &[changes, "counter/counter changes on a ", "wattle app apply --if 1 "]);
     assert_eq!(a.verb(["plan", "nowhere.toml"]).await.code, Some(255));
     a.verb(["apply", &second, "--if", "1"]).await.ok();
     let said = a.verb(["apply", &third, "--if", "1"]).await.refused_in_one_line();

@@ -159,7 +159,7 @@ async fn two_commands_create_a_private_mesh_of_two_machines_that_survives_restar
     // Run again, it prints another invitation, and refuses flags that it can't apply.
     assert!(a.wattle(&["up", "-d"]).await.ok().contains("wattle up -d --invite wattle-invite:"));
     let refused = a.up(&[]).await.refused();
-    assert!(refused.contains("wattle leave"), "{refused}");
+    assert!(refused.contains("wattle node leave"), "{refused}");
 }
 
 #[tokio::test]

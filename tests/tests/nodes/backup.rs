@@ -61,7 +61,7 @@ async fn a_node_is_restored_from_a_backup_taken_while_it_was_running() {
     // A backup can't be started as a node, and existing data is never overwritten.
     let up = ["--data".as_ref(), folder.as_os_str()];
     let said = command::failing_up(up).await.refused_in_one_line();
-    assert!(said.contains("is a backup") && said.contains("wattle restore"), "{said}");
+    assert!(said.contains("is a backup") && said.contains("wattle node restore"), "{said}");
     assert!(restore(&folder, a.data()).await.refused_in_one_line().contains("is not empty"));
     assert!(restore(mesh.folder(), &folder).await.refused_in_one_line().contains("not a backup"));
 

@@ -79,7 +79,8 @@ async fn deploy_reports_its_changes_and_the_url_of_the_app() {
         command::run(command).await
     };
     let refused = deploy(&[]).await.refused_in_one_line();
-    let (_, trust) = refused.split_once("wattle publisher add ").expect("it says what to do");
+    let (_, trust) =
+        refused.split_once("wattle access publisher add ").expect("it says what to do");
     let trust = ["publisher", "add"].into_iter().chain(trust.split_whitespace());
     node.verb(trust).await.ok();
 

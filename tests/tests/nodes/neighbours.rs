@@ -105,7 +105,7 @@ async fn messages_for_a_retired_app_leave_room_for_others_and_can_be_dropped() {
         publish("retired").await.ok();
     }
     let said = publish("retired").await.refused_in_one_line();
-    assert!(said.contains("wattle outbox drop retired/retired --waiting"), "{said}");
+    assert!(said.contains("wattle message outbox drop retired/retired --waiting"), "{said}");
     publish("orders").await.ok();
 
     node.verb(["rm", "retired"]).await.ok();

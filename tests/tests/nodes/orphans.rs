@@ -55,7 +55,7 @@ async fn no_version_is_declared_without_the_store_that_has_the_data() {
         .ok();
     node.verb(["link", "put", "other/counter", "wasi:keyvalue", "counter/second"]).await.ok();
     let why = node.verb(["rm", "counter"]).await.refused();
-    let (_, command) = why.split_once(": wattle link ").expect("it names a way out");
+    let (_, command) = why.split_once(": wattle app link ").expect("it names a way out");
     node.verb(["link"].into_iter().chain(command.split_whitespace())).await.ok();
     says(&node.verb(["rm", "counter"]).await.ok(), &["`counter/second` stays unused"]);
 }
@@ -87,7 +87,10 @@ async fn a_store_on_a_revoked_node_gets_a_new_home_by_the_command_that_errors_na
         holds(said.contains("which is unreachable"), said)
     })
     .await;
-    says(&admin(&["apply", &path, "--new-stores"]).await.refused(), &["backup", "wattle revoke"]);
+    says(
+        &admin(&["apply", &path, "--new-stores"]).await.refused(),
+        &["backup", "wattle access revoke"],
+    );
     says(&admin(&["revoke", "back"]).await.ok(), &[back.id(), "counter/counts", "--new-stores"]);
     says(&get(front.http().await, "any.example", "/").await.text, &["revoked", "--new-stores"]);
     says(&admin(&["status", "counter"]).await.stdout, &["revoked", "--new-stores"]);

@@ -203,7 +203,7 @@ async fn a_counter_moves_to_redis_and_back_under_steady_requests() {
 
     let said = copy(STORE, "counter/cache", "--switch").await.ok();
     assert!(said.contains("put link counter/counter/wasi:keyvalue/default"), "{said}");
-    assert!(said.contains("wattle link rm counter/counter wasi:keyvalue"), "{said}");
+    assert!(said.contains("wattle app link rm counter/counter wasi:keyvalue"), "{said}");
     let key = "counter/cache/visits/count";
     let count = || redis.ask(&["GET", key]).parse::<u64>().unwrap_or(0);
     let grows = async |by: u64| {

@@ -76,7 +76,7 @@ async fn look(link: &str, page: &str, near: &str) {
         ("#/nodes", "tbody"),
     ] {
         let expected = match place {
-            "#/apps/bad" => "wattle rm bad --data",
+            "#/apps/bad" => "wattle app rm bad --data",
             "#/messages" => "Durable messages",
             "#/audit" => "started",
             _ => MARKUP,

@@ -118,7 +118,7 @@ fn an_undeclared_target_is_named_in_the_error() {
         .import(&"shop/basket".parse().unwrap(), &"a:b/c@1.0.0".parse().unwrap())
         .unwrap_err();
     assert!(error.message.contains("contract = \"a:b/c\""), "{error}");
-    assert!(error.message.contains("wattle link put shop/basket a:b/c"), "{error}");
+    assert!(error.message.contains("wattle app link put shop/basket a:b/c"), "{error}");
 }
 
 #[test]

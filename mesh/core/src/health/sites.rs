@@ -444,5 +444,8 @@ fn parked(backlog: Backlog, place: &str) -> Option<HealthFinding> {
         1 => "1 message is".into(),
         count => format!("{count} messages are"),
     };
-    Some(HealthFinding::new(Warning, format!("{count} parked{place}; see: wattle outbox parked")))
+    Some(HealthFinding::new(
+        Warning,
+        format!("{count} parked{place}; see: wattle message outbox parked"),
+    ))
 }

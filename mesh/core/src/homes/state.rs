@@ -114,7 +114,7 @@ impl HomeState {
         let Self::Waiting(HomeWait::Election(nodes)) = self else { return Some(problem) };
         Some(match nodes.iter().copied().find(|node| is_lost(*node)) {
             Some(node) => format!(
-                "{problem}; {} can't be reached, and if it is gone for good: wattle revoke NODE",
+                "{problem}; {} can't be reached, and if it is gone for good: wattle access revoke NODE",
                 node.short()
             ),
             None => problem,

@@ -20,7 +20,7 @@ pub const REMEDY: &str = "stop the copy and let it join as a node of its own, wi
      folder: wattle up \
      --data NEW-FOLDER --invite TOKEN (create the token with wattle invite on the machine that \
      has the mesh's key). If nobody made a copy, the key was stolen: stop the original node and \
-     run wattle rotate-key there, which shuts the other one out";
+     run wattle node rotate-key there, which shuts the other one out";
 
 /// Number of heartbeats that must arrive one by one, alongside those of another start, before a
 /// start counts as running.

@@ -41,7 +41,7 @@ pub enum SitePublishError {
     },
     /// The addressed site has no known node for the broker or for any subscriber.
     #[error(
-        "no known node at {site} can run `{group}`: check the site's name, and the labels in `wattle nodes`"
+        "no known node at {site} can run `{group}`: check the site's name, and the labels in `wattle node ls`"
     )]
     NoInstance {
         /// The site.

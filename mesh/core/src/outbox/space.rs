@@ -317,8 +317,8 @@ impl fmt::Display for Full {
         if let Some((group, count)) = most {
             write!(
                 f,
-                "; most are for `{group}` ({count}): see `wattle outbox`, or delete them with \
-                 `wattle outbox drop {group} --waiting`"
+                "; most are for `{group}` ({count}): see `wattle message outbox`, or delete them with \
+                 `wattle message outbox drop {group} --waiting`"
             )?;
         }
         Ok(())

@@ -98,7 +98,7 @@ pub fn inbox_entry(
     let mut links = sql_links(desired, component).into_iter().flat_map(Import::targets);
     let link = links.find(|link| link.to == store).ok_or_else(|| {
         let message = format!(
-            "`{component}` has no link to its inbox `{store}`: see `wattle link ls`, and restore \
+            "`{component}` has no link to its inbox `{store}`: see `wattle app link ls`, and restore \
              the link or remove `inbox`"
         );
         CallError::new(ErrorKind::NotLinked, message)

@@ -139,7 +139,7 @@ pub enum NotAMember {
     #[error("the node has another key now, and is {0}")]
     KeyReplaced(NodeId),
     /// The node's old key has a different successor.
-    #[error("the node's former key was already rotated to {0}: see wattle revoke")]
+    #[error("the node's former key was already rotated to {0}: see wattle access revoke")]
     OtherKeyRotation(NodeId),
     /// Its certificate is based on a former key of the authority, whose transition period has
     /// ended.

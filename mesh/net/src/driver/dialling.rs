@@ -210,7 +210,7 @@ impl Driver {
         self.resume_waiting(connection);
     }
 
-    /// Logs the causes that `wattle nodes` shows, once it is clear that no other address of an invitation responds.
+    /// Logs the causes that `wattle node ls` shows, once it is clear that no other address of an invitation responds.
     fn log_tcp_failures(&self) {
         let view = self.view.borrow().clone();
         let is_shown = |node| view.node(node).is_some_and(|node| node.connected);
@@ -236,7 +236,7 @@ impl Driver {
             tracing::warn!(
                 address,
                 "no node of this mesh responded at a --join address; check that one is running \
-                 there (wattle nodes) and that the firewall allows UDP to its port. \
+                 there (wattle node ls) and that the firewall allows UDP to its port. \
                  Retrying ({error})"
             );
         }

@@ -34,7 +34,7 @@ impl Driver {
                     %successor,
                     "this node has another key now, and runs with it elsewhere, so the other nodes \
                      evict this one. If that is wrong, an admin must revoke only the successor \
-                     key: wattle revoke {successor} --only-this-key --keep-nothing"
+                     key: wattle access revoke {successor} --only-this-key --keep-nothing"
                 );
             } else if self.registry.is_revoked(self.node) {
                 tracing::error!(

@@ -94,7 +94,7 @@ impl Messenger {
                 one_more(&counters.parked);
                 tracing::warn!(
                     %group, sequence, why,
-                    "a message failed too often, and is parked: see `wattle outbox parked`"
+                    "a message failed too often, and is parked: see `wattle message outbox parked`"
                 );
             }
         }

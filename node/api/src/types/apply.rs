@@ -44,7 +44,7 @@ pub struct ApplyRequest {
 impl ApplyRequest {
     /// The operator's command, for errors that suggest repeating it with another flag.
     pub fn command(&self) -> String {
-        self.command.clone().unwrap_or_else(|| format!("wattle apply {}", self.file))
+        self.command.clone().unwrap_or_else(|| format!("wattle app apply {}", self.file))
     }
 }
 

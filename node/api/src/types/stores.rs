@@ -11,12 +11,11 @@ use wattle_node_local::store_report::{Damage, StoreSize};
 use crate::{Base64Wire, KeptCopyInfo, ReplicaSet, StoreIdentity, StoreState};
 
 /// The reason why a revoked node must not continue a store.
-pub const NODE_IS_REVOKED: &str =
-    "this node was revoked, so no other node would ever receive its writes; stop it (wattle leave)";
+pub const NODE_IS_REVOKED: &str = "this node was revoked, so no other node would ever receive its writes; stop it (wattle node leave)";
 
 /// The explanation for a store whose home was revoked.
 pub const HOME_IS_GONE: &str = "its home was revoked, so its data is gone; to continue with an empty store: \
-     wattle apply --new-stores app.toml (in a project: wattle deploy --new-stores)";
+     wattle app apply --new-stores app.toml (in a project: wattle deploy --new-stores)";
 
 /// The target of a question about the stores of all apps.
 pub const STORES_OF_ALL: &str = "wattle/stores";

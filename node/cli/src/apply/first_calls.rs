@@ -46,7 +46,7 @@ impl FirstCalls {
     }
 }
 
-/// Fetches the app with its call counters from all nodes. `wattle apps` reports unreachable nodes.
+/// Fetches the app with its call counters from all nodes. `wattle app ls` reports unreachable nodes.
 async fn fetch_calls(asker: &Asker, app: &AppName) -> Result<AppsReply> {
     let mut reply: AppsReply = asker.client().get("/v1/apps").await?;
     reply.apps.retain(|info| info.name == *app);

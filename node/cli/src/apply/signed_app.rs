@@ -56,7 +56,7 @@ impl SignedFile {
             ensure!(
                 !artifact::signers(&bytes)?.is_empty(),
                 "{} is not signed: wattle deploy signs it with your key, or its publisher signs it \
-                 before wattle push",
+                 before wattle component push",
                 named.display()
             );
             std::mem::swap(&mut path, named);
@@ -162,7 +162,7 @@ impl SignedApp {
     }
 
     pub(super) fn command(&self) -> String {
-        self.command.clone().unwrap_or_else(|| format!("wattle apply {}", self.file))
+        self.command.clone().unwrap_or_else(|| format!("wattle app apply {}", self.file))
     }
 
     /// Whether `declared` is this version.

@@ -38,7 +38,9 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 enum NotRunning {
     #[error("`{0}` was removed while it was starting")]
     Removed(AppName),
-    #[error("this version of `{app}` was replaced meanwhile, by {by}; see: wattle history {app}")]
+    #[error(
+        "this version of `{app}` was replaced meanwhile, by {by}; see: wattle app history {app}"
+    )]
     Replaced { app: AppName, by: String },
     #[error("{app} {text}")]
     RolledBack { app: AppName, text: String },
@@ -46,7 +48,7 @@ enum NotRunning {
     Stopped { app: AppName, text: String },
     #[error("{app}: {text}, by another command; to continue it: {command}")]
     Paused { app: AppName, text: String, command: String },
-    #[error("{app}: {text}, after {seconds} s; the update continues, see: wattle apps")]
+    #[error("{app}: {text}, after {seconds} s; the update continues, see: wattle app ls")]
     StillUpdating { app: AppName, text: String, seconds: u64 },
     #[error("`{}` is declared, but {id} can't start on {node}: {why}", .id.app)]
     Failing { id: ComponentId, node: String, why: String },
@@ -61,7 +63,7 @@ enum NotRunning {
     StoreNotReady { app: AppName, why: String },
     #[error(
         "`{app}` is declared, but after {seconds} s these are not running yet: {components}; \
-         see: wattle apps"
+         see: wattle app ls"
     )]
     Timeout { app: AppName, components: String, seconds: u64 },
     #[error("{app}: this version has failed{sites}\n{rest}; fix the cause, then run: {retry}")]

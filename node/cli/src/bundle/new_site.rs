@@ -133,7 +133,7 @@ impl NewSite {
         let mut warnings = Vec::new();
         if let Some(earlier) = site.invitations.last().filter(|earlier| earlier.expires > issued) {
             let key = earlier.key;
-            warnings.push(format!("the previous invitation to {cell} has not expired; if its stick is lost: wattle revoke {key}"));
+            warnings.push(format!("the previous invitation to {cell} has not expired; if its stick is lost: wattle access revoke {key}"));
         }
         if self.papers.is_some_and(|lifetime| lifetime < renewal_lead(&site)) {
             warnings.push("--papers is less than twice the time between two bundles, so the certificates may expire on the way".into());
@@ -173,7 +173,7 @@ impl Prepared {
         };
         format!(
             "{}{}to set up {uses} machine(s) of {cell}, run this on each before {}:\n\n  sh STICK/wattle/setup --site {cell}\n\n\
-             {protection}: wattle revoke {invitation}\n",
+             {protection}: wattle access revoke {invitation}\n",
             programs.collect::<String>(),
             super::labelled("warning", &self.warnings),
             rfc3339(self.expires.0),

@@ -73,7 +73,7 @@ impl Setup {
             self.start(&certificate, &data)?;
         } else if !self.flags.is_empty() {
             eprintln!(
-                "the node is already running, with its earlier flags; to change them: wattle leave, then repeat this command"
+                "the node is already running, with its earlier flags; to change them: wattle node leave, then repeat this command"
             );
         }
         let own: BundlesReply = client.get("/v1/bundles").await?;
@@ -175,7 +175,7 @@ impl Setup {
         {
             ensure!(
                 meshes.contains(&certificate.body.mesh),
-                "this machine is a node of another mesh. To leave that for good: wattle leave, and move {} away",
+                "this machine is a node of another mesh. To leave that for good: wattle node leave, and move {} away",
                 data.display()
             );
             return Ok(certificate);

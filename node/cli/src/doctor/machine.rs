@@ -118,7 +118,8 @@ pub(super) fn versions(nodes: &NodesReply) -> Finding {
         format!("{version}: {names}")
     });
     let text = format!("this command is version {own}, and some nodes are not");
-    let remedy = "upgrade the older ones (wattle upgrade --help); new features wait for all nodes";
+    let remedy =
+        "upgrade the older ones (wattle mesh upgrade --help); new features wait for all nodes";
     Finding { details: others.collect(), ..Finding::warning("versions", text, remedy) }
 }
 

@@ -9,28 +9,34 @@ const ELSEWHERE: &[(&[&str], &str)] = &[
     (&["init", "create"], "`wattle new NAME` creates a project, and `wattle up -d` a mesh"),
     (
         &["validate", "check", "lint", "diff"],
-        "`wattle plan APP.toml` shows what a manifest would change, and changes nothing; so does `wattle deploy \
+        "`wattle app plan APP.toml` shows what a manifest would change, and changes nothing; so does `wattle deploy \
          --dry-run` for a project",
     ),
     (&["start", "daemon", "server", "agent"], "`wattle up -d` starts a node on this machine"),
     (
         &["restart"],
-        "`wattle leave` and then `wattle up -d` restart a node; it keeps its data and settings",
+        "`wattle node leave` and then `wattle up -d` restart a node; it keeps its data and settings",
     ),
     (
         &["join"],
         "`wattle invite` creates an invitation, and `wattle up -d --invite TOKEN` joins with it",
     ),
-    (&["login", "connect"], "`wattle token` creates the token for a remote node (--node, --token)"),
-    (&["exec", "invoke"], "`wattle call` calls a function, and `wattle run` runs a program"),
+    (
+        &["login", "connect"],
+        "`wattle access token` creates the token for a remote node (--node, --token)",
+    ),
+    (
+        &["exec", "invoke"],
+        "`wattle app call` calls a function, and `wattle app run` runs a program",
+    ),
     (
         &["get", "describe", "list", "show"],
-        "`wattle apps` and `wattle nodes` list the apps and the nodes",
+        "`wattle app ls` and `wattle node ls` list the apps and the nodes",
     ),
-    (&["delete", "destroy", "undeploy", "remove"], "`wattle rm APP` removes an app"),
+    (&["delete", "destroy", "undeploy", "remove"], "`wattle app rm APP` removes an app"),
     (
         &["rollback", "undo"],
-        "`wattle revert APP` rolls back to the last healthy version, and `wattle history APP` \
+        "`wattle app revert APP` rolls back to the last healthy version, and `wattle app history APP` \
          lists them all",
     ),
     (
@@ -39,7 +45,10 @@ const ELSEWHERE: &[(&[&str], &str)] = &[
          follows the load",
     ),
     (&["install"], "`wattle deploy` sends an app to every node that should run it"),
-    (&["top", "stats"], "`wattle metrics` shows a node's counters, and `wattle apps` its calls"),
+    (
+        &["top", "stats"],
+        "`wattle node metrics` shows a node's counters, and `wattle app ls` its calls",
+    ),
     (&["version"], "`wattle --version`"),
 ];
 
@@ -93,11 +102,15 @@ mod tests {
 
     use super::*;
     use crate::Cli;
+    use crate::commands::aliases::ALIASES;
 
     #[test]
     fn commands_from_other_tools_work_or_are_explained() {
         let command = Cli::command();
-        let is_verb = |word: &str| command.find_subcommand(word).is_some();
+        let is_verb = |word: &str| {
+            command.find_subcommand(word).is_some()
+                || ALIASES.iter().any(|(alias, _)| *alias == word)
+        };
         for word in ["status", "ps", "ls", "stop", "down", "run", "init", "validate", "start"] {
             assert!(is_verb(word) || known(word).is_some(), "{word}");
         }

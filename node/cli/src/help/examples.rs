@@ -8,7 +8,7 @@ pub(crate) fn of(verb: &str) -> &'static [&'static str] {
 const EXAMPLES: &[(&str, &[&str])] = &[
     ("new", &["wattle new hello"]),
     ("add", &["wattle add sql timers", "wattle add kv --component till --provider prices"]),
-    ("build", &["wattle build"]),
+    ("component build", &["wattle component build"]),
     ("dev", &["wattle dev"]),
     ("deploy", &["wattle deploy"]),
     ("up", &["wattle up -d", "wattle up -d --invite TOKEN", "wattle up --http 0.0.0.0:8080"]),
@@ -18,20 +18,29 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("mesh renewer", &["wattle mesh renewer NODE --key mesh.key --papers 90d --expires 365d"]),
     ("mesh rotate", &["wattle mesh rotate --key mesh.key --out next.key"]),
     ("invite", &["wattle invite --uses 5 --expires 7d", "wattle invite --labels role=store --qr"]),
-    ("revoke", &["wattle revoke NODE --key mesh.key --reason stolen"]),
-    ("operator new", &["wattle operator new --out me.key"]),
-    ("operator add", &["wattle operator add OPERATOR --name ann --app shop --key mesh.key"]),
-    ("operator accept", &["wattle operator accept TOKEN --name ann"]),
-    ("operator ls", &["wattle operator ls"]),
-    ("token", &["wattle token --operator-key me.key --for 8h --read-only --out token"]),
-    ("id", &["wattle id"]),
+    ("access revoke", &["wattle access revoke NODE --key mesh.key --reason stolen"]),
+    ("access operator new", &["wattle access operator new --out me.key"]),
     (
-        "upgrade",
-        &["wattle upgrade wattle-x86_64 wattle-aarch64", "wattle upgrade new/wattle --cell north"],
+        "access operator add",
+        &["wattle access operator add OPERATOR --name ann --app shop --key mesh.key"],
     ),
-    ("upgrade status", &["wattle upgrade status"]),
-    ("upgrade cancel", &["wattle upgrade cancel"]),
-    ("rotate-key", &["wattle rotate-key --data FOLDER"]),
+    ("access operator accept", &["wattle access operator accept TOKEN --name ann"]),
+    ("access operator ls", &["wattle access operator ls"]),
+    (
+        "access token",
+        &["wattle access token --operator-key me.key --for 8h --read-only --out token"],
+    ),
+    ("node id", &["wattle node id"]),
+    (
+        "mesh upgrade",
+        &[
+            "wattle mesh upgrade wattle-x86_64 wattle-aarch64",
+            "wattle mesh upgrade new/wattle --cell north",
+        ],
+    ),
+    ("mesh upgrade status", &["wattle mesh upgrade status"]),
+    ("mesh upgrade cancel", &["wattle mesh upgrade cancel"]),
+    ("node rotate-key", &["wattle node rotate-key --data FOLDER"]),
     (
         "bundle pack",
         &[
@@ -45,85 +54,102 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("bundle online", &["wattle bundle online ship"]),
     ("bundle status", &["wattle bundle status"]),
     ("bundle sync", &["wattle bundle sync /media/stick"]),
-    ("backup", &["wattle backup /mnt/backup/wattle"]),
-    ("restore", &["wattle restore /mnt/backup/wattle --data FOLDER"]),
-    ("key new", &["wattle key new --out publisher.key"]),
-    ("key show", &["wattle key show publisher.key"]),
+    ("node backup", &["wattle node backup /mnt/backup/wattle"]),
+    ("node restore", &["wattle node restore /mnt/backup/wattle --data FOLDER"]),
+    ("access key new", &["wattle access key new --out publisher.key"]),
+    ("access key show", &["wattle access key show publisher.key"]),
     (
-        "publisher add",
+        "access publisher add",
         &[
-            "wattle publisher add PUBLISHER --name acme",
-            "wattle publisher add PUBLISHER --name acme --app 'store-*'",
+            "wattle access publisher add PUBLISHER --name acme",
+            "wattle access publisher add PUBLISHER --name acme --app 'store-*'",
         ],
     ),
-    ("publisher rm", &["wattle publisher rm acme"]),
-    ("publisher ls", &["wattle publisher ls"]),
-    ("sign", &["wattle sign counter.wasm --key publisher.key"]),
-    ("push", &["wattle push build/web.wasm oci://ghcr.io/acme/web:1.2"]),
-    ("pull", &["wattle pull oci://ghcr.io/acme/web:1.2 --out web.wasm"]),
-    ("inspect", &["wattle inspect counter.wasm"]),
+    ("access publisher rm", &["wattle access publisher rm acme"]),
+    ("access publisher ls", &["wattle access publisher ls"]),
+    ("component sign", &["wattle component sign counter.wasm --key publisher.key"]),
+    ("component push", &["wattle component push build/web.wasm oci://ghcr.io/acme/web:1.2"]),
+    ("component pull", &["wattle component pull oci://ghcr.io/acme/web:1.2 --out web.wasm"]),
+    ("component inspect", &["wattle component inspect counter.wasm"]),
     (
-        "import",
-        &["wattle import spin.toml > app.toml", "wattle import .wash/config.yaml > app.toml"],
+        "app import",
+        &[
+            "wattle app import spin.toml > app.toml",
+            "wattle app import .wash/config.yaml > app.toml",
+        ],
     ),
     (
-        "nodes",
+        "node ls",
         &[
-            "wattle nodes",
-            "wattle nodes --cell north",
-            "wattle nodes --traffic",
-            "wattle nodes --json",
+            "wattle node ls",
+            "wattle node ls --cell north",
+            "wattle node ls --traffic",
+            "wattle node ls --json",
         ],
     ),
     ("doctor", &["wattle doctor", "wattle doctor --report report.txt"]),
-    ("survive", &["wattle survive", "wattle survive shop", "wattle survive --cut cell=north"]),
-    ("ui", &["wattle ui", "wattle ui --print --port 4750"]),
-    ("leave", &["wattle leave"]),
-    ("apply", &["wattle apply app.toml", "wattle apply --if 3 app.toml"]),
-    ("plan", &["wattle plan", "wattle plan app.toml", "wattle plan --rehearse app.toml"]),
-    ("revert", &["wattle revert shop", "wattle revert shop 3"]),
-    ("apps", &["wattle apps", "wattle apps --json"]),
-    ("status", &["wattle status shop", "wattle status chain --cell north", "wattle status"]),
-    ("why", &["wattle why shop/basket", "wattle why chain/till --cell north"]),
     (
-        "link put",
+        "mesh survive",
         &[
-            "wattle link put shop/basket example:shop/pricing shop/sale",
-            "wattle link put shop/basket wasi:keyvalue carts --bucket carts",
+            "wattle mesh survive",
+            "wattle mesh survive shop",
+            "wattle mesh survive --cut cell=north",
         ],
     ),
-    ("link rm", &["wattle link rm shop/basket example:shop/pricing"]),
-    ("link ls", &["wattle link ls"]),
-    ("config put", &["wattle config put shop/basket currency=EUR tax=19"]),
-    ("config rm", &["wattle config rm shop/basket tax"]),
-    ("config ls", &["wattle config ls"]),
+    ("ui", &["wattle ui", "wattle ui --print --port 4750"]),
+    ("node leave", &["wattle node leave"]),
+    ("app apply", &["wattle app apply app.toml", "wattle app apply --if 3 app.toml"]),
+    (
+        "app plan",
+        &["wattle app plan", "wattle app plan app.toml", "wattle app plan --rehearse app.toml"],
+    ),
+    ("app revert", &["wattle app revert shop", "wattle app revert shop 3"]),
+    ("app schema", &["wattle app schema > app.schema.json"]),
+    ("app ls", &["wattle app ls", "wattle app ls --json"]),
+    ("status", &["wattle status shop", "wattle status chain --cell north", "wattle status"]),
+    ("app why", &["wattle app why shop/basket", "wattle app why chain/till --cell north"]),
+    (
+        "app link put",
+        &[
+            "wattle app link put shop/basket example:shop/pricing shop/sale",
+            "wattle app link put shop/basket wasi:keyvalue carts --bucket carts",
+        ],
+    ),
+    ("app link rm", &["wattle app link rm shop/basket example:shop/pricing"]),
+    ("app link ls", &["wattle app link ls"]),
+    ("app config put", &["wattle app config put shop/basket currency=EUR tax=19"]),
+    ("app config rm", &["wattle app config rm shop/basket tax"]),
+    ("app config ls", &["wattle app config ls"]),
     ("secret put", &["wattle secret put shop/basket token < token.txt"]),
     ("secret rm", &["wattle secret rm shop/basket token"]),
     ("secret ls", &["wattle secret ls"]),
     (
-        "sql",
+        "store sql",
         &[
-            "wattle sql shop/orders 'SELECT count(*) FROM orders'",
-            "wattle sql chain/shop --cell north --file report.sql --csv",
+            "wattle store sql shop/orders 'SELECT count(*) FROM orders'",
+            "wattle store sql chain/shop --cell north --file report.sql --csv",
         ],
     ),
     (
-        "kv get",
+        "store kv get",
         &[
-            "wattle kv get shop/carts ann",
-            "wattle kv get chain/prices tea --bucket prices --cell north",
+            "wattle store kv get shop/carts ann",
+            "wattle store kv get chain/prices tea --bucket prices --cell north",
         ],
     ),
     (
-        "kv put",
+        "store kv put",
         &[
-            "wattle kv put shop/carts ann tea",
-            "wattle kv put shop/carts bob coffee --ttl 12h",
-            "wattle kv put shop/carts logo --file logo.png",
+            "wattle store kv put shop/carts ann tea",
+            "wattle store kv put shop/carts bob coffee --ttl 12h",
+            "wattle store kv put shop/carts logo --file logo.png",
         ],
     ),
-    ("kv ls", &["wattle kv ls shop/carts", "wattle kv ls shop/carts eu/ --limit 20"]),
-    ("kv rm", &["wattle kv rm shop/carts ann"]),
+    (
+        "store kv ls",
+        &["wattle store kv ls shop/carts", "wattle store kv ls shop/carts eu/ --limit 20"],
+    ),
+    ("store kv rm", &["wattle store kv rm shop/carts ann"]),
     ("store ls", &["wattle store ls", "wattle store ls shop", "wattle store ls --cell north"]),
     ("store mv", &["wattle store mv shop/carts --to K9EhpqYs"]),
     (
@@ -142,38 +168,44 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("store backup", &["wattle store backup shop/orders orders.bak"]),
     ("store restore", &["wattle store restore orders.bak shop/orders"]),
     (
-        "call",
+        "app call",
         &[
-            "wattle call shop/basket total",
-            "wattle call chain/till total --cell north",
-            "wattle call shop/basket add '{sku: \"tea\", quantity: 2}'",
+            "wattle app call shop/basket total",
+            "wattle app call chain/till total --cell north",
+            "wattle app call shop/basket add '{sku: \"tea\", quantity: 2}'",
         ],
     ),
-    ("run", &["wattle run reports/monthly --since 2026-01 < orders.csv"]),
+    ("app run", &["wattle app run reports/monthly --since 2026-01 < orders.csv"]),
     (
-        "publish",
+        "message publish",
         &[
-            "wattle publish orders.eu.placed '{\"id\": 7}'",
-            "wattle publish readings --lines --durable < readings.txt",
+            "wattle message publish orders.eu.placed '{\"id\": 7}'",
+            "wattle message publish readings --lines --durable < readings.txt",
         ],
     ),
-    ("outbox", &["wattle outbox", "wattle outbox --cell north"]),
-    ("outbox parked", &["wattle outbox parked"]),
-    ("outbox retry", &["wattle outbox retry shop/mailer"]),
+    ("message outbox", &["wattle message outbox", "wattle message outbox --cell north"]),
+    ("message outbox parked", &["wattle message outbox parked"]),
+    ("message outbox retry", &["wattle message outbox retry shop/mailer"]),
     (
-        "outbox drop",
-        &["wattle outbox drop shop/mailer", "wattle outbox drop shop/mailer --waiting"],
+        "message outbox drop",
+        &[
+            "wattle message outbox drop shop/mailer",
+            "wattle message outbox drop shop/mailer --waiting",
+        ],
     ),
-    ("rm", &["wattle rm shop", "wattle rm shop --secrets"]),
-    ("history", &["wattle history shop", "wattle history config/shop/basket/currency"]),
+    ("app rm", &["wattle app rm shop", "wattle app rm shop --secrets"]),
+    ("app history", &["wattle app history shop", "wattle app history config/shop/basket/currency"]),
     (
         "logs",
         &["wattle logs shop -f", "wattle logs shop --cell north", "wattle logs shop/basket -n 20"],
     ),
-    ("audit query", &["wattle audit query --last 20"]),
-    ("audit verify", &["wattle audit verify", "wattle audit verify --cell ship"]),
-    ("audit export", &["wattle audit export --out audit.log"]),
-    ("metrics", &["wattle metrics"]),
+    ("access audit query", &["wattle access audit query --last 20"]),
+    (
+        "access audit verify",
+        &["wattle access audit verify", "wattle access audit verify --cell ship"],
+    ),
+    ("access audit export", &["wattle access audit export --out audit.log"]),
+    ("node metrics", &["wattle node metrics"]),
     (
         "completions",
         &["wattle completions bash > ~/.local/share/bash-completion/completions/wattle"],
@@ -210,32 +242,20 @@ mod tests {
         assert!(found.is_empty(), "no example in the help of {found:?}");
     }
 
-    /// Splits a line into words as a shell does, up to the first redirection. Only quotes are supported.
-    fn words(line: &str) -> Vec<String> {
-        let line = line.split(" < ").next().and_then(|line| line.split(" > ").next()).unwrap();
-        let mut words = vec![String::new()];
-        let mut quoted = false;
-        for c in line.chars() {
-            match c {
-                '\'' => quoted = !quoted,
-                ' ' if !quoted => words.push(String::new()),
-                _ => words.last_mut().unwrap().push(c),
-            }
-        }
-        words
-    }
-
     #[test]
     fn each_example_is_a_valid_command() {
         let command = Cli::command();
         for (verb, examples) in EXAMPLES {
             for example in *examples {
                 assert!(example.starts_with(&format!("wattle {verb}")), "{example}");
-                let words = words(example).into_iter().map(|word| match word.as_str() {
-                    "NODE" => NodeId::from_bytes([7; 32]).to_string(),
-                    "OPERATOR" => OperatorKey::from_bytes([7; 32]).to_string(),
-                    "PUBLISHER" => PublisherKey::from_bytes([7; 32]).to_string(),
-                    _ => word,
+                let words = shlex::split(example).unwrap().into_iter();
+                let words = words.take_while(|word| word != "<" && word != ">").map(|word| {
+                    match word.as_str() {
+                        "NODE" => NodeId::from_bytes([7; 32]).to_string(),
+                        "OPERATOR" => OperatorKey::from_bytes([7; 32]).to_string(),
+                        "PUBLISHER" => PublisherKey::from_bytes([7; 32]).to_string(),
+                        _ => word,
+                    }
                 });
                 if let Err(error) = command.clone().try_get_matches_from(words) {
                     panic!("{example}\n{error}");

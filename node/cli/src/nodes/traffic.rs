@@ -1,4 +1,4 @@
-//! `wattle nodes --traffic`.
+//! `wattle node ls --traffic`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

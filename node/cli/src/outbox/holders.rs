@@ -90,7 +90,7 @@ impl OutboxScope {
             all.retain(|holder| is_called(holder, wanted));
             match all.len() {
                 0 => bail!(
-                    "no known node in this scope is called `{}`: see `wattle nodes`",
+                    "no known node in this scope is called `{}`: see `wattle node ls`",
                     shown(wanted)
                 ),
                 1 => {}

@@ -195,7 +195,7 @@ fn wasm_layer(manifest: &OciManifest) -> Result<&OciDescriptor> {
     let types: Vec<&str> = layers.iter().map(|layer| layer.media_type.as_str()).collect();
     bail!(
         "it is not a single component: expected one layer of the type {LAYER_TYPE}, as from wattle \
-         push, but found [{}]",
+         component push, but found [{}]",
         quoted(&types.join(", "))
     )
 }

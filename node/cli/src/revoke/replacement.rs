@@ -20,7 +20,7 @@ pub(crate) fn find<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo
     }
     match meant.as_slice() {
         [] => bail!(
-            "`{}` is not a key, nor the name or short id of a node of this mesh; see: wattle nodes",
+            "`{}` is not a key, nor the name or short id of a node of this mesh; see: wattle node ls",
             shown(text)
         ),
         [node] => Ok(node),

@@ -93,7 +93,7 @@ impl Holdings {
     /// The effect on each store of a replacement that has not happened yet.
     pub(super) fn forecast(&self) -> Vec<String> {
         let lost = (!self.only_copies.is_empty()).then(|| {
-            format!("{}, which is lost once the node is replaced; to keep it, restore the node's backup instead (wattle restore)", self.warning())
+            format!("{}, which is lost once the node is replaced; to keep it, restore the node's backup instead (wattle node restore)", self.warning())
         });
         lost.into_iter().chain(self.replica_notes()).collect()
     }

@@ -79,7 +79,7 @@ impl PartsView<'_> {
                     id.app
                 ));
             }
-            more => text.push_str(&format!("  and {more} more; see: wattle why {id}\n")),
+            more => text.push_str(&format!("  and {more} more; see: wattle app why {id}\n")),
         }
         let is_short = self.site.is_none() && !component.is_out_of_contact();
         let shortfall = component.shortfall.as_ref().filter(|_| is_short);

@@ -46,7 +46,7 @@ impl Assign {
         let per = all.first().map(|one| one.per.as_deref()).with_context(|| {
             format!(
                 "`{store}` is not a declared store with an elected home; to move it: wattle store mv; to start it empty: \
-                 wattle apply --new-stores"
+                 wattle app apply --new-stores"
             )
         })?;
         let instance = StoreInstance::of(store.clone(), per, &labels).with_context(|| {
@@ -61,7 +61,7 @@ impl Assign {
         if let Some(away) = former.iter().find(|home| !is_there(&nodes, **home)) {
             bail!(
                 "node {} is a home of {instance}, and may come back with the data, so nothing was changed. If it is gone \
-                 for good, restore its backup (wattle restore), or else give up its data: wattle revoke {away}",
+                 for good, restore its backup (wattle node restore), or else give up its data: wattle access revoke {away}",
                 names.short(*away)
             );
         }

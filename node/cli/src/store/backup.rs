@@ -111,7 +111,7 @@ impl Restore {
         let failed = || format!("can't read {path}");
         ensure!(
             self.file.metadata().with_context(failed)?.is_file(),
-            "{path} is not a file; for the backup of a node, see: wattle restore"
+            "{path} is not a file; for the backup of a node, see: wattle node restore"
         );
         let file = File::open(&self.file).with_context(failed)?;
         ensure!(is_backup(&file), "{path} is not the backup of a store; see: wattle store backup");

@@ -239,7 +239,7 @@ async fn check_all(
     reports.extend(lost.map(|home| NodeReport {
         node: *home,
         findings: Findings::default(),
-        failed: Some("it is the home of a store or has a replica, and is no longer a member; see: wattle apps".into()),
+        failed: Some("it is the home of a store or has a replica, and is no longer a member; see: wattle app ls".into()),
     }));
     // A removed app may still have stores.
     let found_nothing = |report: &NodeReport| report.failed.is_none() && is_empty(&report.findings);

@@ -31,7 +31,7 @@ pub(crate) struct Copy {
     #[arg(long)]
     delete: bool,
     /// Switch apps to TO afterwards, without losing a write or failing a request. The links to FROM are changed as by
-    /// `wattle link put`.
+    /// `wattle app link put`.
     #[arg(long)]
     switch: bool,
     #[command(flatten)]
@@ -199,7 +199,7 @@ impl Copy {
         may_be_there.then(|| {
             format!(
                 "this link takes precedence over the manifest. To move it there, write to = \
-                 \"{}\" in the [[link]] from \"{}\", apply that, and run: wattle link rm {from} \
+                 \"{}\" in the [[link]] from \"{}\", apply that, and run: wattle app link rm {from} \
                  {contract}{name}",
                 self.to.name, from.name
             )

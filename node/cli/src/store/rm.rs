@@ -183,9 +183,9 @@ impl Rm {
         name_left_out(scope, nodes, &failed);
         ensure!(
             self.copies || (is_removed && rows.iter().all(is_unused)),
-            "an app declares `{0}`: take it out of the app first, or remove the app (wattle rm \
+            "an app declares `{0}`: take it out of the app first, or remove the app (wattle app rm \
              {1}); to delete copies on nodes other than its home, use --copies. One site's store can be deleted with --cell or \
-             --site once `on` selects no node there, they run Wattle 0.4, and `wattle nodes` lists all members",
+             --site once `on` selects no node there, they run Wattle 0.4, and `wattle node ls` lists all members",
             self.store,
             self.store.app
         );
@@ -342,7 +342,7 @@ impl Rm {
         ensure!(
             away.is_empty(),
             "`{}` also has replicas that can't be reached, on {}, so nothing was deleted: they would bring the data back. \
-             Start each of those nodes, or revoke it if it is gone for good (wattle revoke NODE)",
+             Start each of those nodes, or revoke it if it is gone for good (wattle access revoke NODE)",
             self.store,
             shown(&names.all(&away))
         );

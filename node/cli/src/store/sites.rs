@@ -62,7 +62,7 @@ pub(super) async fn await_home(client: &Client, instance: &StoreInstance, home: 
     if timeout(HOME_TIMEOUT, known).await.is_err() {
         eprintln!(
             "warning: this node does not know the new home of {} yet; don't change the store or its app here until it does; \
-             see: wattle apps",
+             see: wattle app ls",
             shown(&instance.to_string())
         );
     }
@@ -110,7 +110,7 @@ impl StoreScope {
         ids.extend(elected.iter().flat_map(|one| &one.homes));
         ensure!(
             !ids.is_empty() || !elected.is_empty(),
-            "no node of {} is known here; see: wattle nodes",
+            "no node of {} is known here; see: wattle node ls",
             shown(&named.to_string())
         );
         Ok(Self { site, nodes: ids, elected })

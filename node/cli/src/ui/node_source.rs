@@ -76,11 +76,14 @@ impl NodeSource {
 
     async fn find_audit(&self) -> Result<Value> {
         let Some(data) = self.args.data_folder() else {
-            bail!("the audit log can only be read on the node's own machine: wattle audit query");
+            bail!(
+                "the audit log can only be read on the node's own machine: wattle access audit query"
+            );
         };
         let read = move || audit::last_entries(&data, LAST_ENTRIES, |_, _| true);
         let (entries, is_whole) = tokio::task::spawn_blocking(read).await??;
-        let problem = (!is_whole).then_some("This log is not intact: see wattle audit verify.");
+        let problem =
+            (!is_whole).then_some("This log is not intact: see wattle access audit verify.");
         Ok(json!({ "entries": entries, "problem": problem }))
     }
 }

@@ -57,7 +57,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
             if complete.settings.told(&complete.known).next().is_some() {
                 bail!(
                     "this node is already running, with the settings that it was started with; \
-                     to change them: wattle leave, then repeat this command"
+                     to change them: wattle node leave, then repeat this command"
                 );
             }
             warn_of_edits(&complete, &data);
@@ -76,7 +76,7 @@ pub(super) async fn run(mut complete: Complete) -> Result<()> {
             let before = Before::of(&data)?;
             if !before.is_member() && socket_of(&data) != data.join("api.sock") {
                 bail!(
-                    "this machine already runs a node as a system service: `wattle nodes` shows \
+                    "this machine already runs a node as a system service: `wattle node ls` shows \
                      it, and `wattle invite` invites another machine. For a node of your own \
                      beside it, name a folder: wattle up -d --data FOLDER"
                 );
@@ -138,13 +138,13 @@ fn warn_of_edits(complete: &Complete, data: &Path) {
     {
         eprintln!(
             "wattle: the node is already running, so these OTEL_* variables are not applied\n\
-             to restart it: wattle leave, then repeat this command"
+             to restart it: wattle node leave, then repeat this command"
         );
     }
     if ProxyVariables::load(data).ok() != ProxyVariables::saved(data).ok() {
         eprintln!(
             "wattle: the node is already running, so HTTPS_PROXY and NO_PROXY are not applied\n\
-             to restart it: wattle leave, then repeat this command"
+             to restart it: wattle node leave, then repeat this command"
         );
     }
     let Some(running) = InEffect::load(data) else { return };
@@ -153,7 +153,7 @@ fn warn_of_edits(complete: &Complete, data: &Path) {
     if !names.is_empty() {
         eprintln!(
             "wattle: these settings were edited after the node started, and need a restart: {}\n\
-             to restart it: wattle leave, then repeat this command",
+             to restart it: wattle node leave, then repeat this command",
             names.join(", ")
         );
     }

@@ -114,7 +114,7 @@ pub(super) fn silence(nodes: &NodesReply, invited_to: &[JoinTarget]) -> String {
     let advice = if addresses.is_empty() {
         format!(
             "the invitation names no address, and no node of the mesh was found in this network. With the address of \
-             one: wattle leave, then wattle up -d --join ADDRESS:{DEFAULT_PORT}"
+             one: wattle node leave, then wattle up -d --join ADDRESS:{DEFAULT_PORT}"
         )
     } else {
         format!(
@@ -131,7 +131,7 @@ pub(super) fn check_way_out(nodes: &NodesReply) -> Result<()> {
     if is_alone && nodes.failed_dials.iter().any(|dial| dial.misconfigured) {
         bail!(
             "the node has not joined, for the reason above. It joins by itself once the network \
-             allows it; to change its proxy or its invitation: wattle leave, then repeat this \
+             allows it; to change its proxy or its invitation: wattle node leave, then repeat this \
              command"
         );
     }
@@ -150,14 +150,14 @@ pub(super) fn joined_before(
         bail!(
             "this node is already running, and belongs to {mesh}; the invitation is to {theirs}. \
              A node belongs to one mesh: to leave the first for good, stop the node (wattle \
-             leave), move its data folder {} away, and repeat this command",
+             node leave), move its data folder {} away, and repeat this command",
             data.display()
         );
     }
     if !nodes.nodes.iter().any(|node| node.connected) {
         bail!(
             "this node is already running, and is connected to no other; to join with this \
-             invitation: wattle leave, then repeat this command"
+             invitation: wattle node leave, then repeat this command"
         );
     }
     Ok(())

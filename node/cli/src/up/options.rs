@@ -129,10 +129,10 @@ pub(super) struct Options {
     /// Run a large component only once it is fully optimized, instead of starting it with quickly compiled code.
     #[arg(long)]
     no_baseline_compiler: bool,
-    /// Refuse operators' calls (`wattle call`) that come through other nodes.
+    /// Refuse operators' calls (`wattle app call`) that come through other nodes.
     #[arg(long)]
     no_remote_operators: bool,
-    /// Also serve the API on this address, with TLS, for callers with a token (wattle token).
+    /// Also serve the API on this address, with TLS, for callers with a token (wattle access token).
     #[arg(long, value_name = "IP:PORT")]
     api: Option<SocketAddr>,
     /// Another host name or address under which clients reach the API: NAME or NAME:PORT. Repeatable.
@@ -181,7 +181,7 @@ pub(super) struct Options {
     /// Time for calls in progress to finish when the node stops, in seconds.
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = duration(SECONDS, 0..=3600))]
     pub(super) drain: Duration,
-    /// Ignore `wattle upgrade`, and always run the installed program. For machines that a package manager updates.
+    /// Ignore `wattle mesh upgrade`, and always run the installed program. For machines that a package manager updates.
     #[arg(long)]
     no_upgrades: bool,
     /// Maximum total size of the durable messages that wait for subscribers, in MiB.
@@ -208,7 +208,7 @@ pub(super) struct Options {
 }
 
 impl Options {
-    /// Whether the node follows `wattle upgrade`, which distributes programs for Linux.
+    /// Whether the node follows `wattle mesh upgrade`, which distributes programs for Linux.
     pub(super) fn accepts_upgrades(&self) -> bool {
         cfg!(target_os = "linux") && !self.no_upgrades
     }

@@ -80,7 +80,7 @@ async fn follow_nodes(
         let is_on_trial = !is_up || behind.iter().any(|node| node.state.has_turn());
         if changed.elapsed() > patience + if is_on_trial { trial_time } else { Duration::ZERO } {
             break Err(anyhow!(
-                "the upgrade makes no progress: {lines}. It stays declared; see: wattle upgrade status"
+                "the upgrade makes no progress: {lines}. It stays declared; see: wattle mesh upgrade status"
             ));
         }
         sleep(POLL_INTERVAL).await;
@@ -118,7 +118,7 @@ pub(crate) async fn notice(client: &Client) -> String {
         None if behind > 0 => format!("has not reached {behind} of the nodes yet"),
         None => return String::new(),
     };
-    format!("\nthe upgrade of Wattle {}; see: wattle upgrade status\n", shown(&state))
+    format!("\nthe upgrade of Wattle {}; see: wattle mesh upgrade status\n", shown(&state))
 }
 
 /// The result of an upgrade that has succeeded.
@@ -166,7 +166,7 @@ pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
     notes
 }
 
-/// The output of `wattle upgrade status`.
+/// The output of `wattle mesh upgrade status`.
 pub(super) fn overview(reply: &UpgradeReply) -> String {
     let heading = reply.upgrade.as_ref().map_or("no upgrade is declared\n".into(), |declared| {
         let upgrade = &declared.release;

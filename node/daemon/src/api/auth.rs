@@ -114,7 +114,8 @@ impl AuthMiddleware {
         };
         let token = bearer(headers).ok_or_else(|| {
             refuse(
-                "no token was provided: create one (wattle token) and pass it with --token".into(),
+                "no token was provided: create one (wattle access token) and pass it with --token"
+                    .into(),
             )
         })?;
         let not_taken = |why: String| refuse(format!("invalid token: {why}"));
@@ -131,7 +132,7 @@ impl AuthMiddleware {
         if !rights.has_operators() && role != Role::Authority {
             return Err(proven(
                 "this mesh has no admin yet, so only tokens signed by the mesh key are accepted; \
-                 add an admin (wattle operator add --admin)"
+                 add an admin (wattle access operator add --admin)"
                     .into(),
             ));
         }

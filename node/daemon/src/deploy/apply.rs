@@ -56,7 +56,7 @@ pub(crate) enum ApplyError {
     /// The app is not at the version that the operator expected.
     #[error(
         "`{app}` is not at version {expected}, so nothing was changed: {now}. To see the changes: \
-         wattle history {app}"
+         wattle app history {app}"
     )]
     Changed {
         app: AppName,
@@ -81,7 +81,7 @@ pub(crate) enum ApplyError {
     Hubs(#[from] TooManyHubs),
     /// `--only` selects no node.
     #[error(
-        "no node that this one knows has the labels {0}, so nothing was changed; see `wattle nodes` (a node of a leaf cell knows no other leaf)"
+        "no node that this one knows has the labels {0}, so nothing was changed; see `wattle node ls` (a node of a leaf cell knows no other leaf)"
     )]
     NoSuchSite(wattle_contracts::id::LabelSelector),
     /// `first` selects an offline site.

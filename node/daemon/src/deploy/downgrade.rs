@@ -6,7 +6,7 @@ use wattle_contracts::wire;
 use super::Deployer;
 
 /// The note of a change with `--at-once` that leaves a downgrade possible.
-pub(super) const VERSION_NOT_KEPT: &str = "the previous version is not kept for wattle revert, so that a downgrade to Wattle 0.1 stays possible";
+pub(super) const VERSION_NOT_KEPT: &str = "the previous version is not kept for wattle app revert, so that a downgrade to Wattle 0.1 stays possible";
 
 impl Deployer {
     /// The oldest protocol version that reads all records of the mesh. A mesh for development is never downgraded.

@@ -29,7 +29,7 @@ impl Deployer {
         if !view.nodes.values().any(|node| node.cell == site.via) {
             return Err(ChangeError::Unknown(format!(
                 "no node of the cell {} is known, so nothing could exchange bundles with {cell}; \
-                 see: wattle nodes",
+                 see: wattle node ls",
                 site.via
             )));
         }
@@ -38,7 +38,7 @@ impl Deployer {
             return Err(ChangeError::Unknown(format!(
                 "offline sites need Wattle 0.3 on every node of the mesh, and {} of them, such as \
                  {}, are not known to have it: update them, or revoke those that are gone for good \
-                 (wattle revoke NODE)",
+                 (wattle access revoke NODE)",
                 behind.len(),
                 node.short()
             )));

@@ -105,7 +105,7 @@ impl Deployer {
             Some(_) => {
                 return Err(ChangeError::NotThere(format!(
                     "the link `{name}` of `{contract}` from `{from}` is the app's own: change its \
-                     manifest and apply it, or override the link (wattle link put)"
+                     manifest and apply it, or override the link (wattle app link put)"
                 )));
             }
             None => {
@@ -179,8 +179,8 @@ impl Deployer {
                 "{count} {what} overrides take precedence over the manifest; see: {verb}"
             )),
         };
-        let links = count(links.count(), "link", "wattle link ls");
-        let settings = count(settings.count(), "configuration value", "wattle config ls");
+        let links = count(links.count(), "link", "wattle app link ls");
+        let settings = count(settings.count(), "configuration value", "wattle app config ls");
         links.into_iter().chain(settings).collect()
     }
 
@@ -189,7 +189,7 @@ impl Deployer {
         let overrides = self.overrides_of(&App::new(name.clone()));
         (!overrides.is_empty()).then(|| {
             format!(
-                "the overrides of `{name}` stay, and apply to the next app of that name; see: wattle link ls, wattle config ls"
+                "the overrides of `{name}` stay, and apply to the next app of that name; see: wattle app link ls, wattle app config ls"
             )
         })
     }
@@ -311,7 +311,7 @@ fn no_such_value(
     if of_app {
         return ChangeError::NotThere(format!(
             "`{name}` of `{component}` is the app's own: change its manifest and apply it, or \
-             override the value (wattle config put)"
+             override the value (wattle app config put)"
         ));
     }
     let all = desired.settings().iter().filter(|(id, _, _)| *id == component);

@@ -18,7 +18,7 @@ pub(crate) enum ReleaseError {
     /// Some members would ignore a setting.
     #[error(
         "{what} Wattle 0.3 on every node of the mesh, so nothing was changed. These \
-         nodes are not known to have it: {nodes}; update them, or revoke those that are gone for good (wattle revoke NODE)"
+         nodes are not known to have it: {nodes}; update them, or revoke those that are gone for good (wattle access revoke NODE)"
     )]
     OldNodes { what: &'static str, nodes: String },
     /// The client has read the app without its newer settings, and would drop them.
@@ -75,7 +75,7 @@ impl Deployer {
     }
 }
 
-/// Whether an earlier client misreads the current version of `app`, or the one that it reverts to. `wattle revert`
+/// Whether an earlier client misreads the current version of `app`, or the one that it reverts to. `wattle app revert`
 /// names that one instead of a file.
 fn is_misread(records: &RecordSnapshot, app: &AppName, request: &ApplyRequest) -> bool {
     let is_newer = |record: &Record| record.needs() >= RELEASE_0_3;

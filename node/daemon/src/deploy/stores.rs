@@ -30,7 +30,7 @@ pub(crate) enum StoreChangeError {
     /// A node that ignores deletions would keep its replica of an each-side store.
     #[error(
         "can't delete `{store}`: these nodes can't be reached and are not known to run Wattle 0.4, so they could bring its \
-         data back: {nodes}. Start or upgrade each of them, or revoke it if it is gone for good (wattle revoke NODE)"
+         data back: {nodes}. Start or upgrade each of them, or revoke it if it is gone for good (wattle access revoke NODE)"
     )]
     MayMergeBack { store: ComponentId, nodes: String },
     /// The store of a removed app is on an unreachable node.
@@ -48,7 +48,7 @@ pub(crate) enum StoreChangeError {
     /// A second home would split a store whose first home may come back.
     #[error(
         "--new-stores does not replace store `{store}`: its home is unreachable and may come back with the data. If that \
-         node is gone for good, restore its backup (wattle restore), or else give up its data: wattle revoke {home}"
+         node is gone for good, restore its backup (wattle node restore), or else give up its data: wattle access revoke {home}"
     )]
     HomeMayReturn { store: ComponentId, home: NodeId },
     /// Another `per` makes other stores of the same name.
@@ -95,7 +95,7 @@ pub(crate) enum StoreChangeError {
     /// A link override would lead nowhere.
     #[error(
         "this would remove store `{store}`, which `{from}` uses through a link override, so nothing was changed: keep the \
-         store declared, or remove the override first: wattle link rm {from} {link}"
+         store declared, or remove the override first: wattle app link rm {from} {link}"
     )]
     Linked { store: ComponentId, from: ComponentId, link: String },
     /// A switched store would forward its calls to nothing.

@@ -51,7 +51,7 @@ impl Deployer {
         preconditions: Option<Preconditions>,
     ) -> Result<(), ApplyError> {
         if Upgrade::is_key(&record.key) {
-            self.check_members("`wattle upgrade` needs").await?;
+            self.check_members("`wattle mesh upgrade` needs").await?;
         }
         // With preconditions, a deletion is part of a declaration that replaces the store.
         let deletion = StoreDeletion::of(&record.key).filter(|_| preconditions.is_none());

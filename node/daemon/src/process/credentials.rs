@@ -138,7 +138,9 @@ fn by_invitation(
     let id = data_dir::node_id(key);
     let invitation = &token.invitation;
     if invitation.body.invited != Invited::Node {
-        bail!("this invitation is for an operator, not for a node: wattle operator accept TOKEN");
+        bail!(
+            "this invitation is for an operator, not for a node: wattle access operator accept TOKEN"
+        );
     }
     // The same flags on every start: a node that has joined keeps its certificate, including any that the authority
     // has issued since.

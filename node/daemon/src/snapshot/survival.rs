@@ -24,7 +24,7 @@ pub enum SurvivalError {
     #[error("no app `{0}` is declared in this mesh")]
     NoSuchApp(AppName),
     /// No known node is at the site.
-    #[error("no node that this one knows has {site}; see: wattle nodes")]
+    #[error("no node that this one knows has {site}; see: wattle node ls")]
     NoSuchSite {
         /// The site, as `LABEL=VALUE`.
         site: String,
@@ -127,7 +127,7 @@ impl MeshSnapshot<'_> {
         if let Some(((app, worst), others)) = down.split_first() {
             let more = match others.len() {
                 0 => String::new(),
-                _ => format!(" (see `wattle apps` for {} more)", others.len()),
+                _ => format!(" (see `wattle app ls` for {} more)", others.len()),
             };
             return Some(format!("{app} {}{more}", worst.summary()));
         }

@@ -1,4 +1,4 @@
-//! Reports about timers, for the log and for `wattle apps`.
+//! Reports about timers, for the log and for `wattle app ls`.
 
 use std::collections::BTreeMap;
 
@@ -57,7 +57,7 @@ pub(super) fn log(output: &Output) {
         Output::HeldBack { timer, alive, members } => tracing::warn!(
             %timer,
             "a timer is not run here: this node sees {alive} of {members} members, and its app \
-             requires a majority; if some will not come back, revoke them with: wattle revoke NODE"
+             requires a majority; if some will not come back, revoke them with: wattle access revoke NODE"
         ),
         Output::RanElsewhere { timer, node, there } => tracing::info!(
             %timer, %node, there = row(there),

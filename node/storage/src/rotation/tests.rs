@@ -82,7 +82,7 @@ fn an_interrupted_rotation_resumes_with_the_same_key() {
     fs::rename(folder.path().join("node.key"), folder.path().join("node.key.next")).unwrap();
     data_dir::write_private(&folder.path().join("node.key"), &old).unwrap();
     fs::write(folder.path().join("node.paper"), certificate).unwrap();
-    assert!(data_dir.node_key().unwrap_err().to_string().contains("wattle rotate-key"));
+    assert!(data_dir.node_key().unwrap_err().to_string().contains("wattle node rotate-key"));
     let again = rotate(folder.path()).unwrap();
     assert_eq!((again.former, again.node), (former, first.node));
     assert_eq!(*rotated(&held(&data_dir), former), made);

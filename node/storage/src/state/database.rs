@@ -64,8 +64,8 @@ impl Database {
         let file = DatabaseFile::open(path).with_context(|| {
             format!(
                 "can't open the database {}; if it was copied while its node ran, copy again with \
-                 `wattle backup`, which is safe on a running node; if the disk is damaged, \
-                 restore a backup (`wattle restore`), or move the file away and start again: \
+                 `wattle node backup`, which is safe on a running node; if the disk is damaged, \
+                 restore a backup (`wattle node restore`), or move the file away and start again: \
                  records come back from other nodes, key-value data does not",
                 path.display()
             )
@@ -293,7 +293,10 @@ mod tests {
         let path = folder.path().join("db");
         std::fs::write(&path, [7; 8_192]).unwrap();
         let why = Database::open(&path).err().unwrap().to_string();
-        assert!(why.contains("`wattle backup`") && why.contains("move the file away"), "{why}");
+        assert!(
+            why.contains("`wattle node backup`") && why.contains("move the file away"),
+            "{why}"
+        );
     }
 
     #[tokio::test]

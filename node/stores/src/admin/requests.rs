@@ -198,7 +198,7 @@ impl StoreAdmin {
             None if !is_embedded(&desired, store) => {}
             home if home == Some(self.state.id()) || !request.copies => bail!(
                 "the app `{}` declares `{store}`: remove the store from the app first, or remove \
-                 the app (wattle rm {})",
+                 the app (wattle app rm {})",
                 store.app,
                 store.app
             ),

@@ -65,7 +65,7 @@ pub fn restore(
         "{shown} is a file, and a node's backup is a folder; to restore the backup of one store, see: wattle store restore --help"
     );
     let marker = Marker::read(backup)?;
-    ensure!(marker.is_some(), "{shown} is not a backup: create one with wattle backup");
+    ensure!(marker.is_some(), "{shown} is not a backup: create one with wattle node backup");
     let folder = Folder::for_reading(backup)?;
     let entries = entries(&folder, on_damage)?;
 
@@ -134,7 +134,7 @@ fn entries(folder: &Folder, on_damage: OnDamage) -> Result<Vec<Entry>> {
         }
         Some(Marker::Restoring(_)) => bail!("{shown} is an unfinished restore, not a backup"),
         Some(Marker::Incomplete) | None => {
-            bail!("the backup {shown} was never completed: run wattle backup to it again")
+            bail!("the backup {shown} was never completed: run wattle node backup to it again")
         }
     };
     for needed in [NODE_KEY, DATABASE].map(PathBuf::from) {

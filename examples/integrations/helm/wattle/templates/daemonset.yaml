@@ -65,7 +65,7 @@ spec:
                 - /bin/sh
                 - -c
                 - >-
-                  nodes=$(wattle nodes --json) && case $nodes in *'"connected": true'*) ;; *'"refused_by"'*) exit 1 ;; esac
+                  nodes=$(wattle node ls --json) && case $nodes in *'"connected": true'*) ;; *'"refused_by"'*) exit 1 ;; esac
             timeoutSeconds: 5
           resources: {{ toJson .Values.resources }}
           securityContext:

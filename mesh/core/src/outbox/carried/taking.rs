@@ -49,7 +49,7 @@ pub enum IntakeProblem {
     /// The stream has used up the space of its provider, or the node has too many streams.
     #[error(
         "some messages for `{0}` are not taken, since their queue here is full. They come again: \
-         see `wattle outbox`"
+         see `wattle message outbox`"
     )]
     Full(Group),
     /// No app declares the group.

@@ -27,7 +27,7 @@ fn each_app_leaves_a_quarter_of_the_free_space_to_the_others() {
         assert_eq!(fill(&mut outbox, 871, &["retired/a", "retired/b"]), 48);
         let full = publish(&mut outbox, 871, &["retired/a", "orders"]).unwrap_err().to_string();
         assert!(full.contains("full for app `retired`: 48 messages"), "{full}");
-        assert!(full.contains("wattle outbox drop retired/b --waiting"), "{full}");
+        assert!(full.contains("wattle message outbox drop retired/b --waiting"), "{full}");
         assert_eq!(fill(&mut outbox, 871, &["orders"]), 12);
         assert_eq!(fill(&mut outbox, 871, &["stock"]), 3);
     }

@@ -36,7 +36,7 @@ pub(super) async fn until_connected(client: &Client, timeout: Duration) -> Resul
                 Some(refusal) => bail!("it does not admit this one: {}", refusal.reason),
                 None => bail!(
                     "this one does not reach it. Check that it runs and is connected, and repeat this command; without \
-                     multicast: wattle leave, then add `-- --join ADDRESS:{DEFAULT_PORT}`"
+                     multicast: wattle node leave, then add `-- --join ADDRESS:{DEFAULT_PORT}`"
                 ),
             }
         }

@@ -59,7 +59,7 @@ impl Script {
         // The gossip implementation makes no difference to an update, and the stand-in takes half the time.
         let nodes = topology.nodes_and_links("gossip = \"stand-in\"\n");
         let text = format!(
-            "name = {name}\nabout = \"Written by `wattle plan --rehearse`.\"\nrun = \"{run}s\"\n{nodes}\n[expect]\n{}",
+            "name = {name}\nabout = \"Written by `wattle app plan --rehearse`.\"\nrun = \"{run}s\"\n{nodes}\n[expect]\n{}",
             expected()
         );
         Self { text, manifests: BTreeMap::new(), stubs: BTreeMap::new() }

@@ -44,10 +44,10 @@ impl Choice {
         found.context(match wanted {
             Some(_) => "that node can't be reached, or has no complete replica; see: wattle store ls",
             None if set.is_lost() => {
-                "no reachable node has a complete replica: start one, or restore its backup (wattle restore); to give up \
+                "no reachable node has a complete replica: start one, or restore its backup (wattle node restore); to give up \
                  all their data, name the node on which the store starts again with --to"
             }
-            None => "no reachable node has a complete replica: start one, or restore its backup (wattle restore)",
+            None => "no reachable node has a complete replica: start one, or restore its backup (wattle node restore)",
         })
     }
 

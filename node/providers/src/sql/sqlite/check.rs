@@ -110,7 +110,7 @@ pub(crate) fn check(store: &str, folder: &Path, is_cancelled: &IsCancelled) -> R
         _ => {}
     }
     let remedy = format!(
-        "restore a backup (wattle restore), or set that database aside and continue with an empty \
+        "restore a backup (wattle node restore), or set that database aside and continue with an empty \
          one: wattle store repair {store}"
     );
     let problem = format!("the SQL database `{name}` differs from its checksums");

@@ -36,7 +36,7 @@ impl StoreAdmin {
             ensure!(
                 links == 0,
                 "`{store}` was switched to `{other}`, and forwards to it the calls of {links} \
-                 links that still lead to `{store}` (wattle link ls): point them to `{other}` \
+                 links that still lead to `{store}` (wattle app link ls): point them to `{other}` \
                  first"
             );
             if let Some(until) = desired.is_called_until(store, self.state.now()) {

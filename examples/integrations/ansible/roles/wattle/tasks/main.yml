@@ -63,7 +63,7 @@
     enabled: true
 
 - name: Check that the node responds, and that the mesh does not refuse it
-  ansible.builtin.command: wattle nodes --json
+  ansible.builtin.command: wattle node ls --json
   register: wattle_nodes
   changed_when: false
   check_mode: false

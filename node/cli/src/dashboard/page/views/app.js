@@ -49,10 +49,10 @@ export function app(context) {
     h("h2", {}, "Commands"),
     commands(summary, [
       ["Show its state at each site", "status", name],
-      ["Explain why each node runs a component or not", "why", `${name}/${first ?? ""}`],
-      ["Show the changes of its declaration", "history", `app/${name}`],
-      ["Roll back to the last healthy version, after showing the changes", "revert", name],
-      ["Remove it; the data of its stores stays", "rm", name],
+      ["Explain why each node runs a component or not", "app", "why", `${name}/${first ?? ""}`],
+      ["Show the changes of its declaration", "app", "history", `app/${name}`],
+      ["Roll back to the last healthy version, after showing the changes", "app", "revert", name],
+      ["Remove it; the data of its stores stays", "app", "rm", name],
     ]),
   ];
 }

@@ -24,8 +24,8 @@ export function audit({ summary, place, ask }) {
       [n, moment(at), what, text]),
     h("h2", {}, "Commands"),
     commands(summary, [
-      ["Show what was refused", "audit", "query", "--what", "refused", "--since", "2h"],
-      ["Export the log", "audit", "export", "--out", "audit.log"],
+      ["Show what was refused", "access", "audit", "query", "--what", "refused", "--since", "2h"],
+      ["Export the log", "access", "audit", "export", "--out", "audit.log"],
     ]),
   ];
 }

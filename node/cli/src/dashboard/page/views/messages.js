@@ -26,18 +26,18 @@ export function messages({ summary, place, ask }) {
       group.bundle ? `${group.bundle.cell}, by bundle` : group.node ? node(summary, group.node) : "–", group.problem ?? "",
     ]);
   const retries = [...new Set(stuck.map((message) => String(message.group)))].flatMap((group) => [
-    /** @type {[string, ...string[]]} */ ([`Try those of ${group} again`, "outbox", "retry", group]),
-    /** @type {[string, ...string[]]} */ ([`Delete those of ${group}`, "outbox", "drop", group]),
+    /** @type {[string, ...string[]]} */ ([`Try those of ${group} again`, "message", "outbox", "retry", group]),
+    /** @type {[string, ...string[]]} */ ([`Delete those of ${group}`, "message", "outbox", "drop", group]),
   ]);
   return [
     heading,
-    h("p", { class: "quiet" }, "Durable messages that this node accepted, and that their subscribers have not handled yet. `wattle outbox` lists those of all nodes."),
+    h("p", { class: "quiet" }, "Durable messages that this node accepted, and that their subscribers have not handled yet. `wattle message outbox` lists those of all nodes."),
     groups.length > 0 ? waiting : h("p", {}, "No message has been queued on this node."),
     ...(stuck.length > 0
       ? [h("h2", {}, "Parked because their handler failed too often"),
           table(place, "Parked messages", ["Group", "Number", "Subject", "Age", "Error"], stuck, (message) =>
             // After a restore the numbers are larger than JavaScript can hold exactly.
-            [queue(message), Number.isSafeInteger(message.sequence) ? message.sequence : "see wattle outbox parked",
+            [queue(message), Number.isSafeInteger(message.sequence) ? message.sequence : "see wattle message outbox parked",
               message.subject, age(message.age_millis), message.why]),
           commands(summary, retries)]
       : []),

@@ -45,8 +45,8 @@ export function node({ summary, place }) {
       : []),
     h("h2", {}, "Commands"),
     commands(summary, [
-      ["Show how it was admitted", "history", `admitted/${id}`],
-      ["Revoke its key, for instance when the machine was stolen", "revoke", id, "--reason", "stolen"],
+      ["Show how it was admitted", "app", "history", `admitted/${id}`],
+      ["Revoke its key, for instance when the machine was stolen", "access", "revoke", id, "--reason", "stolen"],
     ]),
   ];
 }
