@@ -3,12 +3,12 @@
 /// A command and its output in a `console` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// The machine at which it is typed: `A`, from the prompt `A$`.
-    pub machine: char,
+    /// The machine at which it is typed: `till-1`, from the prompt `till-1$`.
+    pub machine: String,
     /// The command.
     pub command: String,
     /// The expected output. `…` matches any text, or any lines if it is alone on a line. A number matches any
-    /// number.
+    /// number, and a space any run of spaces.
     pub output: Vec<String>,
     /// Whether it is then ended with Ctrl-C, which terminals show as `^C`.
     pub interrupted: bool,
@@ -16,32 +16,34 @@ pub struct Step {
 
 /// The steps of a page in Markdown.
 pub fn steps(page: &str) -> Vec<Step> {
-    let (mut steps, mut is_console) = (Vec::<Step>::new(), false);
-    for line in page.lines() {
-        if line.starts_with("```") {
-            is_console = line == "```console";
-        } else if is_console {
-            match (prompt(line), steps.last_mut()) {
-                (Some((machine, command)), _) => steps.push(Step {
-                    machine,
-                    command: command.into(),
-                    output: Vec::new(),
-                    interrupted: false,
-                }),
-                (None, Some(step)) if line == "^C" => step.interrupted = true,
-                (None, Some(step)) => step.output.push(line.into()),
-                (None, None) => panic!("`{line}` is the output of no command"),
-            }
+    let blocks =
+        page.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix("console\n"));
+    transcript(blocks.flat_map(|block| block.trim_end().lines()))
+}
+
+/// The steps in the lines of `console` blocks.
+pub fn transcript<'t>(lines: impl IntoIterator<Item = &'t str>) -> Vec<Step> {
+    let mut steps = Vec::<Step>::new();
+    for line in lines.into_iter().map(str::trim) {
+        match (prompt(line), steps.last_mut()) {
+            (_, Some(step)) if step.command.ends_with('\\') => step.command.extend(["\n", line]),
+            (Some((machine, command)), _) => steps.push(Step {
+                machine: machine.into(),
+                command: command.into(),
+                output: Vec::new(),
+                interrupted: false,
+            }),
+            (None, Some(step)) if line == "^C" => step.interrupted = true,
+            (None, Some(step)) => step.output.push(line.into()),
+            (None, None) => panic!("`{line}` is the output of no command"),
         }
     }
     steps
 }
 
-fn prompt(line: &str) -> Option<(char, &str)> {
-    let (machine, command) = line.split_once("$ ")?;
-    let mut letters = machine.chars();
-    let letter = letters.next().filter(char::is_ascii_uppercase)?;
-    letters.next().is_none().then_some((letter, command))
+fn prompt(line: &str) -> Option<(&str, &str)> {
+    line.split_once("$ ")
+        .filter(|(machine, _)| machine.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
 }
 
 /// Whether `said` matches the expected output, or begins with it if the command has not ended.
@@ -52,7 +54,7 @@ pub fn is_shown(shown: &[String], said: &[&str], ended: bool) -> bool {
             (0..=said.len()).any(|skipped| is_shown(rest, &said[skipped..], ended))
         }
         Some((line, rest)) => said.split_first().is_some_and(|(first, after)| {
-            is_like(&without_numbers(line), &without_numbers(first)) && is_shown(rest, after, ended)
+            is_like(&normalized(line), &normalized(first)) && is_shown(rest, after, ended)
         }),
     }
 }
@@ -67,10 +69,10 @@ fn is_like(shown: &str, said: &str) -> bool {
     }
 }
 
-/// Replaces each number with `0`.
-fn without_numbers(line: &str) -> String {
+/// Replaces each number with `0`, and each run of spaces with one: the width of a column depends on its numbers.
+fn normalized(line: &str) -> String {
     let mut text = String::new();
-    for c in line.chars() {
+    for c in line.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
         if !c.is_ascii_digit() {
             text.push(c);
         } else if !text.ends_with('0') {
@@ -86,15 +88,15 @@ mod tests {
 
     #[test]
     fn a_page_is_read_as_people_follow_it() {
-        let page = "Type:\n\n```console\nA$ wattle dev\nready\n^C\nB$ echo $HOME\n```\n\n```\nB$ no\n```\n";
-        let step = |machine, command: &str, output: &[&str], interrupted| Step {
-            machine,
+        let page = "Type:\n\n```console\nA$ wattle dev\nready\n^C\n   till-2$ echo $HOME\n```\n\n```\nB$ no\n```\n";
+        let step = |machine: &str, command: &str, output: &[&str], interrupted| Step {
+            machine: machine.into(),
             command: command.into(),
             output: output.iter().map(ToString::to_string).collect(),
             interrupted,
         };
         let expected =
-            [step('A', "wattle dev", &["ready"], true), step('B', "echo $HOME", &[], false)];
+            [step("A", "wattle dev", &["ready"], true), step("till-2", "echo $HOME", &[], false)];
         assert_eq!(steps(page), expected);
     }
 
