@@ -33,7 +33,7 @@ def check(lab: Lab) -> None:
     assert env["WATTLE_TOKEN"] not in (lab.folder / "terraform.tfstate").read_text()
 
     manifest.write_text(manifest.read_text().replace('"visits"', '"others"'))
-    assert "wattle rm" not in terraform("apply -auto-approve")
+    assert "wattle app rm" not in terraform("apply -auto-approve")
     assert int(get(COUNTER)) == 1
     terraform("plan -detailed-exitcode")
 

@@ -68,7 +68,7 @@ name!(
 );
 name!(
     /// A cell: the nodes that gossip with each other.
-    CellName, "a cell's name"
+    CellName, "a site's name"
 );
 
 impl LocalName {

@@ -62,7 +62,7 @@ pub(super) fn bridges(
 fn bridge(names: &Names<'_>, raw: &RawBridge) -> Result<BridgeSpec, ManifestError> {
     let wrong = |place: Range<usize>| {
         let message = "expected either `from` or `to`, naming the broker's provider: the other end of a \
-             bridge is always the mesh";
+             [[bridge]] is always the mesh";
         Err(names.at.error(place, message))
     };
     let (named, direction) = match (&raw.from, &raw.to) {
@@ -83,12 +83,13 @@ fn outlet(
 ) -> Result<LocalName, ManifestError> {
     let place = raw.to.as_ref().map_or(raw.subjects.span(), Spanned::span);
     let name = Outlet { provider, is_bridge: true }.name().map_err(|error| {
-        let message = format!("can't derive a name for this bridge's message queue: {error}");
+        let message =
+            format!("can't derive a name for the message queue of this [[bridge]]: {error}");
         names.at.error(place.clone(), message)
     })?;
     if names.components.contains(&name) || names.providers.contains_key(&name) {
         let message = format!(
-            "this bridge's message queue needs the name `{name}`, which a component or provider \
+            "the message queue of this [[bridge]] needs the name `{name}`, which a component or provider \
              already has: rename it"
         );
         Err(names.at.error(place, message))

@@ -21,15 +21,15 @@ pub struct OfflineSites(BTreeMap<CellName, OfflineSite>);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OfflineSiteError {
     /// The cell is its own counterpart.
-    #[error("{0} can't exchange bundles with itself: name the connected cell with --via")]
+    #[error("{0} can't exchange bundles with itself: name the connected site with --via")]
     OwnVia(CellName),
     /// The counterpart is offline too.
-    #[error("{0} is an offline site itself: name a connected cell with --via")]
+    #[error("{0} is an offline site itself: name a connected site with --via")]
     OfflineVia(CellName),
     /// Another site depends on the cell.
     #[error(
         "{cell} exchanges the bundles of the offline site {site}, so it must stay connected: first \
-         give {site} another cell (wattle bundle offline {site} --via CELL)"
+         assign {site} to another site (wattle bundle offline {site} --via SITE)"
     )]
     Serves {
         /// The cell.

@@ -32,7 +32,7 @@ pub const SYMPTOM: &str =
     "its round trip stays above 100 ms, or files cross it at less than 1 Mbit/s";
 
 /// The advice for a cell that has a slow link.
-pub const REMEDY: &str = "give each site a cell of its own, so that gossip stays off that link: \
+pub const REMEDY: &str = "give each site its own label `cell`, so that gossip stays off that link: \
     on each node of the site, run `wattle up -d --label cell=NAME` with its other labels";
 
 /// The links to the nodes of this cell.

@@ -30,7 +30,7 @@ pub enum MeshError {
         why: String,
     },
     /// The `cell` label is not a valid cell name.
-    #[error("the label `cell` of this node is not a valid cell name: {0}")]
+    #[error("the label `cell` of this node is not a valid site name: {0}")]
     Cell(IdError),
     /// There is no address to listen on.
     #[error("no address to listen on was given")]

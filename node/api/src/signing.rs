@@ -150,7 +150,7 @@ pub fn moment(causal_context: &CausalContext) -> Result<UnixMillis> {
         let which = if at > now { "ahead of" } else { "behind" };
         bail!(
             "the node's clock is {apart:?} {which} this machine's; a signature with its time \
-             would be valid for too long or not at all: correct the clocks"
+             would be valid for too long or not at all: correct the clocks; see: wattle help wrong-clock"
         );
     }
     Ok(UnixMillis(at))

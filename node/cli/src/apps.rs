@@ -33,7 +33,7 @@ impl Apps {
             return print_json(&reply);
         }
         if let Some(off) = &reply.clock_off {
-            print(&format!("{off}: correct the clock\n\n"))?;
+            print(&format!("{off}: correct the clock; see: wattle help wrong-clock\n\n"))?;
         }
         if reply.apps.is_empty() {
             return print(

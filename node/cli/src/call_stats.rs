@@ -44,7 +44,7 @@ pub(super) async fn gather(
 pub(super) fn name_out_of_range(asker: &Asker, reply: &AppsReply) {
     if reply.apps.iter().flat_map(not_reported).any(|node| !asker.is_in_range(node)) {
         eprintln!(
-            "calls are counted in this cell only; for another: wattle status APP --cell NAME"
+            "calls are counted at this site only; for another: wattle status APP --cell NAME"
         );
     }
 }

@@ -92,7 +92,7 @@ impl StoreArgs {
                     office_copy::find(&asker, &nodes, store, site.map(Into::into).as_ref()).await?;
                 let Some((node, copy)) = found else {
                     bail!(
-                        "{error:#}; no bundle has brought a copy of it to a reachable node of this cell"
+                        "{error:#}; no bundle has brought a copy of it to a reachable node of this site"
                     );
                 };
                 if ![SQL_QUESTION, KEY_VALUE_QUESTION, BACKUP_STORE_QUESTION].contains(&question) {
@@ -196,7 +196,10 @@ impl StoreArgs {
             if let Some(why) = problem {
                 bail!("{}", shown(&why));
             }
-            bail!("`{store}`{place} can't be reached now: no node that serves it responds");
+            bail!(
+                "`{store}`{place} can't be reached now: no node that serves it responds; \
+                see: wattle help no-contact"
+            );
         };
         Ok((node.id, place, replicas.is_some()))
     }

@@ -47,6 +47,7 @@ mod publishers;
 mod pull;
 mod push;
 mod questions;
+mod recovery;
 mod registry;
 mod revert;
 mod revoke;

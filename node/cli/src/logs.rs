@@ -26,7 +26,7 @@ const DAY_MILLIS: u64 = 86_400_000;
 
 #[derive(Args)]
 #[command(
-    mut_arg("site_cell", |arg| arg.help("Only lines logged in this cell")),
+    mut_arg("site_cell", |arg| arg.help("Only lines logged at this site")),
     mut_arg("site_label", |arg| arg.help("Only lines logged on nodes with this label"))
 )]
 pub(super) struct LogsVerb {

@@ -17,10 +17,14 @@ use wattle_node_api::{
 use super::NodeArgs;
 use super::output::{labels, print, print_json, rfc3339, shown, table, terminal_width};
 use super::questions::first_few;
+use super::recovery::Emergencies;
+
+/// The remark on a status that is known only at second hand, as scripts read it.
+const BY_SUMMARY: &str = "by its cell's summary";
 
 #[derive(Args)]
 pub(super) struct Nodes {
-    /// Only the nodes of this cell.
+    /// Only the nodes of this site.
     #[arg(long, value_name = "NAME")]
     pub(super) cell: Option<CellName>,
     /// Show the bytes exchanged with each peer, by kind of traffic.
@@ -53,7 +57,10 @@ impl Nodes {
         let table = if terminal_width().is_some() { overview } else { details };
         let table = table(&reply, &names);
         let (reach, certificates) = (reach(&reply), certificates(&reply));
-        let clock = reply.clock_off.as_ref().map(|off| format!("\n{off}: correct the clock\n"));
+        let clock = reply
+            .clock_off
+            .as_ref()
+            .map(|off| format!("\n{off}: correct the clock; see: wattle help wrong-clock\n"));
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
         let (duplicates, refusals) = (
             duplicates(&reply) + &splits(&reply),
@@ -68,7 +75,12 @@ impl Nodes {
         print(&format!(
             "{}\n{table}{offline}{partial}{reach}{refusals}{duplicates}{certificates}{versions}{upgrade}{clock}",
             reply.mesh
-        ))
+        ))?;
+
+        let mut emergencies = Emergencies::default();
+        reply.nodes.iter().for_each(|node| emergencies.add_node(node));
+        emergencies.print();
+        Ok(())
     }
 }
 
@@ -77,7 +89,7 @@ fn keep_cell(reply: &mut NodesReply, cell: &CellName) -> Result<()> {
     let cells: BTreeSet<String> = reply.nodes.iter().map(|node| node.cell.to_string()).collect();
     ensure!(
         cells.contains(cell.as_str()),
-        "this node knows no cell `{cell}`, only {}",
+        "this node knows no site `{cell}`, only {}",
         first_few(cells.into_iter().collect())
     );
     reply.nodes.retain(|node| node.cell == *cell);
@@ -111,7 +123,8 @@ fn details(reply: &NodesReply, names: &Names) -> String {
 fn overview(reply: &NodesReply, names: &Names) -> String {
     let row = |node: &NodeInfo| {
         let [_, name, _, status, rtt, labels, _, http, address] = row(node, names);
-        let cell = format!("{}{}", node.cell, if node.bridge { " (bridge)" } else { "" });
+        let cell = node.cell.to_string();
+        let status = status.replace(BY_SUMMARY, "as its site reports");
         let address = address.parse::<JoinTarget>().map_or(address, |to| to.host_and_port());
         let http = http.strip_prefix("0.0.0.0:").map_or(http.clone(), |port| format!("*:{port}"));
         let runs = node.runs.len().to_string();
@@ -119,7 +132,7 @@ fn overview(reply: &NodesReply, names: &Names) -> String {
     };
     let rows: Vec<_> = sorted(reply).into_iter().map(row).collect();
     table(
-        ["NAME", "ID", "CELL", "STATUS", "LINE", "RTT", "RUNS", "ADDRESS", "HTTP", "LABELS"],
+        ["NAME", "ID", "SITE", "STATUS", "LINE", "RTT", "RUNS", "ADDRESS", "HTTP", "LABELS"],
         &rows,
     ) + "(full ids and components: wattle node ls | cat, or --json)\n"
 }
@@ -167,7 +180,7 @@ fn damage(reply: &NodesReply) -> String {
     let text = reply.nodes.iter().filter(|node| !node.damaged.is_empty()).map(|node| {
         let stores: Vec<String> = node.damaged.iter().map(ToString::to_string).collect();
         format!(
-            "\n{} has damaged data: {}; see: wattle store check\n",
+            "\n{} has damaged data: {}; run wattle store check, and see: wattle help damaged-data\n",
             names.short(node.id),
             stores.join(", ")
         )
@@ -198,8 +211,8 @@ fn splits(reply: &NodesReply) -> String {
     let names = reply.names();
     let text = reply.split_cells.iter().map(|(cell, [one, other])| {
         format!(
-            "\nthe cell {cell} is split: {} and {} don't reach each other. Check its network; if \
-             they are at different sites, give each site its own cell\n",
+            "\nthe site {cell} is split: {} and {} don't reach each other. Check its network; if \
+             they are in different places, give each place its own label `cell`\n",
             names.short(*one),
             names.short(*other)
         )
@@ -229,6 +242,9 @@ fn certificates(reply: &NodesReply) -> String {
             let names = names.join(", ");
             format!("check that a renewer is up ({names}), or {remedy} {id}\n")
         });
+    }
+    if !text.is_empty() {
+        text.push_str("see: wattle help expired-certificate\n");
     }
     text
 }
@@ -296,7 +312,7 @@ fn row(node: &NodeInfo, names: &Names) -> [String; 9] {
         (None, false) if let Some(at) = node.last_contact.filter(|_| !node.one_way) => {
             format!("{} (no contact since {})", node.status, rfc3339(at))
         }
-        (None, false) if node.from_summary => format!("{} (by its cell's summary)", node.status),
+        (None, false) if node.from_summary => format!("{} ({BY_SUMMARY})", node.status),
         (Some(via), _) => format!("{} (via {})", node.status, names.short(*via)),
         _ if node.one_way => format!("{} (it does not hear this node)", node.status),
         (None, true) => node.status.to_string(),
@@ -374,6 +390,6 @@ mod tests {
         assert_eq!(status, format!("unreachable (no contact since {})", rfc3339(0)));
         assert_eq!(reach(&reply), "");
         let error = keep_cell(&mut reply, &"north".parse().unwrap()).unwrap_err();
-        assert_eq!(error.to_string(), "this node knows no cell `north`, only default");
+        assert_eq!(error.to_string(), "this node knows no site `north`, only default");
     }
 }

@@ -19,7 +19,7 @@ use super::site::SiteArgs;
 /// Publish a message to the subscribers of its subject.
 #[derive(Args)]
 #[command(
-    mut_arg("site_cell", |cell| cell.help("The only cell whose per-site subscribers (`per`) get it. Default: all sites"))
+    mut_arg("site_cell", |cell| cell.help("The only site whose per-site subscribers (`per`) get it. Default: all sites"))
 )]
 pub(super) struct Publish {
     /// The subject: tokens separated by dots, such as orders.eu.placed.

@@ -109,7 +109,11 @@ impl Revoke {
             self.node.json,
             &outcome,
             &format!("revoked {revoked}{name}{stays}\n{}", notes(&lost)),
-        )
+        )?;
+        if !self.node.json {
+            eprintln!("wattle: if someone else has this key, see: wattle help stolen-key");
+        }
+        Ok(())
     }
 
     /// The key that the operator means, and the name to show after it if that was used. A revocation is permanent, so no

@@ -129,7 +129,7 @@ impl Rotate {
                  admins and operators keep their roles: see wattle access operator ls\n\
                  the old key's signatures for nodes are accepted until {}. A node that joins \
                  with one meanwhile, or is unknown to this node, needs a new certificate before \
-                 then: run this again, also on a node of each other cell, or: wattle mesh renew \
+                 then: run this again, also on a node of each other site, or: wattle mesh renew \
                  NODE --key {out}\n",
                 rfc3339(until)
             ),

@@ -19,8 +19,8 @@ const MAX_LISTED: usize = 8;
 /// The site that a command addresses.
 #[derive(Args, Debug, Clone, Default)]
 pub(crate) struct SiteArgs {
-    /// Only this cell. Without it, a command that can cover all sites does; one that needs a single instance (`per`)
-    /// uses the connected node's cell, or the only one.
+    /// Only this site. Without it, a command that can cover all sites does; one that needs a single instance (`per`)
+    /// uses the connected node's site, or the only one.
     #[arg(id = "site_cell", long = "cell", value_name = "NAME", conflicts_with = "site_label")]
     cell: Option<String>,
     /// Like --cell, for sites that another label defines.
@@ -148,7 +148,7 @@ impl SiteInstance<'_> {
         match serving.or_else(first) {
             Some(node) => Ok(node),
             None => bail!(
-                "`{}` at {} can't be reached now: no node of that site responds",
+                "`{}` at {} can't be reached now: no node of that site responds; see: wattle help no-contact",
                 self.id,
                 self.site
             ),
@@ -243,7 +243,11 @@ mod tests {
             (&none, &[office, north, south][..], "north, south; choose one with --cell NAME"),
             (&none, &[office], "no instance yet"),
             (&cell("hq"), &[office, north], "no instance at cell=hq"),
-            (&cell("south"), &[office, silent], "no node of that site responds"),
+            (
+                &cell("south"),
+                &[office, silent],
+                "no node of that site responds; see: wattle help no-contact",
+            ),
             (&other, &[north], "each value of the label `cell`"),
         ] {
             let error = chosen(args, nodes).unwrap_err();

@@ -26,6 +26,7 @@ use super::deploy::{self, Url, urls};
 use super::nodes::{Nodes, link_warnings, refusals};
 use super::output::{print, print_json, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
+use super::recovery::Emergencies;
 use super::site::{SiteArgs, SiteName};
 use super::{NodeArgs, apps, logs, transfers, versions};
 
@@ -41,7 +42,7 @@ const MAX_QUERIED_REPLICAS: usize = 48;
 /// failures), where each component runs or why it doesn't, the URLs, the location of the data, and the last log lines if
 /// something fails. With --cell, it shows one site in detail.
 #[derive(Args)]
-#[command(mut_arg("site_cell", |arg| arg.help("Show this cell in detail")))]
+#[command(mut_arg("site_cell", |arg| arg.help("Show this site in detail")))]
 pub(super) struct Status {
     /// The app. Without it, the nodes are listed, as by `wattle node ls`.
     app: Option<AppName>,
@@ -140,6 +141,8 @@ impl Status {
                 sites.into_iter().flat_map(|one| one.warnings).collect(),
             ));
         }
+        let mut emergencies = Emergencies::default();
+        emergencies.add_app(&status.app, site.as_ref(), &nodes.nodes);
         if status.app.may_ask && has_failures(&status.app, site.as_ref()) {
             let is_up = |node: &NodeInfo| node.status == MemberStatus::Alive;
             nodes.nodes.retain(|node| node.is_self || (is_up(node) && asker.is_in_range(node.id)));
@@ -149,8 +152,31 @@ impl Status {
         if let Some((health, site)) = status.app.health.as_mut().zip(site) {
             health.sites = vec![site];
         }
-        if self.node.json { print_json(&status) } else { print(&text) }
+        if self.node.json {
+            return print_json(&status);
+        }
+        print(&text)?;
+
+        let plain = unreplicated(&client, &status.app, self.site.named()).await;
+        status.stores.iter().chain(&plain).for_each(|store| emergencies.add_store(store));
+        emergencies.print();
+        Ok(())
     }
+}
+
+/// The stores of `app` without replicas, if a site needs attention. They only add advice, so errors are ignored.
+async fn unreplicated(
+    client: &Client,
+    app: &AppInfo,
+    site: Option<SiteName>,
+) -> Vec<DeclaredStore> {
+    if !app.health.iter().flat_map(|health| &health.sites).any(|site| site.needs_attention) {
+        return Vec::new();
+    }
+    let site = site.map(|site| site.to_string());
+    let mut query = vec![("app", app.name.as_str()), ("replicas", "false"), ("all", "true")];
+    query.extend(site.as_deref().map(|site| ("site", site)));
+    crate::store::declared_stores(client, &query).await.unwrap_or_default()
 }
 
 /// The replicated stores of `app` at one site or, unless they are many, at all.

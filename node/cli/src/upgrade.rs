@@ -36,8 +36,8 @@ pub(super) struct UpgradeArgs {
     /// The `wattle` program of the release, signed with `wattle component sign`: one file for each processor.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Upgrade only this cell. Repeatable.
-    #[arg(long = "cell", value_name = "CELL")]
+    /// Upgrade only this site. Repeatable.
+    #[arg(long = "cell", value_name = "SITE")]
     cells: Vec<CellName>,
     /// Also replace a later version, or another build of the same one.
     #[arg(long)]
@@ -203,7 +203,7 @@ fn check(upgrade: &Upgrade, now: &UpgradeReply) -> Result<()> {
     let cells = now.nodes.iter().map(|node| &node.cell).chain(&now.offline_sites);
     let cells: BTreeSet<&CellName> = cells.collect();
     if let Some(cell) = upgrade.cells.iter().find(|cell| !now.partial && !cells.contains(cell)) {
-        bail!("this node knows no cell `{cell}`; see: wattle node ls");
+        bail!("this node knows no site `{cell}`; see: wattle node ls");
     }
     let covered = now.nodes.iter().filter(|node| upgrade.covers(&node.cell));
     match covered.map(|node| node.version.as_ref()).min().flatten() {

@@ -22,7 +22,7 @@ use super::status::{find_site, silence};
 const MAX_ALIKE: usize = 12;
 
 #[derive(Args)]
-#[command(mut_arg("site_cell", |arg| arg.help("List only the nodes of this cell")))]
+#[command(mut_arg("site_cell", |arg| arg.help("List only the nodes of this site")))]
 pub(super) struct Why {
     /// A component or a provider, or an app for all of its parts.
     #[arg(value_name = "APP[/NAME]")]

@@ -141,10 +141,10 @@ fn arriving(mesh: &Mesh) -> Vec<Digest> {
 fn log(app: &AppName, outcome: &Outcome) {
     match outcome {
         Outcome::WentBack(failure) => {
-            tracing::warn!(%app, why = failure.why, "rolled back to the previous version");
+            tracing::warn!(%app, why = failure.why, "rolled back to the previous version; see: wattle help failed-update");
         }
         Outcome::Stopped(failure) => {
-            tracing::warn!(%app, why = failure.why, "the update has stopped");
+            tracing::warn!(%app, why = failure.why, "the update has stopped; see: wattle help failed-update");
         }
         Outcome::Done | Outcome::UnderWay => tracing::info!(%app, "updated"),
     }

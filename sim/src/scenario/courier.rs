@@ -66,7 +66,7 @@ pub(super) fn read(
             stay: time_or(at, &one.stay, SHORTEST_STAY)?,
         };
         let problem = if raw.iter().any(|other| other.site.get_ref() == one.via.get_ref()) {
-            Some((&one.via, "expected a connected cell: this one is an offline site".into()))
+            Some((&one.via, "expected a connected site: this one is an offline site".into()))
         } else if couriers.iter().any(|other| other.site == courier.site) {
             Some((&one.site, "this site has a courier already".into()))
         } else if nodes.plans.iter().any(|it| it.reads.is_some() || it.known_peers.is_some()) {
@@ -100,7 +100,7 @@ fn cell(
     let inside = cells.enumerate().filter(|(_, cell)| cell.as_str() == name);
     let (numbers, cells): (Vec<usize>, Vec<CellName>) = inside.unzip();
     let Some(cell) = cells.into_iter().next() else {
-        let message = format!("no node is in the cell `{name}`: set the label `cell` of a group");
+        let message = format!("no node is at the site `{name}`: set the label `cell` of a group");
         return Err(at.error(text.span(), message));
     };
     Ok((cell, NodeSet::of(numbers)))

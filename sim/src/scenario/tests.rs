@@ -119,8 +119,8 @@ fn a_courier_needs_two_cells_and_time_for_its_trips() {
     assert_eq!(scenario.expect.converge, Duration::from_secs(30 + 2 * 60 + 30));
     assert!(scenario.nodes[4].join.is_empty() && !scenario.nodes[5].join.contains(&4));
     for (site, every, part) in [
-        ("moon", "1min", "no node is in the cell `moon`"),
-        ("hq", "1min", "expected a connected cell"),
+        ("moon", "1min", "no node is at the site `moon`"),
+        ("hq", "1min", "expected a connected site"),
         ("ship", "30s", "expected at least 40s"),
         ("ship", "5min", "for two round trips"),
     ] {

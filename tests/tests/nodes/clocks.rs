@@ -206,5 +206,5 @@ async fn a_partitioned_site_stays_connected_with_expired_certificates_until_rene
     let before = certificate(&till).await;
     office.restart().await;
     is_renewed(&till, &before).await;
-    prints(&store, "nodes", "expired", false).await;
+    prints(&store, "nodes", "expired at", false).await;
 }

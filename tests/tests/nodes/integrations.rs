@@ -88,7 +88,7 @@ async fn the_deployment_files_use_only_existing_flags() {
         ("compose/compose.yaml", "command: [", "up"),
         ("fluentd/plugin/in_wattle.rb", "%w[", "logs"),
         ("github-actions/deploy.yml", "wattle ", "deploy"),
-        ("github-actions/deploy.yml", "wattle ", "token"),
+        ("github-actions/deploy.yml", "wattle access ", "token"),
         ("helm/wattle/templates/daemonset.yaml", "args: [", "up"),
         ("terraform/main.tf", "wattle ", "deploy"),
     ] {

@@ -52,7 +52,7 @@ async fn shops_connect_only_to_the_office_and_say_that_they_see_no_others() {
         assert_eq!(shop.api("/v1/nodes").await["partial"], true);
     }
     sees_cells(&hq, &["hq", "north", "south", "east"]).await;
-    let note = "sees only its own cell and the hubs";
+    let note = "sees only its own site and the central ones";
     assert!(east.verb(["nodes"]).await.ok().contains(note));
     let all = hq.verb(["nodes"]).await.ok();
     assert!(!all.contains(note) && !all.contains("wattle.cell-role"), "{all}");

@@ -85,7 +85,7 @@ async fn each_shop_gets_its_own_messages_and_the_office_operates_all_outboxes() 
     let full = office.verb(["publish", "notes.price", "three", "--durable"]).await.refused();
     assert!(full.contains("the queue of `messages/news` on this node is full"), "{full}");
     has_handled(&north, 3).await;
-    let waiting = ["messages/messages:cell=south", "(cell south) could not be asked"];
+    let waiting = ["messages/messages:cell=south", "(site south) could not be asked"];
     prints(&office, &signed(&["outbox"]), &waiting).await;
     let listed: Value = office.verb(signed(&["outbox", "--json"])).await.json();
     assert!(

@@ -93,7 +93,9 @@ async fn a_store_on_a_revoked_node_gets_a_new_home_by_the_command_that_errors_na
     );
     says(&admin(&["revoke", "back"]).await.ok(), &[back.id(), "counter/counts", "--new-stores"]);
     says(&get(front.http().await, "any.example", "/").await.text, &["revoked", "--new-stores"]);
-    says(&admin(&["status", "counter"]).await.stdout, &["revoked", "--new-stores"]);
+    let status = admin(&["status", "counter"]).await;
+    says(&status.stdout, &["revoked", "--new-stores"]);
+    says(&status.stderr, &["see: wattle help store-without-home"]);
     says(&admin(&["store", "check"]).await.refused(), &["not everything could be checked"]);
     says(&admin(&["store", "check", "nosuch"]).await.refused(), &["no app `nosuch`"]);
 

@@ -10,7 +10,7 @@ use super::role::{CellWork, MAX_HUBS, Workloads, is_lone_group};
 /// A part of an app would make too many hubs.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{part}` is shared by all sites and may run in {about}{hubs} cells, each of which would have \
+    "`{part}` is shared by all sites and may run at {about}{hubs} sites, each of which would have \
      to connect to every other; the limit is {MAX_HUBS}. Nothing was changed. Give each site its \
      own with per = \"cell\", or confine it with on = {{ cell = \"NAME\" }}",
     about = if *is_estimate { "about " } else { "" }
@@ -100,7 +100,7 @@ mod tests {
         };
         let tills = [("role", "till")];
         let refused = known(100, 0).check(&app(&tills, None)).unwrap_err().to_string();
-        assert!(refused.starts_with("`web` is shared by all sites and may run in 101 cells"));
+        assert!(refused.starts_with("`web` is shared by all sites and may run at 101 sites"));
         assert!(known(1, 99).check(&app(&tills, None)).unwrap_err().is_estimate);
         known(MAX_HUBS - 1, 0).check(&app(&tills, None)).unwrap();
         known(100, 0).check(&app(&tills, Some("cell"))).unwrap();

@@ -394,7 +394,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
                 sum.parked = sum.parked.saturating_add(held.parked);
             }
         }
-        self.findings.extend(parked(elsewhere, " in other cells"));
+        self.findings.extend(parked(elsewhere, " at other sites"));
         total
     }
 

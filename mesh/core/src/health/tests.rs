@@ -157,7 +157,7 @@ fn rollbacks_parked_messages_and_missing_labels_need_attention() {
         assert_eq!(health.backlog, Backlog { waiting: 9, parked: 3 });
         assert_eq!(health.unlabelled, [node_id("stray")].into());
         let texts: Vec<&str> = health.findings.iter().map(|one| one.text.as_str()).collect();
-        assert!(texts[0].starts_with("1 message is parked in other cells"), "{texts:?}");
+        assert!(texts[0].starts_with("1 message is parked at other sites"), "{texts:?}");
         assert!(texts[1].starts_with("stray has no label `cell`"), "{texts:?}");
     });
 }

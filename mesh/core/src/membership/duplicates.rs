@@ -17,10 +17,10 @@ use crate::time::Time;
 
 /// The advice for the operators of both nodes.
 pub const REMEDY: &str = "stop the copy and let it join as a node of its own, with a new data \
-     folder: wattle up \
-     --data NEW-FOLDER --invite TOKEN (create the token with wattle invite on the machine that \
-     has the mesh's key). If nobody made a copy, the key was stolen: stop the original node and \
-     run wattle node rotate-key there, which shuts the other one out";
+    folder: wattle up --data NEW-FOLDER --invite TOKEN (create the token with wattle invite on the \
+    machine that has the mesh's key); see: wattle help cloned-machine. If nobody made a copy, the \
+    key was stolen: stop the original node and run wattle node rotate-key there, which shuts the \
+    other one out; see: wattle help stolen-key";
 
 /// Number of heartbeats that must arrive one by one, alongside those of another start, before a
 /// start counts as running.

@@ -51,8 +51,8 @@ pub enum SitePublishError {
     },
     /// A message for all sites was published on a node that knows only its own.
     #[error(
-        "`{0}` has an instance at each site, and this node knows only its own cell and the hubs: \
-         publish on a node of a hub, or address this site with --cell"
+        "`{0}` has an instance at each site, and this node knows only its own site and the central \
+         ones: publish at a central site, such as the office, or address this site with --cell"
     )]
     UnknownSites(Group),
 }

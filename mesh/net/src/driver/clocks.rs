@@ -108,7 +108,7 @@ impl Driver {
         if is_certain && !std::mem::replace(&mut self.clocks.is_logged, true) {
             tracing::warn!(
                 "{wrong}: correct it (timedatectl). Until then, this node and the others may hold \
-                 back each other's changes, and timers run at the wrong times"
+                 back each other's changes, and timers run at the wrong times; see: wattle help wrong-clock"
             );
         }
     }

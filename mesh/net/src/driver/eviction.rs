@@ -33,8 +33,9 @@ impl Driver {
                 tracing::error!(
                     %successor,
                     "this node has another key now, and runs with it elsewhere, so the other nodes \
-                     evict this one. If that is wrong, an admin must revoke only the successor \
-                     key: wattle access revoke {successor} --only-this-key --keep-nothing"
+                     evict this one. If that is wrong (see: wattle help stolen-key), an admin must \
+                     revoke only the successor key: wattle access revoke {successor} \
+                     --only-this-key --keep-nothing"
                 );
             } else if self.registry.is_revoked(self.node) {
                 tracing::error!(

@@ -102,7 +102,7 @@ impl Driver {
                 self.metrics.summaries_refused.one();
                 tracing::warn!(
                     %cell, %writer,
-                    "ignored a cell's summary that was written by a node outside that cell; the \
+                    "ignored a site's summary that was written by a node outside that site; the \
                      previous summary still applies. Check what runs on that node"
                 );
             }
@@ -124,7 +124,7 @@ impl Driver {
         let key = RecordKey::Cell(self.cell_directory.own().clone());
         if self.put(Put::Sign { key, body: RecordBody::Cell(summary), answer }) {
             self.metrics.summaries_written.one();
-            tracing::debug!("wrote the summary of this cell");
+            tracing::debug!("wrote the summary of this site");
         }
     }
 
@@ -162,22 +162,28 @@ impl Driver {
         match (is_bridge(before), is_bridge(plan)) {
             (false, true) => {
                 self.metrics.ambassador_terms.one();
-                tracing::info!(%cell, "this node is a bridge of its cell");
+                tracing::info!(%cell, "this node connects its site to the other sites");
             }
-            (true, false) => tracing::info!(%cell, "this node is no longer a bridge"),
+            (true, false) => {
+                tracing::info!(%cell, "this node no longer connects its site to the others")
+            }
             _ => {}
         }
         match (before.is_leaf, plan.is_leaf) {
             (false, true) => {
-                tracing::info!(%cell, "this cell is a leaf, and connects only to hubs")
+                tracing::info!(%cell, "this site connects only to the central sites")
             }
-            (true, false) => tracing::info!(%cell, "this cell is a hub"),
+            (true, false) => {
+                tracing::info!(%cell, "this site is central, and connects to all others")
+            }
             _ => {}
         }
         for (cell, is_reached) in &plan.cells {
             match (before.cells.get(cell).unwrap_or(&false), is_reached) {
-                (false, true) => tracing::info!(%cell, "another cell is reachable"),
-                (true, false) => tracing::warn!(%cell, "another cell is no longer reachable"),
+                (false, true) => tracing::info!(%cell, "another site is reachable"),
+                (true, false) => {
+                    tracing::warn!(%cell, "another site is no longer reachable; see: wattle help no-contact")
+                }
                 _ => {}
             }
         }

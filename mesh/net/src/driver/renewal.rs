@@ -112,25 +112,25 @@ impl Driver {
         if left.is_zero() {
             tracing::error!(
                 renewers,
-                "this node's certificate has expired, according to its clock. It keeps serving its \
-                 apps, but other nodes may refuse it. If the clock is correct and no renewer \
-                 renews it, the holder of the mesh's key must issue a new one: wattle mesh renew \
-                 {node}"
+                "this node's certificate has expired, according to its clock \
+                 (see: wattle help expired-certificate). It keeps serving its apps, but other \
+                 nodes may refuse it. If the clock is correct and no renewer renews it, the holder \
+                 of the mesh's key must issue a new one: wattle mesh renew {node}"
             );
         } else if renewers.is_empty() {
             tracing::warn!(
                 ?left,
-                "this node's certificate expires soon, and no node may renew it. The holder of the \
-                 mesh's key can issue a new one (wattle mesh renew {node}), or appoint a renewer \
-                 (wattle mesh renewer)"
+                "this node's certificate expires soon, and no node may renew it \
+                 (see: wattle help expired-certificate). The holder of the mesh's key can issue a \
+                 new one (wattle mesh renew {node}), or appoint a renewer (wattle mesh renewer)"
             );
         } else {
             tracing::warn!(
                 ?left,
                 renewers,
                 "this node's certificate expires soon, and no renewer has renewed it: check that \
-                 one is running and connected. Otherwise the holder of the mesh's key must issue a \
-                 new one: wattle mesh renew {node}"
+                 one is running and connected (see: wattle help expired-certificate). Otherwise \
+                 the holder of the mesh's key must issue a new one: wattle mesh renew {node}"
             );
         }
     }

@@ -38,7 +38,7 @@ impl Driver {
         {
             tracing::warn!(
                 %node,
-                "the link to a node of this cell is slow: {SYMPTOM}; {REMEDY}"
+                "the link to a node of this site is slow: {SYMPTOM}; {REMEDY}"
             );
         }
     }

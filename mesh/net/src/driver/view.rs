@@ -242,8 +242,8 @@ impl Driver {
             let [one, other] = split.writers;
             tracing::warn!(
                 cell = %split.cell, %one, %other,
-                "two nodes of another cell don't reach each other; if they are at different \
-                 sites, give each site its own cell"
+                "two nodes of another site don't reach each other; if they are in different \
+                 places, give each place its own label `cell`"
             );
         }
     }

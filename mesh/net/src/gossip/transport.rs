@@ -95,7 +95,7 @@ impl Socket for Carrier {
                 .cell_directory
                 .is_near(from)
                 .then_some(())
-                .ok_or("the sender is in another cell".to_owned());
+                .ok_or("the sender is in another site".to_owned());
             let message = near
                 .and_then(|()| self.filter.pass(&bytes).map_err(|why| why.to_string()))
                 .and_then(|bytes| {

@@ -62,8 +62,8 @@ impl NodesReply {
         let own = self.nodes.iter().find(|node| node.is_self);
         let is_offline = own.is_some_and(|own| self.offline_sites.contains_key(&own.cell));
         (self.partial && !is_offline).then_some(
-            "this node sees only its own cell and the hubs; for the other sites, run this command \
-             on a node of a hub, such as the office",
+            "this node sees only its own site and the central ones; for the other sites, run this \
+             command at a central site, such as the office",
         )
     }
 

@@ -42,9 +42,9 @@ enum NotRunning {
         "this version of `{app}` was replaced meanwhile, by {by}; see: wattle app history {app}"
     )]
     Replaced { app: AppName, by: String },
-    #[error("{app} {text}")]
+    #[error("{app} {text}\nsee: wattle help failed-update")]
     RolledBack { app: AppName, text: String },
-    #[error("{app}: {text}")]
+    #[error("{app}: {text}\nsee: wattle help failed-update")]
     Stopped { app: AppName, text: String },
     #[error("{app}: {text}, by another command; to continue it: {command}")]
     Paused { app: AppName, text: String, command: String },
@@ -66,7 +66,9 @@ enum NotRunning {
          see: wattle app ls"
     )]
     Timeout { app: AppName, components: String, seconds: u64 },
-    #[error("{app}: this version has failed{sites}\n{rest}; fix the cause, then run: {retry}")]
+    #[error(
+        "{app}: this version has failed{sites}\n{rest}; fix the cause (see: wattle help failed-update), then run: {retry}"
+    )]
     FailedAtSites { app: AppName, sites: String, rest: String, retry: String },
     #[error("`{app}` is declared, but does not run at every site; see: wattle status {app}{sites}")]
     NotAtSites { app: AppName, sites: String },

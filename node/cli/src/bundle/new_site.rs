@@ -39,8 +39,8 @@ const MAX_INVITATIONS: usize = 8;
 #[derive(Args)]
 #[command(next_help_heading = "A new site")]
 pub(crate) struct NewSite {
-    /// Declare this cell offline, and add the program, an invitation and a setup script. Needs the mesh's key.
-    #[arg(long = "new-site", value_name = "CELL")]
+    /// Declare this site offline, and add the program, an invitation and a setup script. Needs the mesh's key.
+    #[arg(long = "new-site", value_name = "SITE")]
     pub(super) cell: Option<CellName>,
     /// Labels for its machines, which they can't override: KEY=VALUE[,KEY=VALUE…]. Repeatable.
     #[arg(long, value_name = "LABELS", value_delimiter = ',', value_parser = label, requires = "cell")]
@@ -100,12 +100,12 @@ impl NewSite {
         );
         ensure!(
             *cell != own.cell,
-            "{cell} is the cell of this node; a new site needs a name of its own"
+            "{cell} is the site of this node; a new site needs a name of its own"
         );
         let mut site = declared_or_new(client, cell).await?;
         ensure!(
             site.via == own.cell,
-            "{cell} exchanges bundles with the cell {}: run this there",
+            "{cell} exchanges bundles with the site {}: run this there",
             site.via
         );
         site.expect_seconds = self.expect.map(|time| time.as_secs()).or(site.expect_seconds);

@@ -13,18 +13,18 @@ use wattle_node_api::{ChangeReply, Client, NodesReply};
 use crate::output::changed;
 use crate::{NodeArgs, units};
 
-/// Declare that a cell has no network, or change its settings.
+/// Declare that a site has no network, or change its settings.
 ///
-/// It is then not dialled and dials nobody, is not shown as failing, and exchanges bundles with one connected cell.
+/// It is then not dialled and dials nobody, is not shown as failing, and exchanges bundles with one connected site.
 #[derive(Args)]
 pub(crate) struct Offline {
-    /// The cell that has no network. It need not exist yet.
+    /// The site that has no network. It need not exist yet.
     cell: CellName,
     /// The longest expected time between two bundles, such as 30d. `wattle status` warns after it.
     #[arg(long, value_name = "TIME", value_parser = units::lifetime)]
     expect: Option<Duration>,
-    /// The connected cell that exchanges bundles with it. Default: the cell of this node.
-    #[arg(long, value_name = "CELL")]
+    /// The connected site that exchanges bundles with it. Default: the site of this node.
+    #[arg(long, value_name = "SITE")]
     via: Option<CellName>,
     #[command(flatten)]
     node: NodeArgs,

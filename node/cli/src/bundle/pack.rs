@@ -18,14 +18,14 @@ use crate::{NodeArgs, units};
 
 /// Write what the other side of an air gap lacks to a stick.
 ///
-/// The bundle replaces this cell's earlier one for the same site. Nothing counts as delivered until an answer confirms it.
+/// The bundle replaces this site's earlier one for the same destination. Nothing counts as delivered until an answer confirms it.
 #[derive(Args)]
 pub(crate) struct Pack {
     /// The mounted stick, or any other folder.
     #[arg(value_name = "STICK")]
     stick: PathBuf,
-    /// The cell that the bundle is for. Repeatable. Default: all that this cell exchanges bundles with.
-    #[arg(long = "for", value_name = "CELL")]
+    /// The site that the bundle is for. Repeatable. Default: all that this site exchanges bundles with.
+    #[arg(long = "for", value_name = "SITE")]
     cells: Vec<CellName>,
     /// No answer can come back, as behind a data diode: repeat recent messages and logs, and then forget them.
     #[arg(long)]
@@ -159,7 +159,8 @@ fn peers(reply: &BundlesReply) -> Result<Vec<CellName>> {
     let peers: Vec<CellName> = peers.collect();
     if peers.is_empty() {
         bail!(
-            "the cell {} exchanges bundles with no other; declare an offline site first: wattle bundle offline CELL",
+            "the site {} exchanges bundles with no other; declare an offline site first: wattle \
+             bundle offline SITE",
             reply.cell
         );
     }

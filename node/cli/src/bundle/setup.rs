@@ -41,7 +41,7 @@ pub(crate) struct Setup {
     #[arg(long, value_name = "CODE", env = "WATTLE_SETUP_CODE", hide_env_values = true)]
     code: Option<String>,
     /// The site, if the stick sets up several.
-    #[arg(long, value_name = "CELL")]
+    #[arg(long, value_name = "SITE")]
     site: Option<CellName>,
     /// The node's data folder. Default: that of `wattle up -d`.
     #[arg(long, value_name = "FOLDER")]
@@ -79,7 +79,7 @@ impl Setup {
         let own: BundlesReply = client.get("/v1/bundles").await?;
         ensure!(
             own.cell == cell,
-            "this machine is a node of the cell {}, but the stick sets up {cell}",
+            "this machine is a node of the site {}, but the stick sets up {cell}",
             own.cell
         );
         // Two parts of a site that don't know each other would each create its stores.

@@ -48,7 +48,7 @@ impl Status {
         if self.node.json {
             print_json(&serde_json::json!({ "cell": cell, "sites": sites }))
         } else if sites.is_empty() {
-            print("no site is offline; declare one with: wattle bundle offline CELL\n")
+            print("no site is offline; declare one with: wattle bundle offline SITE\n")
         } else {
             print(&sites.iter().map(|site| site.text(now)).collect::<String>())
         }

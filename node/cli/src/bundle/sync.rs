@@ -23,7 +23,7 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval between two checks for them.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Take the bundles on a stick that are for this cell, and pack the answers.
+/// Take the bundles on a stick that are for this site, and pack the answers.
 ///
 /// A bundle is verified completely before anything changes. Taking one twice does no harm.
 #[derive(Args)]
@@ -160,7 +160,7 @@ pub(super) fn addressed(
         } else {
             String::new()
         };
-        bail!("{path} has no bundle for the cell {cell}{others}{advice}");
+        bail!("{path} has no bundle for the site {cell}{others}{advice}");
     }
     // A copy of an older bundle then changes nothing.
     bundles.sort_by_key(|bundle| {

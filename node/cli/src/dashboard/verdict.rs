@@ -183,7 +183,7 @@ fn notices(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Vec<Notice>
         if !node.damaged.is_empty() {
             notices.push(Notice::of_node(
                 id,
-                format!("{called} has damaged data: run wattle store check"),
+                format!("{called} has damaged data: run wattle store check; see: wattle help damaged-data"),
             ));
         }
         if node.duplicate_key {
@@ -206,13 +206,17 @@ fn notices(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Vec<Notice>
     }
     for (cell, [one, other]) in &state.nodes.split_cells {
         let text = format!(
-            "the cell {cell} is split: {} and {} don't reach each other",
+            "the site {cell} is split: {} and {} don't reach each other",
             name(one),
             name(other)
         );
         notices.push(Notice::of_node(*one, text));
     }
-    let clock = state.nodes.clock_off.iter().map(|off| format!("{off}: correct the clock"));
+    let clock = state
+        .nodes
+        .clock_off
+        .iter()
+        .map(|off| format!("{off}: correct the clock; see: wattle help wrong-clock"));
     let refusals = state.nodes.refused_by.iter().filter(|refusal| !refusal.other_mesh);
     let refusals = refusals
         .map(|refusal| format!("{} refuses this node: {}", name(&refusal.node), refusal.reason));

@@ -18,7 +18,8 @@ const MAX_CLOCK_OFFSET_MILLIS: u64 = 5_000;
 /// Free space below which the disk is reported, in bytes: room for an upgrade and a few updates.
 const MIN_DISK_BYTES: u64 = 1 << 30;
 
-const SET_CLOCK: &str = "set the time (timedatectl set-ntp true, or timedatectl set-time)";
+const SET_CLOCK: &str = "set the time (timedatectl set-ntp true, or timedatectl set-time); \
+    see: wattle help wrong-clock";
 
 /// What can be checked without a node.
 pub(super) fn stopped(error: &ClientError, data: Option<PathBuf>) -> Vec<Finding> {
@@ -58,7 +59,10 @@ pub(super) fn certificates(nodes: &NodesReply) -> Vec<Finding> {
     let expiring = || members(nodes).filter_map(|node| Some((node, node.certificate.as_ref()?)));
     let late = expiring().filter(|(_, one)| one.late || one.expired).map(|(node, certificate)| {
         let (name, until) = (names.short(node.id), rfc3339(certificate.until));
-        let remedy = format!("with the mesh's key, run wattle mesh renew {}", node.id);
+        let remedy = format!(
+            "renew it (see: wattle help expired-certificate): with the mesh's key, run wattle mesh renew {}",
+            node.id
+        );
         if certificate.expired {
             Finding::problem("certificate", format!("that of {name} expired at {until}"), remedy)
         } else {
@@ -76,7 +80,7 @@ pub(super) fn certificates(nodes: &NodesReply) -> Vec<Finding> {
 
 pub(super) fn disk(left: Option<u64>) -> Finding {
     let remedy = "delete other files on the disk of the data folder; wattle store ls shows the \
-                  size of each store";
+                  size of each store; see: wattle help full-disk";
     let Some(left) = left else {
         let remedy = "check that the data folder's disk is mounted (df)";
         return Finding::warning("disk", "the free space is unknown".into(), remedy);
@@ -93,7 +97,7 @@ pub(super) fn stores(nodes: &NodesReply) -> Option<Finding> {
     let own = nodes.nodes.iter().find(|node| node.is_self && !node.damaged.is_empty())?;
     let stores: Vec<String> = own.damaged.iter().map(ToString::to_string).collect();
     let text = format!("data is damaged or missing: {}", stores.join(", "));
-    Some(Finding::problem("stores", text, "run wattle store check"))
+    Some(Finding::problem("stores", text, "run wattle store check; see: wattle help damaged-data"))
 }
 
 pub(super) fn versions(nodes: &NodesReply) -> Finding {

@@ -106,7 +106,9 @@ fn peer(nodes: &NodesReply, tested: &PeerDiagnosis) -> Finding {
                     if explained.is_some() {
                         finding("network", format!("{name} can't be reached"), remedy)
                     } else {
-                        let remedy = format!("check that its node runs; then {remedy}");
+                        let remedy = format!(
+                            "check that its node runs; then {remedy}; see: wattle help no-contact"
+                        );
                         finding("network", format!("{name} does not respond"), remedy)
                     }
                 }
@@ -133,7 +135,8 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
     let names = nodes.names();
     let refusals = nodes.refused_by.iter().filter(|refusal| !refusal.other_mesh).map(|refusal| {
         let text = format!("{} refuses this node: {}", names.short(refusal.node), refusal.reason);
-        let remedy = "renew its certificate (wattle mesh renew), or join with a new invitation";
+        let remedy = "renew its certificate (wattle mesh renew), or join with a new invitation; \
+            see: wattle help expired-certificate";
         Finding::problem("membership", text, remedy)
     });
     let duplicates = nodes.nodes.iter().filter(|node| node.duplicate_key).map(|node| {
@@ -141,8 +144,9 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
         Finding::problem("membership", text, REMEDY)
     });
     let splits = nodes.split_cells.iter().map(|(cell, parts)| {
-        let text = format!("in the cell {cell}, {} don't reach each other", names.all(parts));
-        let remedy = "check its network; if they are at different sites, give each its own cell";
+        let text = format!("at the site {cell}, {} don't reach each other", names.all(parts));
+        let remedy =
+            "check its network; if they are in different places, give each its own label `cell`";
         Finding::warning("membership", text, remedy)
     });
     let links = nodes.link_warnings.iter();

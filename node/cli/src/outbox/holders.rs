@@ -24,7 +24,7 @@ const MAX_CONCURRENT: usize = 64;
 /// The part of the mesh that a command covers.
 #[derive(Args)]
 #[command(
-    mut_arg("site_cell", |cell| cell.help("Only the messages that nodes of this cell hold, or that wait for its instance"))
+    mut_arg("site_cell", |cell| cell.help("Only the messages that nodes of this site hold, or that wait for its instance"))
 )]
 pub(super) struct OutboxScope {
     #[command(flatten)]
@@ -184,7 +184,7 @@ impl OutboxHolders {
         let line = |UnansweredHolder { holder, why }: &UnansweredHolder<'_>| {
             let [node, cell] = self.place(holder.node);
             let (node, why, known) = (shown(&node), shown(why), last_known(holder));
-            format!("{node} (cell {cell}) could not be asked: {why}; {known}\n")
+            format!("{node} (site {cell}) could not be asked: {why}; {known}\n")
         };
         let partial = self.nodes.partial_note().filter(|_| self.is_partial);
         unanswered.iter().map(line).chain(partial.map(|note| format!("{note}\n"))).collect()

@@ -45,8 +45,9 @@ pub(crate) fn check_dead(nodes: &NodesReply, node: &NodeInfo) -> Result<()> {
     ensure!(!is_up(node), "node {name} is alive, so it was not replaced: stop it first");
     ensure!(
         nodes.nodes.iter().any(|other| other.cell == node.cell && is_up(other)),
-        "there is no contact with the cell of node {name}, which may be alive, so it was not replaced: start the new \
-         node at that site, with an invitation from `wattle invite --replaces`"
+        "there is no contact with the site of node {name}, which may be alive, so it was not \
+         replaced: start the new node at that site, with an invitation from `wattle invite \
+         --replaces`"
     );
     Ok(())
 }

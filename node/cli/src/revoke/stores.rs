@@ -80,11 +80,11 @@ impl Holdings {
         let lost = self.only_copies.iter().map(|(store, is_elected)| {
             if *is_elected {
                 format!(
-                    "store `{store}`: its home was revoked; to continue with an empty store: wattle store assign {store} \
-                     --to NODE"
+                    "store `{store}`: its home was revoked (see: wattle help store-without-home); \
+                     to continue with an empty store: wattle store assign {store} --to NODE"
                 )
             } else {
-                format!("store `{store}`: {HOME_IS_GONE}")
+                format!("store `{store}`: {HOME_IS_GONE}; see: wattle help store-without-home")
             }
         });
         lost.chain(self.replica_notes()).collect()
@@ -104,7 +104,8 @@ impl Holdings {
                 format!("store {instance} continues, and replaces this replica once a node with its labels is free")
             } else {
                 format!(
-                    "store {instance} has no quorum; start its other nodes, or continue without them: {}",
+                    "store {instance} has no quorum (see: wattle help no-quorum); start its other \
+                     nodes, or continue without them: {}",
                     instance.take_over_command()
                 )
             }

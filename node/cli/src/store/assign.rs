@@ -60,8 +60,10 @@ impl Assign {
         let (same, former): (Vec<NodeId>, Vec<NodeId>) = homes.partition(|home| **home == to.id);
         if let Some(away) = former.iter().find(|home| !is_there(&nodes, **home)) {
             bail!(
-                "node {} is a home of {instance}, and may come back with the data, so nothing was changed. If it is gone \
-                 for good, restore its backup (wattle node restore), or else give up its data: wattle access revoke {away}",
+                "node {} is a home of {instance}, and may come back with the data, so nothing was \
+                 changed. If it is gone for good (see: wattle help dead-machine), restore its \
+                 backup (wattle node restore), or else give up its data: wattle access revoke \
+                 {away}",
                 names.short(*away)
             );
         }

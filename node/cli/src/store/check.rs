@@ -319,7 +319,7 @@ fn conclude(reports: &[NodeReport], names: &Names, json: bool) -> Result<()> {
     damaged.sort_unstable();
     damaged.dedup();
     if !damaged.is_empty() {
-        bail!("damaged: {}", shown(&damaged.join(", ")));
+        bail!("damaged: {}; see: wattle help damaged-data", shown(&damaged.join(", ")));
     }
     ensure!(is_complete, "not everything could be checked; run this again when the cause is gone");
     Ok(())

@@ -23,6 +23,7 @@ use super::{bytes, is_there, name_unanswered};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown, table};
 use crate::questions::Asker;
+use crate::recovery::{Emergencies, Emergency};
 use crate::site::SiteArgs;
 
 /// The number of nodes that are queried concurrently.
@@ -155,18 +156,30 @@ impl Ls {
                 eprintln!("wattle: {}: {}", provider.id, shown(why));
             }
         }
-        if rows.iter().any(|row| row.site.is_some()) {
-            let with_site = |row: &Row| {
-                let [store, node, entries, size, state] = row.cells(&names);
-                let site = row.site.as_ref().map_or("-".into(), |site| shown(&site.to_string()));
-                [store, site, node, entries, size, state]
-            };
-            let rows: Vec<_> = rows.iter().map(with_site).collect();
-            return print(&table(["STORE", "SITE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows));
-        }
-        let rows: Vec<_> = rows.iter().map(|row| row.cells(&names)).collect();
-        print(&table(["STORE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows))
+        print_rows(&rows, &names)?;
+
+        let mut emergencies = Emergencies::default();
+        elected().chain(&replicated).for_each(|store| emergencies.add_store(store));
+        emergencies.add_if(rows.iter().any(|row| row.damaged), Emergency::DamagedData);
+        let is_away = |row: &Row| !row.reachable && !row.offline;
+        emergencies.add_if(rows.iter().any(is_away), Emergency::DeadMachine);
+        emergencies.print();
+        Ok(())
     }
+}
+
+fn print_rows(rows: &[Row], names: &Names) -> Result<()> {
+    if rows.iter().any(|row| row.site.is_some()) {
+        let with_site = |row: &Row| {
+            let [store, node, entries, size, state] = row.cells(names);
+            let site = row.site.as_ref().map_or("-".into(), |site| shown(&site.to_string()));
+            [store, site, node, entries, size, state]
+        };
+        let rows: Vec<_> = rows.iter().map(with_site).collect();
+        return print(&table(["STORE", "SITE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows));
+    }
+    let rows: Vec<_> = rows.iter().map(|row| row.cells(names)).collect();
+    print(&table(["STORE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows))
 }
 
 /// The stores within `scope`, and the nodes that did not respond.

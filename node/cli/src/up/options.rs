@@ -89,14 +89,14 @@ pub(super) struct Options {
     /// Don't discover nodes by multicast DNS.
     #[arg(long)]
     no_mdns: bool,
-    /// The link to other cells is paid by the byte: send little while idle, and notice failures there later. Set it on
-    /// every node of the site, which needs a cell of its own.
+    /// The link to other sites is paid by the byte: send little while idle, and notice failures there later. Set it on
+    /// every node of the site, which needs its own label `cell`.
     #[arg(long)]
     metered: bool,
     /// The folder through which nodes on this machine discover each other; `off` disables it.
     #[arg(long, value_name = "FOLDER")]
     host_directory: Option<PathBuf>,
-    /// A label by which apps can select this node. Repeatable. The label `cell` names the node's cell.
+    /// A label by which apps can select this node. Repeatable. The label `cell` names the node's site.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     pub(super) labels: Vec<(String, String)>,
     /// The public key of a publisher whose components may run here. Repeatable.

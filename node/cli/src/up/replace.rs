@@ -200,7 +200,7 @@ impl Replacement<'_> {
         let cell = CellName::LABEL;
         ensure!(
             self.own.get(cell).is_none_or(|own| own == node.cell.as_str()),
-            "{} is in the cell {}, and this node would be in another one",
+            "{} is at the site {}, and this node would be at another one",
             shown(self.old),
             node.cell
         );

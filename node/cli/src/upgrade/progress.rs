@@ -161,7 +161,11 @@ pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
         ));
     }
     if reply.partial && !reply.nodes.iter().any(|node| node.is_offline) {
-        notes.push("this node sees only its own cell and the hubs; a hub shows all nodes".into());
+        notes.push(
+            "this node sees only its own site and the central ones; a central site, such as \
+            the office, shows all nodes"
+                .into(),
+        );
     }
     notes
 }
@@ -172,7 +176,7 @@ pub(super) fn overview(reply: &UpgradeReply) -> String {
         let upgrade = &declared.release;
         let processors: Vec<&str> = upgrade.programs.keys().map(String::as_str).collect();
         let cells: Vec<&str> = upgrade.cells.iter().map(|cell| cell.as_str()).collect();
-        let cells = if cells.is_empty() { "all cells".into() } else { cells.join(", ") };
+        let cells = if cells.is_empty() { "all sites".into() } else { cells.join(", ") };
         let (version, at) = (&upgrade.version, rfc3339(declared.at));
         let processors = processors.join(", ");
         format!(

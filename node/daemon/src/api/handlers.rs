@@ -258,7 +258,10 @@ async fn apply(
                 notes.extend(providers.unresponsive_backends(&app).await);
             }
             let clock_off = state.mesh().and_then(|mesh| mesh.wrong_clock());
-            notes.extend(clock_off.map(|off| format!("{off}: correct the clock")));
+            notes.extend(
+                clock_off
+                    .map(|off| format!("{off}: correct the clock; see: wattle help wrong-clock")),
+            );
             Json(ApplyReply { app: app.name, notes }).into_response()
         }
         Err(error) => apply_failure(&error),

@@ -208,7 +208,7 @@ impl Download<'_> {
                 ArtifactFetchError::Request(error)
                     if is_guess && !matches!(error, FetchError::Wrong { .. }) =>
                 {
-                    tracing::debug!(%holder, error = error.to_string(), "failed to fetch the artifact from another cell");
+                    tracing::debug!(%holder, error = error.to_string(), "failed to fetch the artifact from another site");
                 }
                 error => *why = error,
             }

@@ -62,7 +62,7 @@ impl Bundles {
         };
         if timeout(DECLARATION_WAIT, mesh.watch_records().wait_for(is_introduced)).await.is_err() {
             tracing::warn!(
-                "packing a bundle although the summary of this cell does not list this node"
+                "packing a bundle although the summary of this site does not list this node"
             );
         }
         Ok(())
@@ -287,7 +287,7 @@ impl Bundles {
         if self.cell_of(from)? == self.own_cell()? {
             return Ok(());
         }
-        Err(CallError::new(ErrorKind::NotAllowed, "the caller belongs to another cell"))
+        Err(CallError::new(ErrorKind::NotAllowed, "the caller belongs to another site"))
     }
 
     /// The route between the cell of `from` and `peer`, if this node is on the same side of it.
@@ -302,7 +302,7 @@ impl Bundles {
         let _ = timeout(DECLARATION_WAIT, declared).await.is_ok();
         route.filter(|route| route.is_at_site == (route.site == own)).ok_or_else(|| {
             let why = format!(
-                "by its records, the cell {near} does not exchange bundles with {peer} for it"
+                "by its records, the site {near} does not exchange bundles with {peer} for it"
             );
             CallError::new(ErrorKind::NotAllowed, why)
         })

@@ -239,7 +239,10 @@ impl CallRouter {
         let call = RetryableCall::new(header, payload, body);
         let outcome = self.attempt(home, &call).await;
         if outcome.is_err() && self.state.is_gone(home) {
-            let message = format!("`{}`: {HOME_IS_GONE}", call.header.route.target);
+            let message = format!(
+                "`{}`: {HOME_IS_GONE}; see: wattle help store-without-home",
+                call.header.route.target
+            );
             return Err(CallError::new(ErrorKind::Unreachable, message));
         }
         self.or_retry(&UNCONSTRAINED, call, Some(home), outcome).await

@@ -81,7 +81,8 @@ pub(crate) enum ApplyError {
     Hubs(#[from] TooManyHubs),
     /// `--only` selects no node.
     #[error(
-        "no node that this one knows has the labels {0}, so nothing was changed; see `wattle node ls` (a node of a leaf cell knows no other leaf)"
+        "no node that this one knows has the labels {0}, so nothing was changed; see `wattle node \
+         ls` (only a central site, such as the office, knows all sites)"
     )]
     NoSuchSite(wattle_contracts::id::LabelSelector),
     /// `first` selects an offline site.

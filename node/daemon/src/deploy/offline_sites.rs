@@ -28,7 +28,7 @@ impl Deployer {
         let view = mesh.view();
         if !view.nodes.values().any(|node| node.cell == site.via) {
             return Err(ChangeError::Unknown(format!(
-                "no node of the cell {} is known, so nothing could exchange bundles with {cell}; \
+                "no node of the site {} is known, so nothing could exchange bundles with {cell}; \
                  see: wattle node ls",
                 site.via
             )));
@@ -49,7 +49,7 @@ impl Deployer {
         let mut notes = self.offline_warnings(&sites, apps);
         notes.extend(stranded_stores(&desired, &view, cell).map(|store| {
             format!(
-                "store `{store}` has data at {cell}, which other cells can no longer use; to move it: \
+                "store `{store}` has data at {cell}, which other sites can no longer use; to move it: \
                  wattle bundle online {cell}, and then wattle store move"
             )
         }));

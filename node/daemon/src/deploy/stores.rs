@@ -35,20 +35,23 @@ pub(crate) enum StoreChangeError {
     MayMergeBack { store: ComponentId, nodes: String },
     /// The store of a removed app is on an unreachable node.
     #[error(
-        "the data of store `{store}` is on node {home}, which is unreachable: start that node, or continue with an empty \
-         store: {command} --new-stores"
+        "the data of store `{store}` is on node {home}, which is unreachable \
+         (see: wattle help dead-machine): start that node, or continue with an empty store: \
+         {command} --new-stores"
     )]
     HomeUnreachable { store: ComponentId, home: String, command: String },
     /// The home of a store is gone for good.
     #[error(
-        "the data of store `{store}` was on node {home}, which is revoked, so nothing was changed; to continue with an \
-         empty store: {command} --new-stores"
+        "the data of store `{store}` was on node {home}, which is revoked, so nothing was changed \
+         (see: wattle help store-without-home); to continue with an empty store: {command} \
+         --new-stores"
     )]
     HomeRevoked { store: ComponentId, home: String, command: String },
     /// A second home would split a store whose first home may come back.
     #[error(
-        "--new-stores does not replace store `{store}`: its home is unreachable and may come back with the data. If that \
-         node is gone for good, restore its backup (wattle node restore), or else give up its data: wattle access revoke {home}"
+        "--new-stores does not replace store `{store}`: its home is unreachable and may come back \
+         with the data. If that node is gone for good (see: wattle help dead-machine), restore its \
+         backup (wattle node restore), or else give up its data: wattle access revoke {home}"
     )]
     HomeMayReturn { store: ComponentId, home: NodeId },
     /// Another `per` makes other stores of the same name.
@@ -330,7 +333,8 @@ impl Deployer {
         let (name, mut notes) = (self.name_of(home), Notes::new());
         if self.home_status(home) == HomeStatus::Unreachable {
             notes.push(format!(
-                "store `{store}` is on node {name}, which is unreachable: calls to it fail until that node is back"
+                "store `{store}` is on node {name}, which is unreachable: calls to it fail until \
+                 that node is back; see: wattle help dead-machine"
             ));
         }
         let view = self.state.view().unwrap_or_default();

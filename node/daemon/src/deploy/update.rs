@@ -40,7 +40,8 @@ pub(crate) enum Unguarded {
     #[error("`first` and --only need Wattle 0.3 on every node, and these are not known to run it: {}", listed(.0))]
     NoStages(Vec<NodeId>),
     #[error(
-        "it may run at an offline site, so it is updated cell by cell, and no connected node has a label `cell` to pause at"
+        "it may run at an offline site, so it is updated site by site, and no connected node has a \
+         label `cell` to pause at"
     )]
     NoSiteToPause,
 }

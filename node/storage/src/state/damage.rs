@@ -56,7 +56,9 @@ impl KnownDamage {
         let before = found.clone();
         found.retain(|damage| !is_settled(&damage.store));
         found.extend(damage.iter().cloned());
-        found.difference(&before).for_each(|damage| tracing::error!("{damage}"));
+        found.difference(&before).for_each(|damage| {
+            tracing::error!("found damaged data (see: wattle help damaged-data): {damage}")
+        });
         if found.is_empty() && !before.is_empty() {
             self.cleared.notify_waiters();
         }

@@ -138,7 +138,7 @@ impl Reserve {
             bail!(
                 "the node's disk is nearly full: {free} MiB are free, and {kept} MiB of them are \
                  kept for records and the audit log; what is stored can be read and deleted, which \
-                 makes room for more within seconds"
+                 makes room for more within seconds; see: wattle help full-disk"
             );
         }
         seen.written = seen.written.saturating_add(bytes);

@@ -76,8 +76,9 @@ impl ReplicaHost {
 
         let message = if locator.search.borrow().has_seen_replica() {
             format!(
-                "`{store}` has no leader, since no majority of its replicas is reachable; see `wattle store ls`, and if \
-                 the others are lost for good, the `wattle store take-over` command that it names"
+                "`{store}` has no leader, since no majority of its replicas is reachable; see \
+                 `wattle store ls`, and if the others are lost for good, the `wattle store \
+                 take-over` command that it names; see: wattle help no-quorum"
             )
         } else {
             let homeless = self.state.published().why_homeless(store);

@@ -118,7 +118,11 @@ pub(super) fn notes(all: &SitesUpdateInfo, version: Option<u64>, command: &str) 
         format!("`{name}` does not run yet: it waits for nodes with {}", shown(labels))
     }));
     if all.partial {
-        notes.push("this node knows only its own site and the hubs; for the other sites, run `wattle status` on a hub".into());
+        notes.push(
+            "this node knows only its own site and the central ones; for the other sites, \
+            run `wattle status` at a central site, such as the office"
+                .into(),
+        );
     }
     let excluded = all.sites.iter().filter(|site| site.state == SiteUpdateState::Excluded).count();
     if excluded > 0 {

@@ -72,7 +72,7 @@ impl Choice {
         let nodes: Vec<NodeId> = copies.iter().map(|copy| copy.node).collect();
         ensure!(
             copies.len() == 1 || is_one_history,
-            "`{name}` has different histories on {}: choose one with --to",
+            "`{name}` has different histories on {}: choose one with --to; see: wattle help two-histories",
             shown(&names.all(&nodes))
         );
         Ok(Self::copy(best, ContinueWith::ChosenCopy(name.clone())))

@@ -28,7 +28,7 @@ pub(super) fn link_warnings(view: &View) -> Vec<LinkWarning> {
     let is_alive = |node: &&NodeView| node.status == NodeStatus::Alive && !view.is_offline(node);
     let alive = || view.nodes.values().filter(is_alive);
     let slow = names(alive().filter(|node| node.has_slow_link)).map(|slow| {
-        warning(format!("the link to {slow}, in this node's cell, is slow: {SYMPTOM}"), REMEDY)
+        warning(format!("the link to {slow}, at this node's site, is slow: {SYMPTOM}"), REMEDY)
     });
     let mut warnings = Vec::from_iter(slow);
     if !alive().any(|node| node.has_metered_link) {
@@ -39,7 +39,7 @@ pub(super) fn link_warnings(view: &View) -> Vec<LinkWarning> {
     let is_one_cell =
         cells.len() == 1 && view.nodes.values().all(|it| cells.contains_key(&it.cell));
     if is_one_cell && alive().count() > 1 {
-        let text = "all nodes are in one cell, within which --metered has no effect";
+        let text = "all nodes are at one site, within which --metered has no effect";
         warnings.push(warning(text.into(), REMEDY));
         return warnings;
     }
@@ -60,11 +60,11 @@ pub(super) fn link_warnings(view: &View) -> Vec<LinkWarning> {
 fn mixed(cell: &CellName, nodes: &[&NodeView]) -> Option<LinkWarning> {
     let others = nodes.iter().copied().filter(|node| is_described(node) && !node.has_metered_link);
     let remedy = format!(
-        "if {} shares the metered link, set it there too: each of its connections to another cell \
-         uses {UNMETERED_COST}. Otherwise give the metered site a cell of its own",
+        "if {} shares the metered link, set it there too: each of its connections to another site \
+         uses {UNMETERED_COST}. Otherwise give the metered site its own label `cell`",
         names(others)?
     );
-    Some(warning(format!("the cell {cell} has nodes with and without --metered"), &remedy))
+    Some(warning(format!("the site {cell} has nodes with and without --metered"), &remedy))
 }
 
 /// The warning for a metered cell that is connected to too many others.
@@ -73,14 +73,19 @@ fn costly(view: &View, cells: &Cells<'_>, cell: &CellName) -> Option<LinkWarning
     let is_leaf = |cell: &CellName| view.leaves.contains(cell) || (view.is_partial && is_own(cell));
     let (count, remedy) = if is_leaf(cell) {
         let hubs = cells.keys().filter(|cell| !is_leaf(cell)).count();
-        (hubs, "a leaf connects to every hub, so keep shared components and stores in fewer cells")
+        (
+            hubs,
+            "it connects to every central site, so keep shared components and stores at fewer sites",
+        )
     } else {
-        let remedy = "a hub connects to every cell, so make it a leaf: run only parts with per = \"cell\" there";
+        let remedy = "a central site connects to all others; to avoid that, run only parts with \
+            per = \"cell\" there";
         (cells.len().saturating_sub(1), remedy)
     };
     let megabytes = (count * KB_PER_CELL).div_ceil(1000);
     let text = format!(
-        "the metered cell {cell} is connected to {count} cells, which uses about {megabytes} MB a day while idle"
+        "the metered site {cell} is connected to {count} sites, which uses about {megabytes} MB a \
+         day while idle"
     );
     (count * KB_PER_CELL > BUDGET_KB).then(|| warning(text, remedy))
 }

@@ -189,8 +189,9 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
         ("authority", _) => of_authority(mesh, &records),
         (_, Ok(Revoked::Node(node))) if is_in_other_leaf(mesh, node) => {
             let why = format!(
-                "this node sees only its own cell and the hubs, and so not the reports of {node} \
-                 that must stay valid: run this command on a node of a hub, or of that node's cell"
+                "this node sees only its own site and the central ones, and so not the reports of \
+                 {node} that must stay valid: run this command at a central site, such as the \
+                 office, or at that node's site"
             );
             return failure(StatusCode::CONFLICT, why);
         }

@@ -267,7 +267,7 @@ pub(super) fn explain(error: Error) -> SqlError {
         ErrorCode::DiskFull => {
             let why = "the disk is nearly full, or the statement's log and temporary files need more than half of \
                        its free space: change or sort fewer rows at a time, delete something, or give the node a larger \
-                       disk";
+                       disk; see: wattle help full-disk";
             return SqlError::new(SqlErrorKind::Other, why);
         }
         ErrorCode::OutOfMemory => {

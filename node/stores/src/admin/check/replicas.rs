@@ -156,7 +156,8 @@ impl StoreAdmin {
         let is_spare = self.providers.replicas().has_sound_quorum(instance, voters).await;
         ensure!(
             is_spare,
-            "the undamaged replicas of {instance} have no quorum: start its other nodes, or stop the damaged ones and run: {}",
+            "the undamaged replicas of {instance} have no quorum (see: wattle help no-quorum): \
+             start its other nodes, or stop the damaged ones and run: {}",
             instance.take_over_command()
         );
         self.providers.replicas().detach(storage).await;

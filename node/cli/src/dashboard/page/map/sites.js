@@ -16,7 +16,7 @@ import { GUTTER, LINE } from "./layout.js";
  */
 export function box(summary, { cell, x, y, width, height }, isOnly) {
   const frame = s("rect", { x: x + 0.5, y: y + 0.5, width: width - 1, height: height - 1, rx: 8 });
-  if (isOnly) return s("g", { class: "cell" }, frame, s("text", { x: x + 12, y: y + 20 }, cell === "default" ? "" : `cell ${cell}`));
+  if (isOnly) return s("g", { class: "cell" }, frame, s("text", { x: x + 12, y: y + 20 }, cell === "default" ? "" : `site ${cell}`));
   const { kind, sign, word } = look(summary.cells?.[cell] ?? { state: "idle" });
   return s("g", { class: `cell ${kind}`, "data-key": cell },
     frame,

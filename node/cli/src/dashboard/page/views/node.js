@@ -20,7 +20,7 @@ export function node({ summary, place }) {
   const rows = [
     ["Status", status(summary, node)],
     ["Id", h("code", {}, id)],
-    ["Cell", node.bridge ? `${node.cell} (bridge)` : node.cell],
+    ["Site", node.bridge ? `${node.cell} (connects to other sites)` : node.cell],
     ["Labels", node.labels],
     ["Has the data of", node.data?.join(", ")],
     ["Reached through", node.via && link(summary, node.via)],

@@ -14,11 +14,11 @@ export function nodes({ summary, place }) {
   const all = Object.entries(summary.nodes)
     .filter(([id, node]) => fits(place, node.name, id, node.cell, node.labels))
     .sort(([, a], [, b]) => a.cell.localeCompare(b.cell) || a.name.localeCompare(b.name));
-  const heads = ["Node", "Status", "Cell", "Labels", "Runs", "Round trip", "Version"];
+  const heads = ["Node", "Status", "Site", "Labels", "Runs", "Round trip", "Version"];
   const rows = table(place, "Nodes", heads, all, ([id, node]) => [
     link(summary, id),
     status(summary, node),
-    node.bridge ? `${node.cell} (bridge)` : node.cell,
+    node.bridge ? `${node.cell} (connects to other sites)` : node.cell,
     node.labels ?? "–",
     count(runs.get(id) ?? 0),
     node.rtt ?? "–",

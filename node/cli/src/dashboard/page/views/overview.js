@@ -47,7 +47,7 @@ function facts(summary) {
   const components = Object.values(summary.apps).reduce((sum, app) => sum + Object.keys(app.components).length, 0);
   const rate = calls(summary).reduce((sum, calls) => sum + (calls.rate ?? 0), 0);
   return [
-    counted(nodes.length, "node") + (cells > 1 ? ` in ${cells} cells` : ""),
+    counted(nodes.length, "node") + (cells > 1 ? ` at ${cells} sites` : ""),
     counted(Object.keys(summary.apps).length, "app"),
     counted(components, "component"),
     `${count(Math.round(rate))} calls per second between nodes`,
