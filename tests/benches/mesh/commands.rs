@@ -17,7 +17,7 @@ Measures all rows, or the named ones:
 --quick (or WATTLE_BENCH_QUICK=1) shortens every round, to see whether it works at all.
 WATTLE_NATS_SERVER and WATTLE_ETCD name the servers to compare with; else they are the system's.
 WATTLE_BENCH_PROGRAM names the wattle to measure; else it is the one built with the benchmark.
-A run without --quick writes each section of docs/internals/performance.md of which it has measured all rows.";
+A run without --quick writes each section of tests/benches/mesh/results.md of which it has measured all rows.";
 
 /// The rows of the section "Results".
 const RESULTS: [&str; 21] = [

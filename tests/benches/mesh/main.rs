@@ -2,7 +2,7 @@
 //!
 //! Every comparison alternates between the two sides in rounds and takes medians, because a machine's
 //! performance varies during a run. Slow results never fail the run. A full run writes its results into
-//! `docs/internals/performance.md`.
+//! `results.md`, from which `xtask` generates the manual's table and chart.
 
 mod across;
 mod adapters;
@@ -64,6 +64,8 @@ use self::commands::{Command, Options};
 use self::machine::Machine;
 use self::report::Report;
 use self::threads::Threads;
+
+const RESULTS_FILE: &str = "tests/benches/mesh/results.md";
 
 fn main() -> ExitCode {
     let outcome = Command::read(std::env::args().skip(1)).and_then(|command| match command {
@@ -163,7 +165,7 @@ async fn measure(options: &Options) -> Result<()> {
     }
     let mut over_lines = Report::default();
     let lines = lines::measure(options, &mut over_lines);
-    let path = places::root().join("docs/internals/performance.md");
+    let path = places::root().join(RESULTS_FILE);
     for (section, report, is_complete) in [
         ("Results", report, options.measures_results()),
         ("Replicated stores", replicated, options.measures_all(&replicas::ROWS)),
@@ -173,7 +175,7 @@ async fn measure(options: &Options) -> Result<()> {
         println!("\n{}", report.tables(true));
         if is_complete {
             report.write(&path, section, &machine)?;
-            println!("written to \"{section}\" in docs/internals/performance.md");
+            println!("written to \"{section}\" in {RESULTS_FILE}");
         }
     }
     lines

@@ -114,7 +114,7 @@ impl Report {
         self.figures.extend(other.figures);
     }
 
-    /// Formats the results as Markdown tables. The terminal also shows each target; the manual does not.
+    /// Formats the results as Markdown tables. The terminal also shows each target; the results file does not.
     pub(crate) fn tables(&self, with_targets: bool) -> String {
         let mut text = String::new();
         if !self.comparisons.is_empty() {
@@ -143,7 +143,7 @@ impl Report {
         text
     }
 
-    /// Replaces the `section` of the page at `path`.
+    /// Replaces the `section` of the results file at `path`. `tests/xtask/src/bench/results.rs` reads this format.
     pub(crate) fn write(&self, path: &Path, section: &str, machine: &Machine) -> Result<()> {
         let page =
             fs::read_to_string(path).with_context(|| format!("can't read {}", path.display()))?;
