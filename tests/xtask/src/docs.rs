@@ -1,4 +1,4 @@
-//! Checks that the links, anchors and repository paths in the documentation exist.
+//! Checks that the links, anchors and repository paths in the documentation exist, and that the manual keeps its shape.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,12 +12,15 @@ const TOP_LEVEL: [&str; 9] =
 /// Folders with build output, or with pages that describe a generated project.
 const SKIPPED: [&str; 6] = ["target", "build", "node_modules", ".git", ".venv", "templates"];
 
+/// The parts of the manual that are read rather than looked up.
+const GUIDES: [&str; 5] = ["start", "concepts", "build", "operate", "recover"];
+
 fn pages_in(folder: &Path) -> Vec<PathBuf> {
     let mut pages = Vec::new();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
         let path = entry.path();
         if entry.file_type().unwrap().is_dir() {
-            if !SKIPPED.iter().any(|name| path.ends_with(name)) {
+            if path.ends_with("docs/build") || !SKIPPED.iter().any(|name| path.ends_with(name)) {
                 pages.extend(pages_in(&path));
             }
         } else if path.extension().is_some_and(|extension| extension == "md") {
@@ -41,11 +44,16 @@ fn anchors(page: &Path) -> Vec<String> {
     prose(page).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
 }
 
+/// The targets of the links and images in `text`, except for those on the web.
+fn local_links(text: &str) -> impl Iterator<Item = &str> {
+    let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+    let images = text.split("src=\"").skip(1).filter_map(|rest| rest.split('"').next());
+    links.chain(images).filter(|link| !link.contains("://"))
+}
+
 /// The links, images and repository paths in `page` that don't exist.
 fn broken_references(root: &Path, page: &Path) -> Vec<String> {
     let text = prose(page);
-    let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-    let images = text.split("src=\"").skip(1).filter_map(|rest| rest.split('"').next());
     let exists = |link: &str| {
         let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
         let target = if file.is_empty() { page.into() } else { page.with_file_name(file) };
@@ -55,7 +63,7 @@ fn broken_references(root: &Path, page: &Path) -> Vec<String> {
         TOP_LEVEL.iter().any(|folder| code.starts_with(folder))
             && code.chars().all(|c| c.is_ascii_lowercase() || "0123456789/._-".contains(c))
     };
-    let links = links.chain(images).filter(|link| !link.contains("://") && !exists(link));
+    let links = local_links(&text).filter(|link| !exists(link));
     let code = text.split('`').skip(1).step_by(2);
     let paths = code.filter(|code| is_path(code) && !root.join(code).exists());
     links.chain(paths).map(str::to_owned).collect()
@@ -84,14 +92,53 @@ fn a_missing_page_anchor_image_or_path_is_reported() {
 }
 
 #[test]
-fn every_page_is_listed_in_its_index() {
-    let docs = paths::root().join("docs");
-    let readme = prose(&paths::root().join("README.md"));
-    let decisions = prose(&docs.join("decisions/README.md"));
-    for page in pages_in(&docs) {
+fn every_page_is_in_the_book_and_links_only_within_it() {
+    let docs = paths::root().join("docs").canonicalize().unwrap();
+    let summary = prose(&docs.join("SUMMARY.md"));
+    let decisions = prose(&docs.join("internals/decisions/index.md"));
+    for page in pages_in(&docs).iter().filter(|page| !page.ends_with("SUMMARY.md")) {
         let name = page.strip_prefix(&docs).unwrap().to_str().unwrap();
-        let is_listed = readme.contains(&format!("(docs/{name})"))
-            || name.strip_prefix("decisions/").is_some_and(|name| decisions.contains(name));
-        assert!(is_listed, "no index links to docs/{name}");
+        assert!(summary.contains(&format!("({name})")), "SUMMARY.md lacks {name}");
+        if let Some(name) =
+            name.strip_prefix("internals/decisions/").filter(|name| *name != "index.md")
+        {
+            assert!(decisions.contains(name), "the index of decisions lacks {name}");
+        }
+
+        for link in local_links(&prose(page)).filter(|link| !link.starts_with('#')) {
+            let target =
+                page.with_file_name(link.split('#').next().unwrap()).canonicalize().expect(link);
+            // The book has no page of these names.
+            let is_renamed = target.ends_with("README.md") || target.ends_with("SUMMARY.md");
+            assert!(
+                target.starts_with(&docs) && target.is_file() && !is_renamed,
+                "{name} links out of the book: {link}"
+            );
+        }
     }
+}
+
+fn guides() -> impl Iterator<Item = PathBuf> {
+    GUIDES.into_iter().flat_map(|part| pages_in(&paths::root().join("docs").join(part)))
+}
+
+#[test]
+fn the_guides_have_under_40_000_words() {
+    let words: usize =
+        guides().map(|page| fs::read_to_string(page).unwrap().split_whitespace().count()).sum();
+    assert!(words < 40_000, "they have {words}: move rare cases to the reference");
+}
+
+#[test]
+fn the_guides_say_site_instead_of_the_terms_of_the_internals() {
+    let mut found = Vec::new();
+    for page in guides().chain([paths::root().join("README.md")]) {
+        let text: String = prose(&page).to_lowercase().split('`').step_by(2).collect();
+        let without_targets = text.split_whitespace().filter_map(|word| word.split("](").next());
+        let words = without_targets.flat_map(|word| word.split(|c: char| !c.is_alphabetic()));
+        let internal = words
+            .filter(|word| ["cell", "hub", "leaf", "bridge"].contains(&word.trim_end_matches('s')));
+        found.extend(internal.map(|word| format!("{}: {word}", page.display())));
+    }
+    assert!(found.is_empty(), "{found:#?}");
 }

@@ -15,6 +15,7 @@ mod guests;
 mod integrations;
 #[cfg(test)]
 mod layers;
+mod manual;
 mod models;
 mod package;
 mod packages;
@@ -73,6 +74,8 @@ enum Task {
     Bench(bench::Options),
     /// Fuzz the parsers of untrusted input
     Fuzz(fuzz::Options),
+    /// Build the manual into `target/manual`
+    Manual,
     /// Build the Debian package, the archive for any Linux, and the container image
     Package(package::Options),
     /// Check the Helm chart, the Ansible role and the other integrations with their own tools; needs root
@@ -105,6 +108,7 @@ fn run(task: &Task) -> Result<()> {
         Task::Bundles(options) => simulations::run("bundles::", options),
         Task::Bench(options) => bench::run(options),
         Task::Fuzz(options) => fuzz::run(options),
+        Task::Manual => manual::run(),
         Task::Package(options) => package::run(options),
         Task::Integrations(options) => integrations::run(options),
         Task::Check => check::run(),

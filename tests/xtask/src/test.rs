@@ -133,6 +133,7 @@ fn compute(started: &[Program], tier: Tier, waiting: mpsc::Sender<Vec<Program>>)
                 .push(Outcome::of("checking the build without features", check_without_features));
             outcomes.push(Outcome::of("packaging", || package::test(&binary())));
         }
+        outcomes.push(Outcome::of("the manual", crate::manual::run));
         outcomes.push(Outcome::of("the SDKs", crate::sdk::run));
         outcomes.push(Outcome::of("examples in the documentation", doc_tests));
         outcomes.push(Outcome::of("linting the guests", check::lint_guests));

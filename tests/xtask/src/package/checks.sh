@@ -20,6 +20,9 @@ mkdir archive
 (umask 027 && tar -xzf "$tarball" --no-same-permissions --strip-components=1 -C archive && PREFIX=/run/prefix archive/install.sh)
 setpriv --reuid wattle --regid wattle --clear-groups /run/prefix/bin/wattle --version ||
     fail "the service's user can't run a program that was installed under umask 027"
+manual=/run/prefix/share/doc/wattle/manual
+grep -q take-over $manual/recover/no-quorum.html || fail "the manual is not installed"
+grep -q take-over $manual/searchindex*.js || fail "the manual has no search"
 
 cat >archive/bin/wattle <<'LOADER'
 #!/bin/sh

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::{Binary, made, write};
-use crate::{command, paths};
+use crate::{command, manual, paths};
 
 /// The systemd unit.
 pub(super) const UNIT: &str = include_str!("../../../../node/cli/src/up/wattle.service");
@@ -38,5 +38,6 @@ pub(super) fn lay_out(binary: &Binary, tree: &Path) -> Result<PathBuf> {
     {
         write(&doc.join(to), fs::read(paths::root().join(from))?, 0o644)?;
     }
+    manual::build(&doc.join("manual"))?;
     Ok(tree.to_path_buf())
 }

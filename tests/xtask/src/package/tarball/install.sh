@@ -31,6 +31,7 @@ else
     prefix=${PREFIX:-$HOME/.local}
 fi
 unit=/etc/systemd/system/wattle.service
+manual=$prefix/share/doc/wattle/manual
 
 if [ "$remove" ]; then
     if [ "$is_root" ] && [ -e "$unit" ]; then
@@ -39,6 +40,7 @@ if [ "$remove" ]; then
         [ -z "$has_systemd" ] || systemctl daemon-reload
     fi
     (cd "$here" && find bin share -type f) | while read -r file; do rm -f "$prefix/$file"; done
+    rm -rf "$manual"
     echo "Wattle is removed from $prefix; the data of its nodes was kept"
     exit 0
 fi
@@ -53,6 +55,8 @@ if ! error=$("$here/bin/wattle" --version 2>&1); then
     fi
     exit 1
 fi
+# The pages of an earlier version may have other names.
+[ "$here" -ef "$prefix" ] || rm -rf "$manual"
 (cd "$here" && find bin share -type f) | while read -r file; do
     mkdir -p "$prefix/$(dirname "$file")"
     # Write a new file and rename it: a running binary can't be overwritten.
