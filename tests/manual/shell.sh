@@ -39,13 +39,15 @@ crash() {
     true
 }
 
-# Drops all packets from and to other machines.
+# unplug [ADDRESS]: drops all packets from and to other machines, except for the one with that address.
 unplug() {
-    nft 'add table inet line
+    nft "add table inet line
          add chain inet line in { type filter hook input priority 0; }
          add chain inet line out { type filter hook output priority 0; }
+         ${1:+add rule inet line in ip saddr $1 accept}
+         ${1:+add rule inet line out ip daddr $1 accept}
          add rule inet line in iifname eth0 drop
-         add rule inet line out oifname eth0 drop'
+         add rule inet line out oifname eth0 drop"
 }
 
 plug() { nft delete table inet line; }

@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::time::Instant;
 
 use tempfile::TempDir;
+use tokio::sync::Mutex;
 use wattle_tests::clock::Clock;
 use wattle_tests::network::Network;
 use wattle_tests::page::{Step, is_shown, steps, transcript};
@@ -16,13 +17,21 @@ use wattle_tests::{command, paths};
 
 use super::terminal::{Machine, use_build_cache};
 
+/// Held by the scene that uses the build cache, in which all new projects have the same file.
+static IS_CACHE_FILLED: Mutex<bool> = Mutex::const_new(false);
+
 pub(super) async fn play(test: &str, page: &str) {
     if !networks(test) || !Clock::is_available(test) || !programs(test, &["curl", "script"]) {
         return;
     }
     let text = fs::read_to_string(paths::in_repository(page)).unwrap();
-    if text.contains("$ wattle new ") && !fill_build_cache().await {
-        return left_out(test, "the packages that a new project needs can't be had here");
+    let mut build_cache =
+        if text.contains("$ wattle new ") { Some(IS_CACHE_FILLED.lock().await) } else { None };
+    if let Some(is_filled) = build_cache.as_deref_mut() {
+        *is_filled = *is_filled || fill_build_cache().await;
+        if !*is_filled {
+            return left_out(test, "the packages that a new project needs can't be had here");
+        }
     }
 
     let mut scene = Scene::new(&text);
@@ -152,7 +161,7 @@ impl Scene {
         }
 
         if let Some(token) =
-            output.split_whitespace().find(|word| word.starts_with("wattle-invite:"))
+            output.split_whitespace().rfind(|word| word.starts_with("wattle-invite:"))
         {
             self.placeholders.insert("TOKEN".into(), token.into());
         }

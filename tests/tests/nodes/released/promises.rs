@@ -1,4 +1,4 @@
-//! The promises of `docs/reference/upgrade.md` to the command lines, manifests, records and data folders of released versions.
+//! The promises of `docs/reference/older-versions.md` to the command lines, manifests, records and data folders of released versions.
 
 use std::ffi::OsStr;
 use std::path::Path;
