@@ -33,7 +33,7 @@ pub const SYMPTOM: &str =
 
 /// The advice for a cell that has a slow link.
 pub const REMEDY: &str = "give each site its own label `cell`, so that gossip stays off that link: \
-    on each node of the site, run `wattle up -d --label cell=NAME` with its other labels";
+    on each node of the site, run `wattle node leave`, and then `wattle up -d --label cell=NAME` with its other labels";
 
 /// The links to the nodes of this cell.
 #[derive(Debug, Default)]

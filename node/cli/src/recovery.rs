@@ -61,7 +61,11 @@ impl Emergencies {
             return;
         }
         match &store.replication {
-            Some(set) => self.add_if(!set.quorum && !set.members.is_empty(), Emergency::NoQuorum),
+            // A site without contact may well have its quorum, and a take-over would then split the store's history.
+            Some(set) => {
+                let is_stopped = !set.quorum && set.has_contact() && !set.members.is_empty();
+                self.add_if(is_stopped, Emergency::NoQuorum);
+            }
             None => self.add_if(store.homes.len() != 1, Emergency::StoreWithoutHome),
         }
     }

@@ -102,6 +102,24 @@ fn no_message_advises_an_alias() {
 }
 
 #[test]
+fn no_message_advises_a_subcommand_that_does_not_exist() {
+    let sources = sources();
+    let mut found = Vec::new();
+    for noun in Cli::command().get_subcommands().filter(|command| command.has_subcommands()) {
+        for before in ['`', '(', ' '] {
+            let start = format!("{before}wattle {} ", noun.get_name());
+            for (name, text) in &sources {
+                let verbs =
+                    words_after(text, &start).filter(|word| word.starts_with(char::is_alphabetic));
+                let unknown = verbs.filter(|verb| noun.find_subcommand(verb).is_none());
+                found.extend(unknown.map(|verb| format!("{name}: {start}{verb}")));
+            }
+        }
+    }
+    assert!(found.is_empty(), "{found:#?}");
+}
+
+#[test]
 fn links_are_spelled_out_for_a_terminal() {
     let page = "See [a](no-quorum.md#x), [b](../reference/sql.md) or [c](#c).\n```console\nA$ echo '[d](e)'\n```\n";
     let text =

@@ -50,7 +50,7 @@ impl Deployer {
         notes.extend(stranded_stores(&desired, &view, cell).map(|store| {
             format!(
                 "store `{store}` has data at {cell}, which other sites can no longer use; to move it: \
-                 wattle bundle online {cell}, and then wattle store move"
+                 wattle bundle online {cell}, and then wattle store mv"
             )
         }));
         Ok(notes)
