@@ -334,11 +334,11 @@ impl std::fmt::Display for Ended {
 impl std::error::Error for Ended {}
 
 /// Retries `attempt` until it succeeds.
-pub(crate) async fn wait(what: &str, mut attempt: impl AsyncFnMut() -> Result<()>) -> Result<()> {
+pub(crate) async fn wait<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let begun = Instant::now();
     loop {
         match attempt().await {
-            Ok(()) => return Ok(()),
+            Ok(value) => return Ok(value),
             Err(error) if error.is::<Ended>() => return Err(error),
             Err(error) if begun.elapsed() > PATIENCE => {
                 return Err(error).with_context(|| format!("waited in vain for {what}"));

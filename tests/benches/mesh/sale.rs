@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
 use wattle_tests::http::get;
 
 use crate::commands::Options;
 use crate::helper::Helper;
 use crate::load::{self, Exchange, Expected};
-use crate::node::{Node, Site, wait};
+use crate::node::{Node, Site, run, wait};
 use crate::report::{Report, Target};
 use crate::threads::Threads;
 use crate::timed::{Timed, compared, in_turns};
@@ -75,25 +76,101 @@ path = "/office"
 
 pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()> {
     eprintln!("a sale");
+    without_replicas(options, report).await?;
+    with_replicas(options, report).await
+}
+
+async fn without_replicas(options: &Options, report: &mut Report) -> Result<()> {
     let site = Site::at(places::on_disk("sale")?)?;
     let (till, office) = open_shop(&site).await?;
     // The office is another machine, so its work is not part of a sale. The messages wait for it.
     drop(office);
-    let gateway = till.http().await?;
-    let folder = places::on_disk("native-till")?;
-    let native = Helper::start(native_till::SERVER, Threads::PerCore, folder.path().to_str())?;
-    let other: SocketAddr = native.said.parse()?;
 
-    let (rounds, time) = options.pick((8, Duration::from_secs(1)), (2, Duration::from_millis(500)));
-    let sold = std::cell::Cell::new(receipts(gateway).await?);
-    for (what, connections, target) in [
+    let rows = [
         (
             "sales of `examples/retail` per second, 64 at once (axum and rusqlite)",
             64,
             Target::AtLeast(0.7),
         ),
         ("one sale, p50 (axum and rusqlite)", 1, Target::AtMost(2.0)),
-    ] {
+    ];
+    compare(options, report, till.http().await?, rows).await
+}
+
+/// Measures the example as it ships, at the till that leads the shop's database.
+async fn with_replicas(options: &Options, report: &mut Report) -> Result<()> {
+    let site = Site::at(places::on_disk("replicated-sale")?)?;
+    let start =
+        async |name, cell| site.start_with(name, &["--http", "127.0.0.1:0", "--label", cell]).await;
+    let office = start("office", "cell=hq").await?;
+    let one = start("till-1", "cell=north").await?;
+    let other = start("till-2", "cell=north").await?;
+    wait("the office to know both tills", async || {
+        let nodes = office.get("/v1/nodes").await?.to_string();
+        ensure!(nodes.contains("till-1") && nodes.contains("till-2"), "it knows {nodes}");
+        Ok(())
+    })
+    .await?;
+
+    // Only paths and labels differ: the role of a benchmark's node is its name.
+    let mut manifest = std::fs::read_to_string(places::root().join("examples/retail/app.toml"))?
+        .replace(r#"role = "till""#, r#"role = ["till-1", "till-2"]"#);
+    for part in ["till", "office"] {
+        manifest = manifest
+            .replace(&format!("source = \"{part}\""), &format!("wasm = \"retail_{part}.wasm\""))
+            .replace(&format!("{part}/sql"), &format!("{part}-sql"));
+    }
+    deploy(&site, &manifest, &office, &one).await?;
+
+    let leader =
+        wait("three voters of the shop's database", async || shop_leader(&site, &one)).await?;
+    let leader = if run(&mut site.command(&one, &["node", "id"]))?.contains(&leader) {
+        &one
+    } else {
+        &other
+    };
+    let gateway = leader.http().await?;
+    succeeds(gateway, SELL).await?;
+    drop(office);
+
+    let rows = [(
+        "replicated sales per second, 64 at once (axum and rusqlite, unreplicated)",
+        64,
+        Target::AtLeast(0.5),
+    )];
+    compare(options, report, gateway, rows).await
+}
+
+/// The id of the node that leads the shop's database, if both tills and the tiebreaker vote.
+fn shop_leader(site: &Site, till: &Node) -> Result<String> {
+    let listed = run(&mut site.command(till, &["store", "ls", "--json"]))?;
+    let rows: Vec<Value> = serde_json::from_str(&listed)?;
+    let shop = rows
+        .iter()
+        .find(|row| row["store"] == "chain/shop" && row["role"] == "leader")
+        .context("it has no leader")?;
+
+    let members =
+        shop.pointer("/replication/members").and_then(Value::as_array).into_iter().flatten();
+    let voters = members.filter(|member| member["voter"] == true).count();
+    ensure!(voters == 3, "it has {voters}");
+    Ok(shop["node"].as_str().context("its leader has no id")?.into())
+}
+
+/// Sells at `gateway` and at the native program in turns. Each row has its name, number of connections and target.
+async fn compare(
+    options: &Options,
+    report: &mut Report,
+    gateway: SocketAddr,
+    rows: impl IntoIterator<Item = (&'static str, usize, Target)>,
+) -> Result<()> {
+    let folder = places::on_disk("native-till")?;
+    let native = Helper::start(native_till::SERVER, Threads::PerCore, folder.path().to_str())?;
+    let other: SocketAddr = native.said.parse()?;
+
+    let (rounds, time) = options.pick((8, Duration::from_secs(1)), (2, Duration::from_millis(500)));
+    let sold = std::cell::Cell::new(receipts(gateway).await?);
+    for (what, connections, target) in rows {
         let sell = async |server| {
             let load = load::put(server, SELL, connections, time).await?;
             let all = Duration::from_secs_f64(load.times.len() as f64 / load.rate);
@@ -115,19 +192,24 @@ pub(crate) async fn open_shop(site: &Site) -> Result<(Node, Node)> {
     let (till, office) = (site.start("till", true).await?, site.start("office", true).await?);
     till.sees(1).await?;
     office.sees(1).await?;
+    deploy(site, APP, &till, &till).await?;
+    Ok((till, office))
+}
+
+/// Applies `manifest` and sets a price through `admin`, and waits until `till` sells.
+async fn deploy(site: &Site, manifest: &str, admin: &Node, till: &Node) -> Result<()> {
     for part in ["till", "office"] {
         let migrations = places::root().join("examples/retail").join(part).join("sql");
         site.sign_folder(&migrations, &format!("{part}-sql"))?;
     }
-    site.apply(&till, APP, &GUESTS)?;
-    let gateway = till.http().await?;
-    for exchange in [SET_PRICE, SELL] {
-        wait(exchange.path, async || {
-            load::put(gateway, exchange, 1, Duration::ZERO).await.map(drop)
-        })
-        .await?;
-    }
-    Ok((till, office))
+    site.apply(admin, manifest, &GUESTS)?;
+    succeeds(admin.http().await?, SET_PRICE).await?;
+    succeeds(till.http().await?, SELL).await
+}
+
+async fn succeeds(gateway: SocketAddr, exchange: Exchange) -> Result<()> {
+    wait(exchange.path, async || load::put(gateway, exchange, 1, Duration::ZERO).await.map(drop))
+        .await
 }
 
 /// The number of receipts in the shop's database.
