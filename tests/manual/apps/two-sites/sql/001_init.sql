@@ -1,0 +1,1 @@
+CREATE TABLE receipts (item TEXT, cents INTEGER NOT NULL);
