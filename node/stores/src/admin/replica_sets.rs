@@ -19,8 +19,8 @@ use wattle_mesh_core::stores::{Candidates, earlier_declarations};
 use wattle_mesh_net::{NodeStatus, NodeView};
 use wattle_node_api::{DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, ReplicaSet, StoresQuery};
 
-use self::judge::Judge;
 pub(super) use self::judge::has_majority;
+use self::judge::{Judge, is_promoting};
 use super::StoreAdmin;
 
 /// Timeout for a replica's report.
@@ -200,7 +200,8 @@ impl StoreAdmin {
                 // A query may wait for a dead leader until the election is over, and then has old reports of the others.
                 let is_last = Instant::now() >= until;
                 let set = judge.majority(&self.reports(group).await);
-                if set.quorum || !has_majority(&set) || is_last {
+                let may_change = has_majority(&set) || is_promoting(&set);
+                if set.quorum || !may_change || is_last {
                     break set;
                 }
                 sleep(POLL_INTERVAL).await;
