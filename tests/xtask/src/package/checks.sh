@@ -23,6 +23,9 @@ setpriv --reuid wattle --regid wattle --clear-groups /run/prefix/bin/wattle --ve
 manual=/run/prefix/share/doc/wattle/manual
 grep -q take-over $manual/recover/no-quorum.html || fail "the manual is not installed"
 grep -q take-over $manual/searchindex*.js || fail "the manual has no search"
+touch $manual/old.html /run/prefix/share/man/man1/wattle-old.1
+PREFIX=/run/prefix archive/install.sh >/dev/null
+[ -z "$(find /run/prefix -name old.html -o -name wattle-old.1)" ] || fail "an upgrade leaves old pages behind"
 
 cat >archive/bin/wattle <<'LOADER'
 #!/bin/sh

@@ -31,7 +31,12 @@ else
     prefix=${PREFIX:-$HOME/.local}
 fi
 unit=/etc/systemd/system/wattle.service
-manual=$prefix/share/doc/wattle/manual
+
+# The pages of another version may have other names, so this archive's list of files is not enough.
+remove_pages() {
+    rm -rf "$prefix/share/doc/wattle/manual"
+    rm -f "$prefix"/share/man/man1/wattle-*.1 "$prefix"/share/man/man1/wattle-*.1.gz
+}
 
 if [ "$remove" ]; then
     if [ "$is_root" ] && [ -e "$unit" ]; then
@@ -40,7 +45,7 @@ if [ "$remove" ]; then
         [ -z "$has_systemd" ] || systemctl daemon-reload
     fi
     (cd "$here" && find bin share -type f) | while read -r file; do rm -f "$prefix/$file"; done
-    rm -rf "$manual"
+    remove_pages
     echo "Wattle is removed from $prefix; the data of its nodes was kept"
     exit 0
 fi
@@ -55,8 +60,7 @@ if ! error=$("$here/bin/wattle" --version 2>&1); then
     fi
     exit 1
 fi
-# The pages of an earlier version may have other names.
-[ "$here" -ef "$prefix" ] || rm -rf "$manual"
+[ "$here" -ef "$prefix" ] || remove_pages
 (cd "$here" && find bin share -type f) | while read -r file; do
     mkdir -p "$prefix/$(dirname "$file")"
     # Write a new file and rename it: a running binary can't be overwritten.
