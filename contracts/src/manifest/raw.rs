@@ -107,7 +107,7 @@ pub(super) struct RawLimits {
     pub(super) memory: Option<Text>,
     /// The timeout of one call. Default: "30s".
     pub(super) time: Option<Text>,
-    /// The number of concurrent calls on one node. Default: 256.
+    /// The number of concurrent calls on one node. Default and maximum: 256.
     #[schemars(range(min = 1))]
     pub(super) concurrency: Option<Spanned<u32>>,
     /// The number of calls that one instance may serve. Default: 1.
@@ -126,6 +126,7 @@ pub(super) struct RawProvider {
     /// A signed program that serves it, instead of a backend.
     pub(super) process: Option<Text>,
     /// For SQL: the folder of the migrations, relative to the manifest.
+    // Only the command line writes the other form, a table with the signed files.
     #[schemars(with = "Option<String>")]
     pub(super) migrations: Option<Spanned<toml::Value>>,
     /// The settings of the backend or process.
@@ -292,7 +293,7 @@ pub(super) struct RawUpdate {
     pub(super) deadline: Option<Text>,
     /// A path of the app whose response must have a status below 400.
     pub(super) probe: Option<Text>,
-    /// The share of calls that may fail, such as "10%".
+    /// The share of calls that may fail. Default: "50%" of at least 30 calls.
     pub(super) max_errors: Option<Text>,
     /// The share of nodes in the first wave, such as "10%". Default: one node.
     pub(super) canary: Option<Text>,

@@ -53,6 +53,10 @@ fn write_pages(command: &Command, verb: &str, folder: &Path) -> std::io::Result<
         "" => help::FIRST.iter().map(|(command, _)| *command).collect(),
         _ => help::examples_of(verb).to_vec(),
     };
+    if examples.is_empty() {
+        return Ok(());
+    }
+
     let mut end = Roff::new();
     end.control("SH", ["EXAMPLES"]).control("nf", []);
     for example in examples {

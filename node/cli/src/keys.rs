@@ -31,7 +31,8 @@ impl Id {
         {
             // On standard error, so that the id alone can be piped.
             eprintln!(
-                "its certificate is valid until {} only; renew it with the mesh's key: wattle \
+                "its certificate is valid until {} only (see: wattle help expired-certificate); \
+                 renew it with the mesh's key: wattle \
                  mesh renew {id} (or let a node do it: wattle mesh renewer)",
                 rfc3339(validity.until.0)
             );

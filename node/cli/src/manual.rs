@@ -30,6 +30,10 @@ const PAGES: &[(&str, &str)] = pages![
     "stolen-key"
 ];
 
+pub(super) fn topics() -> impl Iterator<Item = &'static str> {
+    PAGES.iter().map(|(topic, _)| *topic)
+}
+
 /// The page on `topic`, as text for a terminal.
 pub(super) fn recovery_page(topic: &str) -> Option<String> {
     let (_, page) = PAGES.iter().find(|(name, _)| *name == topic)?;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_node_api::{
-    AppInfo, DeclaredStore, MemberStatus, NodeInfo, SiteHealthInfo, UpdateState,
+    AppInfo, DeclaredStore, HealthState, MemberStatus, NodeInfo, SiteHealthInfo, UpdateState,
 };
 
 /// An emergency that a report shows.
@@ -83,11 +83,15 @@ impl Emergencies {
         }
 
         let sites = app.health.iter().flat_map(|health| &health.sites);
-        let troubled = sites.filter(|one| one.needs_attention).flat_map(|one| &one.nodes);
-        let shown: BTreeSet<_> = troubled
-            .copied()
-            .filter(|id| site.is_none_or(|site| site.nodes.contains(id)))
-            .collect();
+        let troubled = sites
+            .filter(|one| one.needs_attention && site.is_none_or(|site| site.nodes == one.nodes));
+        // Its nodes may still be only suspect.
+        self.add_if(
+            troubled.clone().any(|one| one.state == HealthState::NoContact),
+            Emergency::NoContact,
+        );
+
+        let shown: BTreeSet<_> = troubled.flat_map(|one| &one.nodes).copied().collect();
         for node in nodes.iter().filter(|node| shown.contains(&node.id)) {
             self.add_node(node);
         }

@@ -19,6 +19,7 @@ use crate::{NodeArgs, units};
 #[derive(Args)]
 pub(crate) struct Offline {
     /// The site that has no network. It need not exist yet.
+    #[arg(value_name = "SITE")]
     cell: CellName,
     /// The longest expected time between two bundles, such as 30d. `wattle status` warns after it.
     #[arg(long, value_name = "TIME", value_parser = units::lifetime)]
@@ -34,6 +35,7 @@ pub(crate) struct Offline {
 #[derive(Args)]
 pub(crate) struct Online {
     /// The offline site that has a network again.
+    #[arg(value_name = "SITE")]
     cell: CellName,
     #[command(flatten)]
     node: NodeArgs,

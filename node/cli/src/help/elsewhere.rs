@@ -1,8 +1,12 @@
-//! Command names of other tools. They are not commands here, but a user who types one gets a hint.
+//! Hints for words that are not commands: those of other tools, and misspellings that the parser can't match.
 
+use clap::CommandFactory as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use wattle_contracts::redact::{REDACTED, redact};
 use wattle_node_local::input::may_be_secret;
+
+use crate::commands::aliases::ALIASES;
+use crate::{Cli, manual};
 
 /// The names, and the hint to Wattle's equivalent.
 const ELSEWHERE: &[(&[&str], &str)] = &[
@@ -59,8 +63,9 @@ pub(crate) fn explain(error: clap::Error) -> ! {
         _ => exit(&error),
     };
     // `wattle mesh init` is a command, and `wattle mesh plan` a different kind of mistake.
-    let is_first = std::env::args().nth(1).as_ref() == Some(word);
-    match known(word).filter(|_| is_first) {
+    let first = std::env::args().skip(1).find(|argument| argument != "help");
+    let hint = known(word).map(str::to_owned).or_else(|| similar(word));
+    match hint.filter(|_| first.as_ref() == Some(word)) {
         Some(instead) => {
             eprintln!("wattle: there is no command `{word}`. {instead}");
             std::process::exit(2)
@@ -96,13 +101,36 @@ fn known(word: &str) -> Option<&'static str> {
     ELSEWHERE.iter().find(|(words, _)| words.contains(&word)).map(|(_, instead)| *instead)
 }
 
+/// Suggests what `word` is a misspelling of. The parser knows neither the aliases nor the topics of `help`.
+fn similar(word: &str) -> Option<String> {
+    let wattle = Cli::command();
+    let shown = wattle.get_subcommands().filter(|command| !command.is_hide_set());
+    let commands = shown.map(|command| (command.get_name(), command.get_name().to_owned()));
+    let aliases = ALIASES.iter().map(|(alias, command)| (*alias, command.join(" ")));
+    let topics = manual::topics().map(|topic| (topic, format!("help {topic}")));
+
+    let candidates = commands.chain(aliases).chain(topics);
+    let (typos, meant) =
+        candidates.map(|(name, meant)| (strsim::damerau_levenshtein(word, name), meant)).min()?;
+    (typos * 3 <= word.len()).then(|| format!("Did you mean `wattle {meant}`?"))
+}
+
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
-    use crate::Cli;
-    use crate::commands::aliases::ALIASES;
+
+    #[test]
+    fn a_misspelled_command_alias_or_topic_is_recognised() {
+        for (word, meant) in [
+            ("aply", "app apply"),
+            ("delpoy", "deploy"),
+            ("recover", "help recover"),
+            ("no-qourum", "help no-quorum"),
+        ] {
+            assert_eq!(similar(word), Some(format!("Did you mean `wattle {meant}`?")));
+        }
+        assert_eq!(similar("frobnicate"), None);
+    }
 
     #[test]
     fn commands_from_other_tools_work_or_are_explained() {

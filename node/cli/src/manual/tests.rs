@@ -82,7 +82,7 @@ fn messages_name_each_topic_and_no_other() {
     named.sort_unstable();
     named.dedup();
 
-    let mut topics: Vec<&str> = PAGES.iter().map(|(topic, _)| *topic).collect();
+    let mut topics: Vec<&str> = topics().collect();
     topics.sort_unstable();
     assert_eq!(named, topics);
 }

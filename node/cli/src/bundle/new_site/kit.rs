@@ -113,7 +113,7 @@ impl Kit {
         match cells.as_slice() {
             [only] => Ok(only.clone()),
             [] => {
-                let cell = wanted.map_or("CELL", CellName::as_str);
+                let cell = wanted.map_or("SITE", CellName::as_str);
                 bail!(
                     "the stick has no such invitation; at the office: wattle bundle pack STICK --new-site {cell}"
                 )

@@ -44,7 +44,7 @@ elif ! can_set_up "$program"; then
     if [ ! -f "$source.sha256" ]; then
         others=$(cd "$here/programs" 2>/dev/null && ls | sed -n 's/\.sha256$//p' | xargs)
         fail "this machine's processor is $processor, but the stick has the program for: ${others:-none}.
-At the office, add the right one: wattle bundle pack STICK --new-site CELL --program FILE"
+At the office, add the right one: wattle bundle pack STICK --new-site SITE --program FILE"
     fi
     new=$program.new
     trap 'rm -f "$new"' EXIT
