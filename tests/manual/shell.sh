@@ -11,9 +11,15 @@ FILES=$REPOSITORY/tests/manual
 GUESTS=$REPOSITORY/target/guests
 LAST_OUTPUT=$SCENE/last-output
 
-# A page must not change the real machine, so `sudo PROGRAM` runs only the stand-in `sudo_PROGRAM`.
-sudo() { "sudo_$1" "${@:2}"; }
+# A page must not change the real machine, so `sudo PROGRAM` runs only the stand-in `sudo_PROGRAM`. The system service's
+# data folder stands for this machine's.
+sudo() {
+    set -- "${@/#\/var\/lib\/wattle/$DATA}"
+    "sudo_$1" "${@:2}"
+}
 sudo_apt() { :; }
+sudo_df() { df "$@"; }
+sudo_mv() { mv "$@"; }
 sudo_wattle() { wattle "$@"; }
 
 # await PATTERN COMMAND...: repeats the command until a line of its output matches.

@@ -56,7 +56,10 @@ fn every_command_of_start_and_recover_is_in_a_scene() {
             let has_command = block
                 .lines()
                 .any(|line| line.trim_start().starts_with("wattle ") || line.contains("$ "));
-            assert!(!has_command || block.starts_with("console\n"), "{page}: nothing runs {block}");
+            assert!(
+                !has_command || block.starts_with("console\n"),
+                "{page}: mark this block as `console`, so that it is run: {block}"
+            );
         }
     }
 }

@@ -17,8 +17,3 @@ open_shop() {
 
 # Counts the replicas that work, and lack no write.
 current_replicas() { wattle store ls chain | grep -Ec '^chain/shop .* (leader|follower|tiebreaker)$'; }
-
-# The service's data folder stands for this machine's.
-sudo_wattle() { wattle "${@//\/var\/lib\/wattle/$DATA}"; }
-sudo_mv() { mv "${@//\/var\/lib\/wattle/$DATA}"; }
-sudo_df() { df "${@//\/var\/lib\/wattle/$DATA}"; }

@@ -70,7 +70,9 @@ async fn fill_build_cache() -> bool {
     let mut build = tokio::process::Command::new(paths::wattle());
     use_build_cache(build.as_std_mut());
     build.args(["component", "build"]).current_dir(project).stdin(Stdio::null());
-    build.output().await.unwrap().status.success()
+    let built = build.output().await.unwrap();
+    println!("{}", String::from_utf8_lossy(&built.stderr));
+    built.status.success()
 }
 
 struct Scene {

@@ -81,8 +81,9 @@ impl Machine {
         let log = self.scene.join(format!("{}.terminal-{}", self.name, self.terminals.len()));
         let screen = File::options().create(true).append(true).open(&log).unwrap();
 
-        // In a namespace of processes, nodes in the background end with the shell.
-        let mut shell = self.place.command(Path::new("unshare"));
+        // In a namespace of processes, nodes in the background end with the shell, and that ends with the test.
+        let mut shell = self.place.command(Path::new("setpriv"));
+        shell.args(["--pdeathsig", "KILL", "unshare"]);
         shell.args(["--uts", "--pid", "--kill-child", "--mount-proc", "bash"]);
         shell.arg(paths::in_repository("tests/manual/boot.sh")).current_dir(&home);
 
