@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tokio::sync::Mutex;
@@ -13,9 +13,14 @@ use wattle_tests::clock::Clock;
 use wattle_tests::network::Network;
 use wattle_tests::page::{Step, is_shown, steps, transcript};
 use wattle_tests::requirement::{left_out, networks, programs};
+use wattle_tests::wait::eventually;
 use wattle_tests::{command, paths};
 
-use super::terminal::{Machine, use_build_cache};
+use super::terminal::{Machine, Screen, use_build_cache};
+
+/// Commands that only read a state which spreads by gossip. A reader repeats them until it has arrived.
+const REPORTS: [&str; 4] = ["wattle status", "wattle node ls", "wattle store ls", "wattle doctor"];
+const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Held by the scene that uses the build cache, in which all new projects have the same file.
 static IS_CACHE_FILLED: Mutex<bool> = Mutex::const_new(false);
@@ -147,17 +152,18 @@ impl Scene {
 
         println!("{name}$ {}", step.command);
         let begun = Instant::now();
-        let screen = machine.run(&typed).await;
-        let output = screen.lines.join("\n");
-        println!("{output}\n[status {:?} after {:.1?}]", screen.status, begun.elapsed());
-
         let must_fail = std::mem::take(&mut self.is_failure_expected);
-        if let Some(status) = screen.status {
-            assert_eq!(status != 0, must_fail, "`{}` has exited with {status}", step.command);
-            let lines: Vec<&str> = output.lines().collect();
-            let is_as_shown = step.output.is_empty() || is_shown(&step.output, &lines, true);
-            assert!(is_as_shown, "`{}` should print\n{}", step.command, step.output.join("\n"));
-        }
+        let command = step.command.trim_start_matches("sudo ");
+        let is_report = REPORTS.iter().any(|report| command.starts_with(report));
+        let within = if is_report { REPORT_TIMEOUT } else { Duration::ZERO };
+        let screen = eventually(&format!("`{command}` does what is shown"), within, async || {
+            let screen = machine.run(&typed).await;
+            check(step, must_fail, &screen).map(|()| screen)
+        })
+        .await;
+        let output = screen.lines.join("\n");
+        println!("{output}\n[{:.1?}]", begun.elapsed());
+
         if step.interrupted {
             machine.interrupt().await;
         }
@@ -180,4 +186,17 @@ impl Scene {
         }
         filled
     }
+}
+
+/// Compares a command that has ended with its step.
+fn check(step: &Step, must_fail: bool, screen: &Screen) -> Result<(), String> {
+    let Some(status) = screen.status else { return Ok(()) };
+    let lines: Vec<&str> = screen.lines.iter().map(String::as_str).collect();
+    if (status != 0) != must_fail {
+        return Err(format!("exit status {status}, after\n{}", lines.join("\n")));
+    }
+    if !step.output.is_empty() && !is_shown(&step.output, &lines, true) {
+        return Err(format!("\n{}\ninstead of\n{}", lines.join("\n"), step.output.join("\n")));
+    }
+    Ok(())
 }
