@@ -30,6 +30,11 @@ const PAGES: &[(&str, &str)] = pages![
     "stolen-key"
 ];
 
+const FOOTER: &str = "\
+If you started the node without sudo, leave it out here too: your data is in ~/.local/share/wattle.
+The packages install the whole manual in share/doc/wattle/manual, below /usr or /usr/local.
+";
+
 pub(super) fn topics() -> impl Iterator<Item = &'static str> {
     PAGES.iter().map(|(topic, _)| *topic)
 }
@@ -38,9 +43,7 @@ pub(super) fn topics() -> impl Iterator<Item = &'static str> {
 pub(super) fn recovery_page(topic: &str) -> Option<String> {
     let (_, page) = PAGES.iter().find(|(name, _)| *name == topic)?;
     let text = plain_text(page);
-    Some(format!(
-        "{text}\nThe packages install the whole manual in share/doc/wattle/manual, below /usr or /usr/local.\n"
-    ))
+    Some(format!("{text}\n{FOOTER}"))
 }
 
 /// Indents code blocks, and spells out links.
