@@ -19,8 +19,8 @@ use wattle_mesh_core::stores::{Candidates, earlier_declarations};
 use wattle_mesh_net::{NodeStatus, NodeView};
 use wattle_node_api::{DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, ReplicaSet, StoresQuery};
 
+use self::judge::Judge;
 pub(super) use self::judge::has_majority;
-use self::judge::{Judge, is_promoting};
 use super::StoreAdmin;
 
 /// Timeout for a replica's report.
@@ -196,11 +196,17 @@ impl StoreAdmin {
             judge.each_side(&self.ask(&asked, ask).await, &asked)
         } else {
             let until = Instant::now() + ELECTION_TIME;
+            let mut may_confirm = true;
             loop {
                 // A query may wait for a dead leader until the election is over, and then has old reports of the others.
                 let is_last = Instant::now() >= until;
                 let set = judge.majority(&self.reports(group).await);
-                let may_change = has_majority(&set) || is_promoting(&set);
+
+                // Reports are not simultaneous: a replica may have finished its copy after its own report, and before
+                // the leader's counted it as a voter. A second round shows that.
+                let is_doubtful = set.members.iter().any(|one| one.reachable && !one.role.works());
+                let may_change =
+                    has_majority(&set) || (is_doubtful && std::mem::take(&mut may_confirm));
                 if set.quorum || !may_change || is_last {
                     break set;
                 }

@@ -233,16 +233,6 @@ pub(in crate::admin) fn has_majority(set: &ReplicaSet) -> bool {
         .serves()
 }
 
-/// Whether a leader counts on the vote of a replica that reports no data. The reports are not simultaneous, so that
-/// replica may have finished its copy between the two.
-pub(super) fn is_promoting(set: &ReplicaSet) -> bool {
-    set.members.iter().any(|one| one.role == ReplicaRole::Leader)
-        && set
-            .members
-            .iter()
-            .any(|one| one.voter && one.reachable && one.role == ReplicaRole::Learner)
-}
-
 fn finish(set: ReplicaSet, is_placed: bool) -> ReplicaSet {
     let settled =
         set.quorum && is_placed && set.members.iter().all(|one| !one.reachable || one.role.works());
