@@ -32,10 +32,15 @@ else
 fi
 unit=/etc/systemd/system/wattle.service
 
-# The pages of another version may have other names, so this archive's list of files is not enough.
-remove_pages() {
-    rm -rf "$prefix/share/doc/wattle/manual"
-    rm -f "$prefix"/share/man/man1/wattle-*.1 "$prefix"/share/man/man1/wattle-*.1.gz
+# Removes the pages that another version has installed under other names. A man page is ours if its synopsis is.
+remove_old_pages() {
+    (
+        cd "$prefix" || exit
+        find share/doc/wattle/manual -type f || true
+        grep -l '^\\fBwattle [a-z]' share/man/man1/wattle-*.1
+    ) 2>/dev/null | while read -r file; do
+        [ -e "$here/$file" ] || rm -f "$prefix/$file"
+    done
 }
 
 if [ "$remove" ]; then
@@ -45,7 +50,7 @@ if [ "$remove" ]; then
         [ -z "$has_systemd" ] || systemctl daemon-reload
     fi
     (cd "$here" && find bin share -type f) | while read -r file; do rm -f "$prefix/$file"; done
-    remove_pages
+    remove_old_pages
     echo "Wattle is removed from $prefix; the data of its nodes was kept"
     exit 0
 fi
@@ -60,7 +65,6 @@ if ! error=$("$here/bin/wattle" --version 2>&1); then
     fi
     exit 1
 fi
-[ "$here" -ef "$prefix" ] || remove_pages
 (cd "$here" && find bin share -type f) | while read -r file; do
     mkdir -p "$prefix/$(dirname "$file")"
     # Write a new file and rename it: a running binary can't be overwritten.
@@ -72,6 +76,7 @@ fi
     esac
     mv -f "$prefix/$file.new" "$prefix/$file"
 done
+remove_old_pages
 
 if [ "$is_root" ] && command -v useradd >/dev/null; then
     getent group wattle >/dev/null || groupadd --system wattle
