@@ -32,7 +32,7 @@ const PAGES: &[(&str, &str)] = pages![
 
 const FOOTER: &str = "\
 If you started the node without sudo, leave it out here too: your data is in ~/.local/share/wattle.
-The packages install the whole manual in share/doc/wattle/manual, below /usr or /usr/local.
+The whole manual is in share/doc/wattle/manual, below /usr, /usr/local or ~/.local.
 ";
 
 pub(super) fn topics() -> impl Iterator<Item = &'static str> {
