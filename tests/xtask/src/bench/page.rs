@@ -10,7 +10,7 @@ use super::summary::Row;
 /// Returns `page` with its generated parts replaced.
 pub(super) fn update(page: &str, rows: &[Row]) -> Result<String> {
     let mut runs = Vec::new();
-    for run in rows.iter().filter_map(|row| row.measurement.run) {
+    for run in rows.iter().map(|row| row.measurement.run) {
         if !runs.contains(&run) {
             runs.push(run);
         }
@@ -21,23 +21,22 @@ pub(super) fn update(page: &str, rows: &[Row]) -> Result<String> {
 }
 
 fn table(rows: &[Row], runs: &[&str]) -> String {
-    let mut text = String::from(
-        "| job | Wattle | peer | speed | version ([run](#runs)) |\n|---|--:|---|--:|---|\n",
-    );
+    let mut text =
+        String::from("| job | Wattle | peer | speed | [run](#runs) |\n|---|--:|---|--:|---|\n");
     for Row { label, peer, measurement, speed } in rows {
-        let Measurement { ours, theirs, version, run, .. } = measurement;
+        let Measurement { ours, theirs, run, .. } = measurement;
         let peer = if peer.is_empty() { String::new() } else { format!("{peer}: {theirs}") };
         let speed = speed.map_or_else(String::new, |speed| format!("{speed:.2}×"));
-        let index = runs.iter().position(|it| Some(*it) == *run);
-        let run = index.map_or_else(String::new, |index| format!(" ({})", index + 1));
-        let _ = writeln!(text, "| {label} | {ours} | {peer} | {speed} | {version}{run} |");
+        let run = runs.iter().take_while(|other| *other != run).count() + 1;
+        let _ = writeln!(text, "| {label} | {ours} | {peer} | {speed} | {run} |");
     }
     text
 }
 
 /// Replaces the text between the two comments that mark `part`.
 fn replace(page: &str, part: &str, text: &str) -> Result<String> {
-    let (start, end) = (format!("<!-- generated {part} -->"), format!("<!-- /{part} -->"));
+    let start = format!("<!-- generated {part} -->");
+    let end = format!("<!-- /{part} -->");
     let (before, after) = page
         .split_once(&start)
         .and_then(|(before, rest)| Some((before, rest.split_once(&end)?.1)))

@@ -7,9 +7,8 @@ pub(super) struct Measurement<'a> {
     pub(super) ours: &'a str,
     /// The peer's figure, or the reason why there is none.
     pub(super) theirs: &'a str,
-    pub(super) version: &'a str,
-    /// The version, build, date and machine of its run, unless it was measured apart from one.
-    pub(super) run: Option<&'a str>,
+    /// The version, build, date and machine of its run.
+    pub(super) run: &'a str,
 }
 
 /// The table rows of all sections that begin with the description of a run.
@@ -27,10 +26,5 @@ pub(super) fn parse(text: &str) -> Vec<Measurement<'_>> {
 
 fn parse_row<'a>(line: &'a str, run: &'a str) -> Option<Measurement<'a>> {
     let mut cells = line.strip_prefix('|')?.split('|').map(str::trim);
-    let (name, ours, theirs) = (cells.next()?, cells.next()?, cells.next()?);
-    let (name, version, run) = match name.split_once(" (version ") {
-        Some((name, version)) => (name, version.strip_suffix(')')?, None),
-        None => (name, run.split_once(',')?.0, Some(run)),
-    };
-    Some(Measurement { name, ours, theirs, version, run })
+    Some(Measurement { name: cells.next()?, ours: cells.next()?, theirs: cells.next()?, run })
 }

@@ -56,7 +56,8 @@ impl Job {
 
 /// The quotient of two figures with the same unit.
 fn ratio(dividend: &str, divisor: &str) -> Option<f64> {
-    let ((dividend, unit), (divisor, other_unit)) = (quantity(dividend)?, quantity(divisor)?);
+    let (dividend, unit) = quantity(dividend)?;
+    let (divisor, other_unit) = quantity(divisor)?;
     Some(dividend / divisor).filter(|ratio| unit == other_unit && ratio.is_normal())
 }
 
@@ -113,7 +114,7 @@ const JOBS: &[Job] = &[
         label: "sales per second, replicated",
         peer: "native",
         kind: Kind::Rate,
-        name: "sales per second with the example's own manifest, at the faster of two tills (a native program)",
+        name: "replicated sales per second, 64 at once (axum and rusqlite, unreplicated)",
     },
     Job {
         label: "remote key-value writes per second†",
