@@ -24,11 +24,11 @@ manual=/run/prefix/share/doc/wattle/manual
 grep -q take-over $manual/recover/no-quorum.html || fail "the manual is not installed"
 grep -q take-over $manual/searchindex*.js || fail "the manual has no search"
 man=/run/prefix/share/man/man1
-cp $man/wattle-up.1 $man/wattle-old.1
-touch $manual/old.html $man/wattle-exporter.1
+cp $man/wattle-up.1.gz $man/wattle-old.1.gz
+touch $manual/old.html $man/wattle-exporter.1.gz
 PREFIX=/run/prefix archive/install.sh >/dev/null
-[ -z "$(find /run/prefix -name old.html -o -name wattle-old.1)" ] || fail "an upgrade leaves old pages behind"
-[ -e $man/wattle-exporter.1 ] || fail "an upgrade deletes the page of another program"
+[ -z "$(find /run/prefix -name old.html -o -name wattle-old.1.gz)" ] || fail "an upgrade leaves old pages behind"
+[ -e $man/wattle-exporter.1.gz ] || fail "an upgrade deletes the page of another program"
 
 cat >archive/bin/wattle <<'LOADER'
 #!/bin/sh

@@ -37,7 +37,9 @@ remove_old_pages() {
     (
         cd "$prefix" || exit
         find share/doc/wattle/manual -type f || true
-        grep -l '^\\fBwattle [a-z]' share/man/man1/wattle-*.1
+        for page in share/man/man1/wattle-*.1.gz; do
+            ! gzip -dc "$page" | grep -q '^\\fBwattle [a-z]' || echo "$page"
+        done
     ) 2>/dev/null | while read -r file; do
         [ -e "$here/$file" ] || rm -f "$prefix/$file"
     done
