@@ -67,7 +67,7 @@ pub(super) struct RawComponent {
     /// The number of nodes that run it: a number, "all", or a range such as "1..8". Default: 1.
     #[schemars(default, schema_with = "schema::component_replicas")]
     pub(super) replicas: Option<Spanned<toml::Value>>,
-    /// How a range of replicas follows the load.
+    /// The autoscaling settings for a range of replicas.
     pub(super) scaling: Option<Spanned<RawScaling>>,
     /// A label whose value should differ between the replicas' nodes.
     pub(super) spread: Option<Text>,
@@ -96,7 +96,7 @@ pub(super) struct RawScaling {
     /// The target load of a replica, in percent of `limits.concurrency`. Default: "70%".
     #[schemars(default, schema_with = "schema::percentage")]
     pub(super) target: Option<Spanned<toml::Value>>,
-    /// How long the load must be low before a replica is stopped. Default: "5min".
+    /// The time for which the load must be low before a replica is stopped. Default: "5min".
     pub(super) cooldown: Option<Text>,
 }
 
@@ -158,7 +158,7 @@ pub(super) struct RawProvider {
     /// The number of nodes that hold the store's data, or "all" for an each-side store.
     #[schemars(default, schema_with = "schema::store_replicas")]
     pub(super) replicas: Option<Spanned<toml::Value>>,
-    /// Which side of a network partition may use the store. Default: "majority".
+    /// The side of a network partition that may use the store. Default: "majority".
     #[schemars(extend("enum" = ["majority", "each-side"]))]
     pub(super) during_partition: Option<Text>,
     /// A label whose value should differ between the replicas' nodes.
@@ -276,7 +276,7 @@ pub(super) struct RawTimer {
     pub(super) cron: Option<Text>,
     /// The time zone of `cron`, such as "Europe/Berlin". Default: "UTC".
     pub(super) zone: Option<Text>,
-    /// Which side of a network partition runs it. Default: "each-side".
+    /// The side of a network partition that runs it. Default: "each-side".
     #[schemars(extend("enum" = ["each-side", "majority"]))]
     pub(super) during_partition: Option<Text>,
     /// Whether the last missed run is made up for. Default: "last".
@@ -287,7 +287,7 @@ pub(super) struct RawTimer {
 #[derive(Deserialize, JsonSchema, Default)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawUpdate {
-    /// How long a component must run on a node to count as healthy. Default: "500ms".
+    /// The time for which a component must run on a node to count as healthy. Default: "500ms".
     pub(super) healthy_after: Option<Text>,
     /// The time within which it must be healthy on all nodes. Default: "10min".
     pub(super) deadline: Option<Text>,
