@@ -332,6 +332,8 @@ impl ReplicaHost {
         let mut groups = self.groups_mut();
         groups.by_storage.retain(|_, other| !Arc::ptr_eq(other, group));
         groups.by_instance.retain(|_, other| !Arc::ptr_eq(other, group));
+        // The store's home may found it now, and no record or view need change any more.
+        self.changed.notify_one();
         self.state.wake_scheduler();
         Ok(())
     }
