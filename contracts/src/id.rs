@@ -9,6 +9,7 @@ mod hash;
 mod name;
 mod node_value;
 mod selector;
+mod site_name;
 mod subject;
 pub mod topic_level;
 
@@ -19,6 +20,7 @@ pub use hash::{AuthorityKey, Digest, InviteKey, MeshId, NodeId, OperatorKey, Pub
 pub use name::{AppName, CellName, ComponentId, LinkName, LocalName};
 pub use node_value::NodeValueName;
 pub use selector::{LabelCondition, LabelSelector, split_selector};
+pub use site_name::SiteName;
 pub use subject::{Subject, SubjectPattern};
 
 /// Key-value labels that nodes carry and placement selects by: `region = "north"`.

@@ -33,7 +33,9 @@ mod resealed_keys;
 mod revocation;
 mod route;
 mod secret;
+mod site;
 mod site_update;
+mod site_values;
 mod store_deletion;
 mod store_epochs;
 mod summary;
@@ -42,6 +44,7 @@ mod timer_runs;
 mod update;
 mod update_verdicts;
 mod upgrade;
+mod window;
 
 pub use adapter::AdapterSpec;
 pub use ancestry::Ancestry;
@@ -80,9 +83,11 @@ pub use resealed_keys::{ResealedKey, ResealedKeys};
 pub use revocation::{Revocation, Revoked};
 pub use route::{HttpRoute, internal_host_name};
 pub use secret::{SealedKey, Secret};
+pub use site::{Site, SiteClosing, SiteRecord};
 pub use site_update::{
     PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
 };
+pub use site_values::SiteValues;
 pub use store_deletion::StoreDeletion;
 pub use store_epochs::{StoreEpochs, StoreEvent, StoreEventKind};
 pub use summary::{CellMember, Declaration, Summary};
@@ -91,6 +96,7 @@ pub use timer_runs::{TimerRun, TimerRuns};
 pub use update::{Update, UpdatePolicy};
 pub use update_verdicts::{UpdateFailure, UpdateVerdict, UpdateVerdicts};
 pub use upgrade::{ReleaseFile, ReleaseVersion, Upgrade, UpgradeReport, UpgradeState};
+pub use window::Window;
 
 use open_app::ReadApp;
 use serde::{Deserialize, Serialize};

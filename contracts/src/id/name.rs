@@ -67,8 +67,8 @@ name!(
     LinkName, "a link's name"
 );
 name!(
-    /// A cell: the nodes that gossip with each other.
-    CellName, "a site's name"
+    /// A cell: the nodes that gossip with each other. It is the id of a site.
+    CellName, "a site's id"
 );
 
 impl LocalName {
@@ -84,6 +84,11 @@ impl CellName {
 
     /// The label that assigns a node to a cell.
     pub const LABEL: &str = "cell";
+
+    /// An id that the caller has built from valid parts.
+    pub(super) fn checked_by_caller(id: &str) -> Self {
+        Self(id.into())
+    }
 }
 
 impl Default for CellName {

@@ -1,0 +1,101 @@
+//! Maintenance windows: the recurring hours, in a site's local time, in which it may switch to a new version.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::schedule::{Schedule, ScheduleError};
+use crate::trust::UnixMillis;
+
+/// A maintenance window, as it is declared for all sites.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Window {
+    /// The cron pattern of its openings, in its [recorded form](crate::schedule::crontab).
+    pub cron: String,
+    /// The time for which it stays open, in seconds.
+    pub open_seconds: u64,
+    /// The time zone of all sites. Without one, each site uses its value [`super::SiteValues::ZONE`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// The time after the declaration at which a site stops waiting for the window, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latest_seconds: Option<u64>,
+}
+
+impl Window {
+    /// The earliest time from `now` on at which a site may switch to a version that was declared at `declared`; `None` if
+    /// there is none. `site_zone` is the site's own time zone.
+    pub fn next_switch(
+        &self,
+        site_zone: Option<&str>,
+        declared: UnixMillis,
+        now: UnixMillis,
+    ) -> Result<Option<UnixMillis>, ScheduleError> {
+        let zone = self.zone.as_deref().or(site_zone).unwrap_or(Schedule::DEFAULT_ZONE);
+        let schedule = Schedule::cron(&self.cron, zone)?;
+
+        // A clock that is behind the declaration is wrong, and says nothing about the local hour.
+        let from = now.max(declared);
+        let open_for = Duration::from_secs(self.open_seconds);
+        let is_open = schedule.latest(from).is_some_and(|opened| from < opened.plus(open_for));
+        let opening = if is_open { Some(from) } else { schedule.next_after(from) };
+
+        let latest = self.latest_seconds.map(|seconds| declared.plus(Duration::from_secs(seconds)));
+        Ok(opening.into_iter().chain(latest.map(|latest| latest.max(from))).min())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(text: &str) -> UnixMillis {
+        UnixMillis(text.parse::<jiff::Timestamp>().unwrap().as_millisecond().try_into().unwrap())
+    }
+
+    fn nightly() -> Window {
+        Window {
+            cron: "0 2 * * *".into(),
+            open_seconds: 3 * 3600,
+            zone: None,
+            latest_seconds: None,
+        }
+    }
+
+    fn next(window: &Window, zone: &str, declared: &str, now: &str) -> UnixMillis {
+        window.next_switch(Some(zone), at(declared), at(now)).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_window_opens_and_closes_in_local_time() {
+        let declared = "2027-01-10T12:00Z";
+        for (zone, now, expected) in [
+            ("Europe/Berlin", declared, "2027-01-11T01:00Z"),
+            ("Asia/Tokyo", declared, "2027-01-10T17:00Z"),
+            ("Europe/Berlin", "2027-01-11T03:59Z", "2027-01-11T03:59Z"),
+            ("Europe/Berlin", "2027-01-11T04:00Z", "2027-01-12T01:00Z"),
+        ] {
+            assert_eq!(next(&nightly(), zone, declared, now), at(expected), "{zone} {now}");
+        }
+    }
+
+    #[test]
+    fn a_window_opens_in_the_night_that_skips_its_hour() {
+        let noon = "2027-03-27T12:00Z";
+        assert_eq!(next(&nightly(), "Europe/Berlin", noon, noon), at("2027-03-28T01:00Z"));
+    }
+
+    #[test]
+    fn a_clock_in_1970_opens_no_window() {
+        let next = next(&nightly(), "UTC", "2027-01-10T12:00Z", "1970-01-01T02:30Z");
+        assert_eq!(next, at("2027-01-11T02:00Z"));
+    }
+
+    #[test]
+    fn a_site_that_misses_its_windows_switches_at_the_latest_time() {
+        let window = Window { latest_seconds: Some(7 * 24 * 3600), ..nightly() };
+        let declared = "2027-01-10T12:00Z";
+        assert_eq!(next(&window, "UTC", declared, "2027-01-17T09:00Z"), at("2027-01-17T12:00Z"));
+        assert_eq!(next(&window, "UTC", declared, "2027-01-18T09:00Z"), at("2027-01-18T09:00Z"));
+    }
+}
