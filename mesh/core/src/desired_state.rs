@@ -26,6 +26,7 @@ use crate::links::{Import, ImportTarget, Links};
 use crate::offline::OfflineSites;
 use crate::publishers::Publishers;
 use crate::rollout::InForce;
+use crate::roster::ClosedSites;
 use crate::routes::Routes;
 use crate::routing::{CallTarget, carries};
 use crate::sites::{self, OwnSite};
@@ -50,6 +51,7 @@ pub struct DesiredState {
     settings: ConfigOverrides,
     publishers: Publishers,
     offline_sites: OfflineSites,
+    closed_sites: ClosedSites,
     routes: Routes,
     /// The apps whose record also holds a previous version.
     updates: BTreeMap<AppName, Arc<AppUpdate>>,
@@ -134,6 +136,7 @@ impl DesiredState {
         let mut settings = ConfigOverrides::default();
         let mut publishers = Vec::new();
         let mut offline_sites = OfflineSites::default();
+        let mut closed_sites = ClosedSites::default();
         let mut deletions = Deletions::default();
         let mut followed = BTreeMap::new();
         let mut unlocalized = BTreeMap::new();
@@ -158,6 +161,7 @@ impl DesiredState {
             }
             claims.add(record);
             offline_sites.add(record);
+            closed_sites.add(record);
             deletions.extend(StoreDeletion::of(&record.key));
             match (&record.key, &record.body) {
                 (RecordKey::Link(key), RecordBody::Link(link)) => {
@@ -214,6 +218,7 @@ impl DesiredState {
             settings,
             publishers,
             offline_sites,
+            closed_sites,
             routes,
             updates,
             other_versions,
@@ -291,6 +296,11 @@ impl DesiredState {
     /// The deletions of stores that are recorded, or that a declaration names.
     pub fn deletions(&self) -> &Deletions {
         &self.deletions
+    }
+
+    /// The sites that are closed.
+    pub fn closed_sites(&self) -> &ClosedSites {
+        &self.closed_sites
     }
 
     /// The declared apps, by name.

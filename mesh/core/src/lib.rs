@@ -50,6 +50,7 @@ pub mod renewal;
 pub mod replicator;
 pub mod rights;
 pub mod rollout;
+pub mod roster;
 pub mod routes;
 pub mod routing;
 pub mod scaling;

@@ -25,6 +25,7 @@ use wattle_mesh_core::pacer::Pacing;
 use wattle_mesh_core::records::RecordRefusal;
 use wattle_mesh_core::replicator::Host as _;
 use wattle_mesh_core::rights::Rights;
+use wattle_mesh_core::roster::{Description, Roster};
 use wattle_mesh_core::routing::relay::from_relay;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::transfers::{TransferKey, TransferProgress};
@@ -453,6 +454,17 @@ impl Mesh {
     /// Subscribes to renewals of this node's certificate.
     pub fn watch_certificate(&self) -> watch::Receiver<NodeCertificate> {
         self.inner.registry.watch_own()
+    }
+
+    /// The sites and members of the mesh, reachable or not. It is computed from all records on each call.
+    pub fn roster(&self) -> Roster {
+        let view = self.view();
+        let near =
+            view.nodes.values().filter(|node| !node.from_summary && node.has_known_version());
+        let described = near.map(|node| {
+            (node.id, Description { name: node.name.clone(), labels: node.about.labels.clone() })
+        });
+        Roster::of(self.records().iter(), &self.rights(), described)
     }
 
     /// Every record that this node holds now.

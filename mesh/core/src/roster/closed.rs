@@ -1,0 +1,34 @@
+//! The closed sites, which raise no warning and block nothing.
+
+use std::collections::BTreeMap;
+
+use wattle_contracts::id::{CellName, Labels};
+use wattle_contracts::record::{Record, SiteClosing, SiteRecord as _};
+use wattle_contracts::trust::UnixMillis;
+
+/// The sites that an admin has closed, each with the time of that.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClosedSites(BTreeMap<CellName, UnixMillis>);
+
+impl ClosedSites {
+    /// Notes the closing that `record` states, if it states one.
+    pub fn add(&mut self, record: &Record) {
+        self.0.extend(SiteClosing::of(record).map(|(id, closing)| (id, closing.at)));
+    }
+
+    /// Whether the site with this id is closed.
+    pub fn contains(&self, id: &CellName) -> bool {
+        self.0.contains_key(id)
+    }
+
+    /// Whether a node with these labels is in a closed site.
+    pub fn covers(&self, labels: &Labels) -> bool {
+        let id = labels.get(CellName::LABEL).filter(|_| !self.0.is_empty());
+        id.and_then(|id| id.parse().ok()).is_some_and(|id| self.contains(&id))
+    }
+
+    /// The closed sites, each with the time of its closing.
+    pub fn iter(&self) -> impl Iterator<Item = (&CellName, UnixMillis)> {
+        self.0.iter().map(|(id, at)| (id, *at))
+    }
+}
