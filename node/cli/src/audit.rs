@@ -12,11 +12,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use wattle_contracts::audit::{Entry, Header};
-use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::id::NodeId;
 use wattle_node_local::data_dir::DataDir;
 use wattle_node_storage::audit::{AuditCopy, AuditLine, AuditReport, Folder, cross_check};
 
 use super::output::{print, print_json, rfc3339};
+use super::site::SiteArgs;
 
 #[derive(Subcommand)]
 pub(super) enum AuditVerb {
@@ -33,22 +34,25 @@ pub(super) enum AuditVerb {
 
 /// The location of the log.
 #[derive(Args)]
+#[command(mut_arg("site_label", |site| {
+    site.value_name("NAME")
+        .help("Use the copies that bundles have brought from this offline site, instead of this node's own log")
+}))]
 struct Data {
     /// The node's data folder.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
-    /// Use the copies that bundles have brought from this offline site, instead of this node's own log.
-    #[arg(long, value_name = "NAME")]
-    cell: Option<CellName>,
-    /// With --cell, only the log of the node with this id, or short id.
-    #[arg(long, value_name = "ID", requires = "cell")]
+    #[command(flatten)]
+    site: SiteArgs,
+    /// With --site, only the log of the node with this id, or short id.
+    #[arg(long, value_name = "ID", requires = "SiteArgs")]
     of: Option<String>,
 }
 
 impl Data {
     /// The selected logs, at least one. A copy comes with its node.
     fn logs(&self) -> Result<Vec<(Option<NodeId>, Folder)>> {
-        let Some(cell) = &self.cell else {
+        let Some(cell) = &self.site.cell()? else {
             return Ok(vec![(None, Folder::new(DataDir::audit_of(&self.data)))]);
         };
         let site = DataDir::audit_copies_of(&self.data, cell);
@@ -81,7 +85,7 @@ fn listed(nodes: impl Iterator<Item = NodeId>) -> String {
 #[derive(Args)]
 pub(super) struct Verify {
     /// Exported logs. Default: the log in the data folder.
-    #[arg(value_name = "FILE", conflicts_with = "cell")]
+    #[arg(value_name = "FILE", conflicts_with = "SiteArgs")]
     files: Vec<PathBuf>,
     #[command(flatten)]
     data: Data,
@@ -182,7 +186,7 @@ impl Verify {
         } else {
             let text: String = verdicts
                 .iter()
-                .map(|verdict| verdict_text(verdict, self.data.cell.is_some()))
+                .map(|verdict| verdict_text(verdict, self.data.site.named().is_some()))
                 .collect();
             let between: String = between.iter().map(|one| format!("  {one}\n")).collect();
             print(&(text + &between))?;

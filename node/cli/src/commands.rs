@@ -12,7 +12,7 @@ use crate::{
     add, apply, apps, audit, backup, build, bundle, call, compile, completions, config, demo,
     deploy, dev, doctor, history, import, inspect, invite, keys, leave, links, logs, mesh, metrics,
     new, nodes, operator, outbox, output, plan, publish, publishers, pull, push, revert, revoke,
-    rm, rotate_key, run, secret, sign, sim, status, store, token, ui, up, why,
+    rm, rotate_key, run, secret, sign, sim, site, status, store, token, ui, up, why,
 };
 
 /// Run signed WebAssembly apps on your own machines, without a broker.
@@ -59,6 +59,9 @@ pub(super) enum Verb {
     /// List, stop, back up and restore nodes.
     #[command(subcommand)]
     Node(NodeVerb),
+    /// Add, configure, rename, rebuild and close sites.
+    #[command(subcommand)]
+    Site(Box<site::SiteVerb>),
     /// Upgrade Wattle, manage certificates, see what the mesh survives.
     #[command(subcommand)]
     Mesh(mesh::MeshVerb),
@@ -103,6 +106,7 @@ impl Verb {
             Self::Invite(verb) => done(verb.run().await),
             Self::Doctor(verb) => done(verb.run().await),
             Self::Node(verb) => done(verb.run().await),
+            Self::Site(verb) => done(verb.run().await),
             Self::Mesh(verb) => done(verb.run().await),
             Self::Access(verb) => verb.run().await,
             Self::Bundle(verb) => done(verb.run().await),

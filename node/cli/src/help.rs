@@ -27,7 +27,7 @@ pub(super) const FIRST: &[(&str, &str)] = &[
 const GROUPS: &[(&str, &[&str])] = &[
     ("Apps", &["new", "add", "dev", "deploy", "status", "logs", "app", "component"]),
     ("Data", &["store", "message", "secret"]),
-    ("Nodes", &["up", "invite", "doctor", "node"]),
+    ("Nodes", &["up", "invite", "doctor", "node", "site"]),
     ("Mesh", &["ui", "mesh", "access", "bundle", "sim", "demo"]),
 ];
 

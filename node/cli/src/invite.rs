@@ -1,13 +1,13 @@
 //! `wattle invite`, and the parsing of invitation tokens.
 
-use std::io::IsTerminal as _;
+mod labels;
+mod signed;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use qrcode::render::unicode::Dense1x2;
-use qrcode::{EcLevel, QrCode};
 use tokio::time::timeout;
 use wattle_contracts::credential::Credential;
 use wattle_contracts::id::{AppName, InviteKey, Labels, MeshId};
@@ -19,17 +19,17 @@ use wattle_contracts::trust::{
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{AppsReply, Client, MemberStatus, NodeInfo, NodesReply};
-use wattle_node_daemon::process::DEFAULT_PORT;
-use wattle_node_local::data_dir::{self, DataDir};
+use wattle_node_local::data_dir::DataDir;
 use wattle_node_local::input::credential_argument;
 use wattle_node_local::timestamp;
 
+use self::labels::InvitedSite;
+pub(crate) use self::labels::bound_label;
+pub(crate) use self::signed::InvitationArgs;
+use self::signed::Terms;
 use super::node_args::socket_of;
-use super::output::{print, rfc3339, shown};
+use super::output::shown;
 use super::revoke::replacement;
-use super::units::lifetime;
-use super::up::label;
-use crate::user_keys::usual_mesh_key;
 
 /// Timeout for the local node to report its addresses.
 const LOCAL_NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ pub(super) struct Invite {
     #[arg(long = "role", value_enum, value_name = "ROLE", default_value = "node")]
     invited: As,
     /// Labels for the admitted node, which it can't override: KEY=VALUE[,KEY=VALUE…]. Repeatable.
-    #[arg(long, value_name = "LABELS", value_delimiter = ',', value_parser = label)]
+    #[arg(long, value_name = "LABELS", value_delimiter = ',', value_parser = bound_label)]
     labels: Vec<(String, String)>,
     /// An app that the operator may declare. Repeatable.
     #[arg(long = "app", value_name = "APP")]
@@ -61,19 +61,8 @@ pub(super) struct Invite {
     /// Number of nodes or operators that may use it.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
     uses: u32,
-    /// Lifetime of the invitation: 30m, 12h, 7d.
-    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = lifetime)]
-    expires: Duration,
-    /// Lifetime of an admitted node's certificate: 12h, 90d. Default: no expiry. See: wattle mesh renewer.
-    #[arg(long, value_name = "TIME", value_parser = lifetime)]
-    papers: Option<Duration>,
-    /// A node to connect to first: HOST:PORT or a multiaddress. Repeatable. Default: this machine's node, if it is in
-    /// the mesh. Not needed on a network with multicast.
-    #[arg(long, value_name = "ADDRESS")]
-    join: Vec<JoinTarget>,
-    /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
-    #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
-    key: PathBuf,
+    #[command(flatten)]
+    invitation: InvitationArgs,
     /// A dead node that the invited one replaces. The invitation binds its labels, and allows `wattle up --replaces` to
     /// revoke it. This needs a running node.
     #[arg(long, value_name = "NODE", conflicts_with_all = ["invited", "uses", "apps"])]
@@ -81,22 +70,16 @@ pub(super) struct Invite {
     /// The data folder of that running node.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root(), requires = "replaces")]
     data: PathBuf,
-    /// Draw the QR code, even if standard output is not a terminal.
-    #[arg(long)]
-    qr: bool,
 }
 
 impl Invite {
     pub(super) async fn run(self) -> Result<()> {
-        let authority = data_dir::read_authority(&self.key)?;
-        let key = SigningKey::generate()?;
-        let issued = timestamp::now();
+        let authority = self.invitation.authority()?;
         let invited = match self.invited {
             As::Node | As::Viewer if !self.apps.is_empty() => {
                 bail!("--app is for operators: --role operator")
             }
             As::Node => Invited::Node,
-            As::Operator | As::Viewer if self.papers.is_some() => bail!("--papers is for nodes"),
             As::Operator if self.apps.is_empty() => {
                 bail!(
                     "specify the apps that the operator may declare with --app (to add an admin: \
@@ -105,56 +88,28 @@ impl Invite {
             }
             As::Operator | As::Viewer => Invited::Operator(self.apps.into_iter().collect()),
         };
-        let client = Client::new(&socket_of(&self.data), None);
+        let is_for_node = invited == Invited::Node;
+        // The mesh's key signs the name of a new site, as it does the invitation.
+        let client = Client::new(&socket_of(&self.data), Some(self.invitation.key.clone()));
+
         let (mut labels, revocations) = match &self.replaces {
             Some(old) => replace(&client, &authority, old).await?,
             None => Default::default(),
         };
-        labels.extend(self.labels);
-        let body = InvitationBody {
-            mesh: authority.mesh(),
-            key: InviteKey::from_bytes(key.public()),
-            invited,
-            labels: labels.clone(),
-            uses: self.uses,
-            issued,
-            expires: issued.plus(self.expires),
-            certificate_lifetime: self.papers,
-        };
-        let (id, uses, expires) = (body.key, body.uses, body.expires);
-        let verb = match body.invited {
-            Invited::Node => "wattle up -d --invite TOKEN",
-            Invited::Operator(_) => "wattle access operator accept TOKEN",
-        };
+        let mut typed: Labels = self.labels.into_iter().collect();
+        let site = InvitedSite::of(&client, authority.mesh(), &mut typed).await?;
+        labels.extend(typed);
+
+        let terms = Terms { invited, labels: labels.clone(), uses: self.uses, revocations };
+        let invitation = self.invitation.sign(&authority, &client, terms).await?;
+        if let Some(site) = site {
+            site.record(&client).await?;
+        }
+
         let flag = self.replaces.as_ref().map(|old| format!(" --replaces {}", shown(old)));
-        let flag = flag.unwrap_or_default();
-        let mut join: Vec<String> = self.join.iter().map(ToString::to_string).collect();
-        let is_for_node = body.invited == Invited::Node;
-        if is_for_node && join.is_empty() {
-            join = local_addresses(&client, authority.mesh()).await;
-        }
-        let names_no_address = is_for_node && join.is_empty();
-        let mut token = Token::new(Invitation::sign(&authority, body)?, &key, join)?;
-        token.revocations = revocations;
-        let token = token.to_text()?;
-        print(&format!("{token}\n"))?;
-        if self.qr || std::io::stdout().is_terminal() {
-            print(&format!("\n{}\n", drawn(&token)?))?;
-        }
-        // On standard error, so that the token alone can be piped.
-        eprintln!(
-            "{id}: valid for {uses} use(s), until {}; to use it: {verb}{flag}\n\
-             anyone who has this token can use it; to revoke it: wattle access revoke {id}",
-            rfc3339(expires.0)
-        );
+        invitation.print(&flag.unwrap_or_default())?;
         if is_for_node && self.replaces.is_none() {
             note_existing_site(&client, authority.mesh(), &labels).await;
-        }
-        if names_no_address {
-            eprintln!(
-                "it names no address, so it only works on a network with multicast; otherwise \
-                 add --join ADDRESS:{DEFAULT_PORT}"
-            );
         }
         Ok(())
     }
@@ -194,14 +149,6 @@ pub(super) fn for_one_node(authority: &Authority, join: Vec<String>) -> Result<S
         certificate_lifetime: None,
     };
     Ok(Token::new(Invitation::sign(authority, body)?, &key, join)?.to_text()?)
-}
-
-/// The addresses of the local node, if one is running in this mesh.
-async fn local_addresses(client: &Client, mesh: MeshId) -> Vec<String> {
-    let asked = timeout(LOCAL_NODE_TIMEOUT, client.get::<NodesReply>("/v1/nodes")).await;
-    let Ok(Ok(reply)) = asked else { return Vec::new() };
-    let own = reply.nodes.iter().find(|node| node.is_self && reply.mesh == mesh.to_string());
-    own.map(addresses).unwrap_or_default()
 }
 
 /// Warns if the invited nodes join a site that has stores already: a second shop with that name would share them.
@@ -249,25 +196,7 @@ pub(super) fn addresses(node: &NodeInfo) -> Vec<String> {
     first.chain(only_tcp.take(MOST).map(ToString::to_string)).collect()
 }
 
-/// The QR code of a text, in half blocks.
-fn drawn(text: &str) -> Result<String> {
-    let code = QrCode::with_error_correction_level(text, EcLevel::L)
-        .context("the token does not fit into a QR code")?;
-    Ok(code.render::<Dense1x2>().quiet_zone(true).build())
-}
-
 /// Reads a token from the argument itself, a file, or (`-`) standard input.
 pub(super) fn read_token(said: &str) -> Result<Token> {
     Ok(Token::from_text(&credential_argument(Credential::Invitation, said)?)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_of_the_usual_size_has_a_qr_code() {
-        let picture = drawn(&format!("wattle-invite:{}", "x".repeat(700))).unwrap();
-        assert!(picture.lines().count() > 20, "{picture}");
-    }
 }

@@ -77,7 +77,7 @@ mod why;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::FromArgMatches as _;
+use clap::{ArgMatches, FromArgMatches as _};
 use tokio::runtime::Builder;
 
 use commands::{Cli, ComponentVerb, Verb};
@@ -100,7 +100,7 @@ pub fn main() -> ExitCode {
     ) {
         let _ = wattle_node_local::system::disable_core_dumps();
     }
-    let outcome = run(cli.verb);
+    let outcome = run(cli.verb, &matches);
     Client::notices().iter().for_each(|notice| eprintln!("wattle: note: {notice}"));
     match outcome {
         Ok(code) => code,
@@ -111,7 +111,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(mut verb: Verb) -> Result<ExitCode> {
+fn run(mut verb: Verb, matches: &ArgMatches) -> Result<ExitCode> {
     if let Verb::Up(up) = &mut verb {
         up.complete()?;
     }
@@ -122,5 +122,6 @@ fn run(mut verb: Verb) -> Result<ExitCode> {
     };
     let runtime =
         Builder::new_multi_thread().worker_threads(1).enable_all().thread_name("work").build()?;
+    runtime.block_on(site::resolve_flags(matches))?;
     runtime.block_on(verb.run())
 }

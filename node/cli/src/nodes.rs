@@ -18,15 +18,16 @@ use super::NodeArgs;
 use super::output::{labels, print, print_json, rfc3339, shown, table, terminal_width};
 use super::questions::first_few;
 use super::recovery::Emergencies;
+use super::site::SiteArgs;
 
 /// The remark on a status that is known only at second hand, as scripts read it.
 const BY_SUMMARY: &str = "by its cell's summary";
 
 #[derive(Args)]
+#[command(mut_arg("site_label", |site| site.help("Only the nodes of this site").value_name("NAME")))]
 pub(super) struct Nodes {
-    /// Only the nodes of this site.
-    #[arg(long, value_name = "NAME")]
-    pub(super) cell: Option<CellName>,
+    #[command(flatten)]
+    pub(super) site: SiteArgs,
     /// Show the bytes exchanged with each peer, by kind of traffic.
     #[arg(long)]
     pub(super) traffic: bool,
@@ -40,12 +41,13 @@ impl Nodes {
         let mut reply: NodesReply = client.get("/v1/nodes").await?;
         // Relays are in other cells, too.
         let names = reply.names();
-        if let Some(cell) = &self.cell {
+        let cell = self.site.cell()?;
+        if let Some(cell) = &cell {
             keep_cell(&mut reply, cell)?;
         }
         if self.traffic {
             let mut traffic: TrafficReply = client.get("/v1/traffic").await?;
-            if self.cell.is_some() {
+            if cell.is_some() {
                 traffic.peers.retain(|peer, _| reply.nodes.iter().any(|node| node.id == *peer));
             }
             let text = traffic::describe(&traffic, &reply);

@@ -27,7 +27,7 @@ use super::nodes::{Nodes, link_warnings, refusals};
 use super::output::{print, print_json, rfc3339, shown};
 use super::questions::{Asker, name_unanswered};
 use super::recovery::Emergencies;
-use super::site::{SiteArgs, SiteName};
+use super::site::{SiteArgs, SiteLabel};
 use super::{NodeArgs, apps, logs, transfers, versions};
 
 /// The number of log lines that are shown for a failing app.
@@ -81,15 +81,12 @@ impl Status {
         let wanted = self.site.named();
         let name = match (&self.app, &wanted) {
             (Some(name), _) => name,
-            (None, None) => {
-                return Nodes { cell: None, traffic: false, node: self.node }.run().await;
+            (None, Some(site)) if site.label != CellName::LABEL => {
+                bail!("--site needs an app: wattle status APP --site {site}")
             }
-            (None, Some(site)) if site.label == CellName::LABEL => {
-                return Nodes { cell: Some(site.value.parse()?), traffic: false, node: self.node }
-                    .run()
-                    .await;
+            (None, _) => {
+                return Nodes { site: self.site, traffic: false, node: self.node }.run().await;
             }
-            (None, Some(site)) => bail!("--site needs an app: wattle status APP --site {site}"),
         };
         let client = self.node.client()?;
         let mut nodes: NodesReply = client.get("/v1/nodes").await?;
@@ -168,7 +165,7 @@ impl Status {
 async fn unreplicated(
     client: &Client,
     app: &AppInfo,
-    site: Option<SiteName>,
+    site: Option<SiteLabel>,
 ) -> Vec<DeclaredStore> {
     if !app.health.iter().flat_map(|health| &health.sites).any(|site| site.needs_attention) {
         return Vec::new();
@@ -183,7 +180,7 @@ async fn unreplicated(
 async fn replicated(
     client: &Client,
     app: &AppInfo,
-    site: Option<SiteName>,
+    site: Option<SiteLabel>,
 ) -> Result<Vec<DeclaredStore>> {
     let count: usize = app.providers.iter().map(|provider| provider.replicas.len()).sum();
     if count == 0 || (site.is_none() && count > MAX_QUERIED_REPLICAS) {
@@ -198,7 +195,7 @@ async fn replicated(
 }
 
 /// The site of `app` with this label and name.
-pub(crate) fn find_site<'a>(app: &'a AppInfo, wanted: &SiteName) -> Result<&'a SiteHealthInfo> {
+pub(crate) fn find_site<'a>(app: &'a AppInfo, wanted: &SiteLabel) -> Result<&'a SiteHealthInfo> {
     let Some(health) = &app.health else {
         bail!("the node is too old to report sites, which needs Wattle 0.3; upgrade it");
     };

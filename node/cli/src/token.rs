@@ -1,6 +1,7 @@
 //! `wattle access token`, and the parsing of access tokens.
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -91,6 +92,13 @@ impl Token {
 
 /// Reads a token from the argument itself, a file, or (`-`) standard input. Returns its text form.
 pub(super) fn read(said: &str) -> Result<String> {
+    // A command may create several clients, and standard input can be read only once.
+    static FROM_INPUT: OnceLock<String> = OnceLock::new();
+    if let Some(token) = FROM_INPUT.get().filter(|_| said == "-") {
+        return Ok(token.clone());
+    }
+
     let text = credential_argument(Credential::Token, said)?;
-    Ok(AccessToken::from_text(&text).context("this token can't be used")?.to_text()?)
+    let token = AccessToken::from_text(&text).context("this token can't be used")?.to_text()?;
+    Ok(if said == "-" { FROM_INPUT.get_or_init(|| token).clone() } else { token })
 }

@@ -8,7 +8,7 @@ use wattle_contracts::id::AppName;
 use wattle_node_api::{Client, Names, TransferInfo, TransfersReply};
 
 use crate::output::shown;
-use crate::site::SiteName;
+use crate::site::SiteLabel;
 use crate::store::{bytes, query_string};
 
 /// Pause between two queries during a wait.
@@ -24,7 +24,7 @@ const MAX_LINES: usize = 5;
 pub(crate) async fn transfers(
     client: &Client,
     app: Option<&AppName>,
-    site: Option<&SiteName>,
+    site: Option<&SiteLabel>,
 ) -> Vec<TransferInfo> {
     let site = site.map(|site| format!("{}={}", site.label, site.value));
     let mut query = Vec::from_iter(app.map(|app| ("app", app.as_str())));

@@ -16,6 +16,7 @@ mod release_gate;
 mod replicated_stores;
 mod secrets;
 mod signer;
+mod sites;
 mod store_deletion;
 mod store_move;
 mod stores;

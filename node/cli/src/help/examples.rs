@@ -18,6 +18,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("mesh renewer", &["wattle mesh renewer NODE --key mesh.key --papers 90d --expires 365d"]),
     ("mesh rotate", &["wattle mesh rotate --key mesh.key --out next.key"]),
     ("invite", &["wattle invite --uses 5 --expires 7d", "wattle invite --labels role=store --qr"]),
+    ("site ls", &["wattle site ls"]),
+    ("site show", &["wattle site show München"]),
+    ("site add", &["wattle site add München --machines 2 --labels role=till"]),
+    ("site rename", &["wattle site rename north Harbour"]),
     ("access revoke", &["wattle access revoke NODE --key mesh.key --reason stolen"]),
     ("access operator new", &["wattle access operator new --out me.key"]),
     (

@@ -15,7 +15,7 @@ use super::merge::in_order;
 use super::offline::OfflineSites;
 use super::{NodeLine, Wanted};
 use crate::questions::{Answer, Answers, Asker};
-use crate::site::SiteName;
+use crate::site::SiteLabel;
 
 /// Timeout for the nodes to send their last lines.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ pub(super) struct LogReader {
     /// The node that the command line is connected to.
     here: NodeId,
     /// The only site whose nodes are read.
-    site: Option<SiteName>,
+    site: Option<SiteLabel>,
 }
 
 /// The last lines of all nodes.
@@ -46,7 +46,7 @@ impl LogReader {
     }
 
     /// Reads only the nodes of `site`, if there is one.
-    pub(super) fn at(self, site: Option<SiteName>) -> Self {
+    pub(super) fn at(self, site: Option<SiteLabel>) -> Self {
         Self { site, ..self }
     }
 

@@ -24,7 +24,7 @@ const MAX_CONCURRENT: usize = 64;
 /// The part of the mesh that a command covers.
 #[derive(Args)]
 #[command(
-    mut_arg("site_cell", |cell| cell.help("Only the messages that nodes of this site hold, or that wait for its instance"))
+    mut_arg("site_label", |site| site.help("Only the messages that nodes of this site hold, or that wait for its instance"))
 )]
 pub(super) struct OutboxScope {
     #[command(flatten)]

@@ -152,7 +152,7 @@ fn replies(snapshot: &MeshSnapshot<'_>) -> (NodesReply, AppsReply) {
 fn status(snapshot: &MeshSnapshot<'_>, cell: Option<&str>) -> String {
     let (nodes, AppsReply { mut apps, names, .. }) = replies(snapshot);
     let app = apps.remove(0);
-    let site = cell.map(|cell| SiteName { label: "cell".into(), value: cell.into() });
+    let site = cell.map(|cell| SiteLabel { label: "cell".into(), value: cell.into() });
     let site = site.map(|site| find_site(&app, &site).unwrap().clone());
     let urls = urls::of_app(&nodes.nodes, &app);
     let (version, log) = (Some(2), Vec::new());

@@ -101,7 +101,7 @@ impl<'a> Needs<'a> {
             return match what {
                 "nodes" | "apps" | "history" | "links" | "config" | "publishers" | "metrics"
                 | "secrets" | "operators" | "outbox" | "stores" | "survive" | "upgrade"
-                | "bundles" | "traffic" | "transfers" => Self::Viewer,
+                | "bundles" | "traffic" | "transfers" | "sites" => Self::Viewer,
                 "logs" | "stamps" | "prints" => Self::Deployer,
                 "calls" => of(rest),
                 _ => Self::Owner,
@@ -118,7 +118,7 @@ impl<'a> Needs<'a> {
                 Some(("parked" | "waiting", rest)) => of(rest),
                 _ => Self::Owner,
             },
-            "offline-sites" => Self::Admin,
+            "sites" | "offline-sites" => Self::Admin,
             // It makes the node dial its peers, which costs money on a metered line.
             "diagnosis" => Self::Admin,
             // A bundle may hold the data of all apps.

@@ -59,6 +59,7 @@ mod offline_sites;
 mod publishers;
 mod questions;
 mod secrets;
+mod sites;
 mod stores;
 mod survive;
 mod transfers;
@@ -157,6 +158,7 @@ pub(super) fn router(node: Arc<Node>, stop: CancellationToken, more: Router<Shar
         .merge(bundles::routes())
         .merge(messages::routes())
         .merge(secrets::routes())
+        .merge(sites::routes())
         .merge(trust::routes())
         .fallback(async || failure(StatusCode::NOT_FOUND, Reason::NoSuchPath))
         .layer(axum::middleware::from_fn_with_state(Arc::clone(&node.state), trust::draft))

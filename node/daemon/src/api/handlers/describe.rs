@@ -63,9 +63,8 @@ impl MeshSnapshot<'_> {
         let ids = view.nodes.keys().map(|id| (reach::short(*id), *id)).collect();
         let of = |node: &NodeView| {
             let mut info = describe(node, &ids, certificate(node.id));
-            if view.is_offline(node) && node.status != NodeStatus::Left {
-                (info.status, info.bridge) = (MemberStatus::Offline, false);
-            }
+            info.status = member_status(view, node);
+            info.bridge &= info.status != MemberStatus::Offline;
             info
         };
         NodesReply {
@@ -82,6 +81,15 @@ impl MeshSnapshot<'_> {
             offline_sites: BTreeMap::new(),
             link_warnings: link_warnings(view),
         }
+    }
+}
+
+/// The status of a node, which is `offline` if only bundles tell of it.
+pub(super) fn member_status(view: &View, node: &NodeView) -> MemberStatus {
+    if view.is_offline(node) && node.status != NodeStatus::Left {
+        MemberStatus::Offline
+    } else {
+        node.status.into()
     }
 }
 

@@ -1,0 +1,149 @@
+//! The parts that all `wattle site` commands share: reading the roster, naming a site, and asking before a change.
+
+use std::fmt;
+use std::str::FromStr;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use http::Method;
+use wattle_contracts::id::{CellName, IdError, SiteName};
+use wattle_contracts::record::{Site, SiteRecord as _};
+use wattle_node_api::signing::Asked;
+use wattle_node_api::{
+    ChangeReply, Client, ClientError, MemberInfo, RosterSiteInfo, SiteChange, SiteChanges,
+    SitesReply,
+};
+
+use crate::deploy::{confirm, is_interactive};
+use crate::output::shown;
+
+/// A site as an operator names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum SiteRef {
+    /// By its name or its id. An open site takes precedence over a closed one.
+    Name(SiteName),
+    /// By its id alone, as `cell=ID`.
+    Id(CellName),
+}
+
+impl SiteRef {
+    /// The site that this names.
+    pub(crate) fn find<'a>(&self, roster: &'a SitesReply) -> Result<&'a RosterSiteInfo> {
+        let id = match self {
+            Self::Name(name) => roster.names().find(name)?.clone(),
+            Self::Id(id) => id.clone(),
+        };
+        roster.site(&id).with_context(|| format!("no site has the id {id}; see: wattle site ls"))
+    }
+
+    /// Like [`Self::find`], but refuses a closed site.
+    pub(crate) fn find_open<'a>(&self, roster: &'a SitesReply) -> Result<&'a RosterSiteInfo> {
+        let site = self.find(roster)?;
+        ensure!(
+            site.closed_at.is_none(),
+            "the site `{}` is closed, which is permanent; to open a new site with its name: wattle \
+             site add {}",
+            site.name,
+            quoted(&site.name)
+        );
+        Ok(site)
+    }
+}
+
+impl FromStr for SiteRef {
+    type Err = IdError;
+
+    fn from_str(text: &str) -> Result<Self, IdError> {
+        match text.split_once('=') {
+            Some((CellName::LABEL, id)) => id.parse().map(Self::Id),
+            _ => text.parse().map(Self::Name),
+        }
+    }
+}
+
+impl fmt::Display for SiteRef {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Name(name) => f.write_str(&quoted(name)),
+            Self::Id(id) => write!(f, "{}={id}", CellName::LABEL),
+        }
+    }
+}
+
+/// The flag of a command that shows its consequences first.
+#[derive(Args)]
+pub(crate) struct Consent {
+    /// Don't ask for confirmation.
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl Consent {
+    /// Prints the `consequences` on standard error, and fails unless the operator accepts them.
+    pub(crate) fn ask(&self, consequences: &str) -> Result<()> {
+        for line in consequences.lines() {
+            eprintln!("{}", shown(line));
+        }
+        if self.yes {
+            return Ok(());
+        }
+
+        ensure!(is_interactive(), "nothing was changed; confirm with --yes");
+        confirm()
+    }
+}
+
+/// Reads the roster from a node.
+pub(crate) async fn fetch_roster(client: &Client) -> Result<SitesReply, ClientError> {
+    client.get("/v1/sites").await
+}
+
+/// Records the name of the site `id`, which `is_new` if the roster does not have it yet.
+pub(crate) async fn record_name(
+    client: &Client,
+    id: &CellName,
+    name: &SiteName,
+    is_new: bool,
+) -> Result<ChangeReply, ClientError> {
+    let asked = Asked::record(Site::key(id), Site { name: name.clone() }.to_body());
+    let change = SiteChange { id: id.clone(), is_new, name: Some(name.clone()) };
+    client.declare(Method::PATCH, "/v1/sites", &SiteChanges { sites: vec![change] }, &asked).await
+}
+
+/// The name as one word of a shell command.
+pub(crate) fn quoted(name: &SiteName) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,/+:@".contains(c);
+    if name.as_str().chars().all(is_plain) {
+        name.to_string()
+    } else {
+        format!("'{}'", name.as_str().replace('\'', r"'\''"))
+    }
+}
+
+/// The name of a member, or else its short id.
+pub(crate) fn member_name(member: &MemberInfo) -> String {
+    member.name.as_deref().map_or_else(|| member.id.short(), shown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_quotes_a_name_so_that_a_shell_reads_it_as_text() {
+        for (name, word) in [
+            ("München", "München"),
+            ("Old Town", "'Old Town'"),
+            ("Ann's $(shop)", r"'Ann'\''s $(shop)'"),
+        ] {
+            assert_eq!(quoted(&name.parse().unwrap()), word);
+        }
+    }
+
+    #[test]
+    fn a_site_is_named_by_its_name_or_as_a_label() {
+        assert_eq!("0042".parse(), Ok(SiteRef::Name("0042".parse().unwrap())));
+        assert_eq!("cell=north".parse(), Ok(SiteRef::Id("north".parse().unwrap())));
+        assert!("line=3".parse::<SiteRef>().is_err());
+    }
+}

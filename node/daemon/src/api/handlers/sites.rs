@@ -1,0 +1,89 @@
+//! The roster: `/v1/sites`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Extension, Json, Router};
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_mesh_core::roster::{RosterMember, SiteState};
+use wattle_mesh_net::View;
+use wattle_node_api::{ChangeReply, MemberInfo, RosterSiteInfo, SiteChanges, SitesReply};
+use wattle_node_base::state::NodeState;
+
+use super::describe::member_status;
+use super::links::change_failure;
+use super::{Shared, failure};
+use crate::deploy::{Deployer, Signer};
+
+/// The routes of the roster.
+pub(super) fn routes() -> Router<Shared> {
+    Router::new().route("/v1/sites", get(list).patch(change))
+}
+
+async fn list(State(state): State<Arc<NodeState>>) -> Response {
+    let Some(mesh) = state.mesh() else {
+        return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
+    };
+    let roster = mesh.roster();
+    let view = mesh.view();
+    let desired = state.desired();
+
+    let mut members: BTreeMap<CellName, Vec<MemberInfo>> = BTreeMap::new();
+    for (node, member) in roster.members() {
+        members.entry(member.site()).or_default().push(describe_member(&view, node, member));
+    }
+
+    let sites = roster.sites().map(|(id, site)| {
+        let (state, closed_at) = match site.state {
+            SiteState::Planned => ("planned", None),
+            SiteState::Open => ("open", None),
+            SiteState::Closed(at) => ("closed", Some(at.0)),
+        };
+        RosterSiteInfo {
+            id: id.clone(),
+            name: site.name.clone(),
+            state: state.into(),
+            closed_at,
+            offline: desired.offline_sites().contains(id),
+            members: members.remove(id).unwrap_or_default(),
+        }
+    });
+    let sites = sites.collect();
+    Json(SitesReply { mesh: mesh.mesh_id().to_string(), sites, partial: view.is_partial })
+        .into_response()
+}
+
+fn describe_member(view: &View, node: NodeId, member: &RosterMember) -> MemberInfo {
+    let seen = view.node(node).or_else(|| view.departed.get(&node));
+    MemberInfo {
+        id: node,
+        name: member.name.clone(),
+        status: seen.map(|seen| member_status(view, seen)),
+        last_contact: seen.and_then(|seen| seen.last_contact).map(|at| at.0),
+        labels: member.bound.clone(),
+        claimed: member.claimed.clone(),
+    }
+}
+
+async fn change(
+    State(deployer): State<Arc<Deployer>>,
+    Extension(signer): Extension<Signer>,
+    request: Result<Json<SiteChanges>, JsonRejection>,
+) -> Response {
+    let changes = match request {
+        Ok(Json(changes)) => changes,
+        Err(error) => return failure(error.status(), error.body_text()),
+    };
+    match deployer.change_sites(&signer, &changes).await {
+        Ok(notes) => {
+            let changed = changes.sites.iter().map(|change| change.id.to_string()).collect();
+            Json(ChangeReply { changed, notes }).into_response()
+        }
+        Err(error) => change_failure(&error),
+    }
+}
