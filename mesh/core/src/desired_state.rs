@@ -26,7 +26,7 @@ use crate::links::{Import, ImportTarget, Links};
 use crate::offline::OfflineSites;
 use crate::publishers::Publishers;
 use crate::rollout::InForce;
-use crate::roster::ClosedSites;
+use crate::roster::{ClosedSites, SiteTitles};
 use crate::routes::Routes;
 use crate::routing::{CallTarget, carries};
 use crate::sites::{self, OwnSite};
@@ -52,6 +52,7 @@ pub struct DesiredState {
     publishers: Publishers,
     offline_sites: OfflineSites,
     closed_sites: ClosedSites,
+    site_titles: SiteTitles,
     routes: Routes,
     /// The apps whose record also holds a previous version.
     updates: BTreeMap<AppName, Arc<AppUpdate>>,
@@ -137,6 +138,7 @@ impl DesiredState {
         let mut publishers = Vec::new();
         let mut offline_sites = OfflineSites::default();
         let mut closed_sites = ClosedSites::default();
+        let mut site_titles = SiteTitles::default();
         let mut deletions = Deletions::default();
         let mut followed = BTreeMap::new();
         let mut unlocalized = BTreeMap::new();
@@ -162,6 +164,7 @@ impl DesiredState {
             claims.add(record);
             offline_sites.add(record);
             closed_sites.add(record);
+            site_titles.add(record);
             deletions.extend(StoreDeletion::of(&record.key));
             match (&record.key, &record.body) {
                 (RecordKey::Link(key), RecordBody::Link(link)) => {
@@ -219,6 +222,7 @@ impl DesiredState {
             publishers,
             offline_sites,
             closed_sites,
+            site_titles,
             routes,
             updates,
             other_versions,
@@ -301,6 +305,11 @@ impl DesiredState {
     /// The sites that are closed.
     pub fn closed_sites(&self) -> &ClosedSites {
         &self.closed_sites
+    }
+
+    /// The names of the sites.
+    pub fn site_titles(&self) -> &SiteTitles {
+        &self.site_titles
     }
 
     /// The declared apps, by name.

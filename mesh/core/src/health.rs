@@ -17,6 +17,7 @@ use wattle_contracts::record::{App, Hlc, StoreSite};
 use wattle_contracts::trust::UnixMillis;
 
 use crate::deployment::{Deployment, SiteRef};
+use crate::roster::SiteTitles;
 use crate::statement::Backlog;
 pub use summary::list;
 
@@ -168,8 +169,8 @@ impl<'a> AppHealth<'a> {
     }
 
     /// The health in a few words that follow the app's name: `serves at all 4 sites`.
-    pub fn summary(&self) -> String {
-        summary::of(self)
+    pub fn summary(&self, titles: &SiteTitles) -> String {
+        summary::of(self, titles)
     }
 }
 

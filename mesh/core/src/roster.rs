@@ -7,6 +7,7 @@
 
 mod closed;
 mod names;
+mod titles;
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use crate::cells::listing;
 use crate::rights::Rights;
 pub use closed::ClosedSites;
 pub use names::{NameError, SiteNames};
+pub use titles::SiteTitles;
 
 /// The sites and members of a mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -125,7 +125,7 @@ fn details(reply: &NodesReply, names: &Names) -> String {
 fn overview(reply: &NodesReply, names: &Names) -> String {
     let row = |node: &NodeInfo| {
         let [_, name, _, status, rtt, labels, _, http, address] = row(node, names);
-        let cell = node.cell.to_string();
+        let cell = reply.site_title(&node.cell).to_owned();
         let status = status.replace(BY_SUMMARY, "as its site reports");
         let address = address.parse::<JoinTarget>().map_or(address, |to| to.host_and_port());
         let http = http.strip_prefix("0.0.0.0:").map_or(http.clone(), |port| format!("*:{port}"));

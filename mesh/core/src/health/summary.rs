@@ -2,6 +2,7 @@
 
 use super::ServiceState::{Failing, NoContact, Offline, Serving, Starting, Waiting};
 use super::{AppHealth, SiteHealth};
+use crate::roster::SiteTitles;
 
 /// Maximum number of names in a list.
 const MAX_NAMES: usize = 3;
@@ -21,10 +22,10 @@ pub fn list(names: &[impl AsRef<str>]) -> String {
     }
 }
 
-pub(super) fn of(health: &AppHealth<'_>) -> String {
+pub(super) fn of(health: &AppHealth<'_>, titles: &SiteTitles) -> String {
     let names = |is_one: &dyn Fn(&SiteHealth<'_>) -> bool| -> Vec<&str> {
         let sites = health.sites.iter().filter(|site| is_one(site));
-        sites.filter_map(|site| Some(site.site?.name)).collect()
+        sites.filter_map(|site| site.site).map(|site| titles.title(site.label, site.name)).collect()
     };
     let offline = names(&|site| site.state == Offline);
     let total = names(&|site| site.state != Offline).len();

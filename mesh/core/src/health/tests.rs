@@ -17,7 +17,7 @@ fn assess<T>(chain: &Chain, from: &str, read: impl FnOnce(&AppHealth<'_>) -> T) 
 }
 
 fn summary(chain: &Chain) -> String {
-    assess(chain, "hq-1", |health| health.summary())
+    assess(chain, "hq-1", |health| health.summary(&Default::default()))
 }
 
 /// The state of a site, and its findings.
@@ -112,11 +112,11 @@ fn a_shop_that_is_cut_off_serves_unless_it_needs_the_office() {
     let mut chain = Chain::new(&["north"]);
     chain.lose("hq");
     assess(&chain, "north-1", |health| {
-        assert_eq!(health.summary(), "serves at north; no contact with hq");
+        assert_eq!(health.summary(&Default::default()), "serves at north; no contact with hq");
         assert!(health.findings.first().unwrap().text.contains("only its own site and hq"));
     });
     chain.link("till", "office");
-    let summary = assess(&chain, "north-1", |health| health.summary());
+    let summary = assess(&chain, "north-1", |health| health.summary(&Default::default()));
     assert_eq!(summary, "fails at north; no contact with hq");
 }
 

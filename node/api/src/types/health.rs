@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{CellName, LocalName, NodeId};
+use wattle_contracts::id::{CellName, LocalName, NodeId, SiteName};
 
 use crate::HealthState;
 
@@ -44,6 +44,9 @@ pub struct SiteHealthInfo {
     pub label: Option<String>,
     /// The value of that label.
     pub name: Option<String>,
+    /// Its name for people, if the roster has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site_name: Option<SiteName>,
     /// Its state.
     pub state: HealthState,
     /// Whether it does not serve, or has a warning.
@@ -68,7 +71,9 @@ impl SiteHealthInfo {
     /// The name of a cell, `LABEL=VALUE` of another site, or `-`.
     pub fn title(&self) -> String {
         match (self.label.as_deref(), &self.name) {
-            (Some(CellName::LABEL), Some(name)) => name.clone(),
+            (Some(CellName::LABEL), Some(id)) => {
+                self.site_name.as_ref().map_or(id.as_str(), SiteName::as_str).into()
+            }
             (Some(label), Some(name)) => format!("{label}={name}"),
             _ => "-".into(),
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId, SiteName};
 use wattle_contracts::record::OfflineSite;
 use wattle_mesh_core::line;
 
@@ -42,6 +42,9 @@ pub struct NodesReply {
     /// The cells that are declared offline.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub offline_sites: BTreeMap<CellName, OfflineSite>,
+    /// The recorded names of sites, by id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub site_names: BTreeMap<CellName, SiteName>,
     /// Warnings about slow links within the responding node's cell and about costly metered links.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub link_warnings: Vec<LinkWarning>,
@@ -76,6 +79,11 @@ impl NodesReply {
     pub fn longest_round_trip(&self) -> Duration {
         let live = self.nodes.iter().filter(|node| node.status == MemberStatus::Alive);
         Duration::from_micros(live.filter_map(|node| node.rtt_micros).max().unwrap_or_default())
+    }
+
+    /// The name of the site with this id.
+    pub fn site_title<'a>(&'a self, id: &'a CellName) -> &'a str {
+        self.site_names.get(id).map_or(id.as_str(), SiteName::as_str)
     }
 
     /// The names of the nodes.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::LocalName;
+use wattle_contracts::id::{LocalName, SiteName};
 
 use crate::SiteUpdateState;
 
@@ -25,8 +25,11 @@ pub struct SitesUpdateInfo {
 /// The state of an app's newest version at one site.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SiteUpdateInfo {
-    /// The name of the site; `None` for the nodes of the shared components.
+    /// The value of the site's label; `None` for the nodes of the shared components.
     pub name: Option<String>,
+    /// Its name for people, if the roster has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site_name: Option<SiteName>,
     /// The last known state there.
     pub state: SiteUpdateState,
     /// The failure of the version there, if there is one. Its text is only for those who may call the app.
@@ -49,6 +52,7 @@ pub struct SiteUpdateInfo {
 impl SiteUpdateInfo {
     /// Its name in messages.
     pub fn title(&self) -> &str {
-        self.name.as_deref().unwrap_or("the shared components")
+        let name = self.site_name.as_ref().map(SiteName::as_str);
+        name.or(self.name.as_deref()).unwrap_or("the shared components")
     }
 }

@@ -96,8 +96,9 @@ impl<'a> HealthSummary<'a> {
 pub(super) fn cells(state: &MeshState) -> BTreeMap<&str, CellSummary> {
     let (mut cells, mut cell_of) = (BTreeMap::new(), BTreeMap::new());
     for node in &state.nodes.nodes {
+        let title = state.nodes.site_title(&node.cell);
         let silent = || CellSummary { state: "no-contact", attention: false, since: None };
-        let cell = cells.entry(node.cell.as_str()).or_insert_with(silent);
+        let cell = cells.entry(title).or_insert_with(silent);
         if node.is_self || node.status == MemberStatus::Alive {
             (cell.state, cell.since) = ("idle", None);
         } else if cell.is_silent() && node.status == MemberStatus::Offline {
@@ -105,7 +106,7 @@ pub(super) fn cells(state: &MeshState) -> BTreeMap<&str, CellSummary> {
         } else if cell.state == "no-contact" {
             cell.since = cell.since.max(node.last_contact);
         }
-        cell_of.insert(node.id, node.cell.as_str());
+        cell_of.insert(node.id, title);
     }
     for site in sites(state) {
         for name in site.nodes.iter().filter_map(|node| cell_of.get(node)) {

@@ -186,7 +186,8 @@ impl<'a> Summary<'a> {
         let (cells, mut homes) = (cells(state), homes(state));
         let summarize = |node: &'a NodeInfo| {
             let data = homes.remove(&node.id).unwrap_or_default();
-            (node.id, NodeSummary { data, ..summarize(node, &called, &reached) })
+            let cell = state.nodes.site_title(&node.cell);
+            (node.id, NodeSummary { data, cell, ..summarize(node, &called, &reached) })
         };
         Self {
             mesh: &state.nodes.mesh,

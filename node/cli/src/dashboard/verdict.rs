@@ -165,7 +165,7 @@ fn notices(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Vec<Notice>
         if matches!(node.status, MemberStatus::Suspect | MemberStatus::Unreachable)
             && !reached.contains(id)
         {
-            let cell = node.cell.as_str();
+            let cell = state.nodes.site_title(&node.cell);
             let is_silent = cells.get(cell).is_some_and(CellSummary::is_silent);
             let text = if is_silent {
                 format!("no contact with {cell}")

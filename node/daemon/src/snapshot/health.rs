@@ -78,6 +78,7 @@ impl MeshSnapshot<'_> {
         let update = update.filter(|update| matches!(update.outcome, Outcome::WentBack(_)));
         let rolled_back =
             update.filter(|_| app.update.is_none()).and_then(|one| Some(one.update()?.since));
+        let titles = self.desired.site_titles();
         let site = |health: &SiteHealth<'a>| {
             let declared =
                 health.declarations.iter().map(|at| rolled_back.map_or(*at, |to| to.min(*at)));
@@ -87,6 +88,7 @@ impl MeshSnapshot<'_> {
             SiteHealthInfo {
                 label: health.site.map(|site| site.label.into()),
                 name: health.site.map(|site| site.name.into()),
+                site_name: health.site.and_then(|site| titles.name(site.label, site.name)).cloned(),
                 state: health.state.into(),
                 needs_attention: health.needs_attention(),
                 versions: versions.into_iter().collect(),
@@ -101,7 +103,7 @@ impl MeshSnapshot<'_> {
         AppHealthInfo {
             state: health.state().into(),
             needs_attention: health.needs_attention(),
-            summary: health.summary(),
+            summary: health.summary(titles),
             sites: health.sites.iter().map(site).collect(),
             notes: health.findings.iter().map(note).collect(),
             waiting: health.backlog.waiting,

@@ -129,7 +129,7 @@ impl MeshSnapshot<'_> {
                 0 => String::new(),
                 _ => format!(" (see `wattle app ls` for {} more)", others.len()),
             };
-            return Some(format!("{app} {}{more}", worst.summary()));
+            return Some(format!("{app} {}{more}", worst.summary(self.desired.site_titles())));
         }
         let lost = deployment.nodes().filter(|n| !n.is_alive() && n.status != NodeStatus::Left);
         let lost = lost.filter(|node| !node.is_offline);

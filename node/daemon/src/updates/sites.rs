@@ -8,6 +8,7 @@ use wattle_contracts::id::CellName;
 use wattle_contracts::record::{App, Hlc};
 use wattle_mesh_core::health::{FindingLevel, HealthFinding};
 use wattle_mesh_core::rollout::{SiteUpdate, SitesPhase, UnitNode, UnitStatus};
+use wattle_mesh_core::roster::SiteTitles;
 use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
 use wattle_node_base::updates::Updates;
@@ -24,6 +25,7 @@ pub(crate) fn nodes_of_update<'a>(view: &'a View, app: &App) -> Vec<&'a NodeView
 pub(crate) fn describe_sites(
     updates: &Updates,
     view: &View,
+    titles: &SiteTitles,
     (app, at): (&App, Hlc),
     with_reasons: bool,
 ) -> Option<UpdateInfo> {
@@ -45,6 +47,7 @@ pub(crate) fn describe_sites(
     let names = NodeNamer::new(view);
     let site = |status: &UnitStatus| SiteUpdateInfo {
         name: status.unit.site().map(Into::into),
+        site_name: status.unit.site().and_then(|site| titles.name(&label, site)).cloned(),
         state: state_of(&status.update),
         why: status.update.reason().or(status.failure.as_deref()).map(|why| {
             if with_reasons { names.in_text(why) } else { "the new version has failed".into() }
@@ -69,7 +72,7 @@ pub(crate) fn describe_sites(
         proven: done.map(|status| status.nodes).sum(),
         nodes: overview.units.iter().map(|status| status.nodes).sum(),
         sites: Some(SitesUpdateInfo {
-            label,
+            label: label.clone(),
             partial: view.is_partial,
             sites: overview.units.iter().map(site).collect(),
             unplaced: overview.unplaced.clone(),

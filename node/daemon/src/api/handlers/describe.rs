@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
-use wattle_contracts::record::{App, OfflineSite, RecordBody, RecordKey, TimerSpec};
+use wattle_contracts::record::{
+    App, OfflineSite, RecordBody, RecordKey, Site, SiteRecord as _, TimerSpec,
+};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::cells::listing;
 use wattle_mesh_core::deployment::ReplicaTrouble;
@@ -49,6 +51,12 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
         failed_dials: mesh.failed_dials().into_iter().map(describe_dial).collect(),
         split_cells: mesh.split_cells().into_iter().map(|one| (one.cell, one.writers)).collect(),
         offline_sites: mesh.records().iter().filter_map(OfflineSite::of).collect(),
+        site_names: mesh
+            .records()
+            .iter()
+            .filter_map(Site::of)
+            .map(|(id, site)| (id, site.name))
+            .collect(),
         ..MeshSnapshot::describe_nodes(&mesh.view(), state.id(), &certificate)
     })
 }
@@ -79,6 +87,7 @@ impl MeshSnapshot<'_> {
             failed_dials: Vec::new(),
             split_cells: BTreeMap::new(),
             offline_sites: BTreeMap::new(),
+            site_names: BTreeMap::new(),
             link_warnings: link_warnings(view),
         }
     }
@@ -302,8 +311,11 @@ fn describe_update(
     caller: &Caller,
 ) -> Option<UpdateInfo> {
     let (app, with_reasons) = (&update.declared, caller.covers(&update.declared.name));
-    let at = state.desired().version(&app.name)?.at;
-    if let Some(info) = describe_sites(updates, view, (app, at), with_reasons) {
+    let desired = state.desired();
+    let at = desired.version(&app.name)?.at;
+    if let Some(info) =
+        describe_sites(updates, view, desired.site_titles(), (app, at), with_reasons)
+    {
         return Some(info);
     }
     let (declared, mut outcome) = (update.update()?, update.outcome.clone());
