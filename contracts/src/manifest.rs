@@ -26,6 +26,7 @@ mod timer;
 mod update;
 mod uses;
 mod values;
+mod window;
 mod write;
 mod written;
 

@@ -96,7 +96,7 @@ pub use timer_runs::{TimerRun, TimerRuns};
 pub use update::{Update, UpdatePolicy};
 pub use update_verdicts::{UpdateFailure, UpdateVerdict, UpdateVerdicts};
 pub use upgrade::{ReleaseFile, ReleaseVersion, Upgrade, UpgradeReport, UpgradeState};
-pub use window::Window;
+pub use window::{Window, WindowOverrides, WindowWait};
 
 use open_app::ReadApp;
 use serde::{Deserialize, Serialize};

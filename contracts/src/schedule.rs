@@ -110,6 +110,12 @@ impl Schedule {
     }
 }
 
+/// Formats `at` as the clocks in `zone` show it: `Fri 2027-01-01 02:00 Europe/Berlin`. `None` if the zone is unknown.
+pub fn local_time(at: UnixMillis, zone: &str) -> Option<String> {
+    let local = zoned(at, &time_zone(zone).ok()?)?;
+    Some(format!("{} {zone}", local.strftime("%a %Y-%m-%d %H:%M")))
+}
+
 fn time_zone(name: &str) -> Result<TimeZone, ScheduleError> {
     TimeZoneDatabase::bundled().get(name).map_err(|_| ScheduleError::Zone)
 }

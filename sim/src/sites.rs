@@ -97,7 +97,8 @@ pub struct RetailChain {
     pub mesh: SimulatedMesh,
     /// The app, in its latest version.
     pub app: App,
-    policy: UpdatePolicy,
+    /// The policy with which it is declared.
+    pub policy: UpdatePolicy,
     till: ComponentId,
 }
 

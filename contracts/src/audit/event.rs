@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{CellName, ComponentId, Digest, MeshId, NodeId, OperatorKey, PublisherKey};
+use crate::id::{
+    AppName, CellName, ComponentId, Digest, MeshId, NodeId, OperatorKey, PublisherKey,
+};
 use crate::key::Signature;
 
 /// An event on a node. In a log, the field `what` holds its kind.
@@ -60,6 +62,15 @@ pub enum AuditEvent {
         written: u64,
         /// Whether the record is a deletion.
         deletes: bool,
+    },
+    /// A declaration that lets sites switch outside their maintenance window became the current one.
+    WindowOverridden {
+        /// The app.
+        app: AppName,
+        /// The sites, or `all`.
+        sites: String,
+        /// The key that signed the declaration.
+        writer: NodeId,
     },
     /// A write was superseded by a concurrent one.
     RecordLost {

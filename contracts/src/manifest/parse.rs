@@ -68,7 +68,7 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
     super::exactly_once::check(&names, &raw, &links, &subscriptions)?;
     let bridges = bridge::bridges(&names, &raw, &subscriptions)?;
     let timers = timer::timers(&names, &raw)?;
-    let update = update::policy(at, &raw.update, &http)?;
+    let update = update::policy(at, &raw, &http)?;
     replicas::check_callers(at, &raw, &components)?;
     for (from, to) in used {
         components.entry(from).and_modify(|component| component.uses.push(to));

@@ -304,4 +304,21 @@ pub(super) struct RawUpdate {
     #[serde(default)]
     #[schemars(schema_with = "schema::selector")]
     pub(super) first: RawSelector,
+    /// The hours in which a site switches to a new version. Default: any time.
+    pub(super) window: Option<RawWindow>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RawWindow {
+    /// The times at which it opens, as in crontab: "0 2 * * *".
+    pub(super) cron: Text,
+    /// The time for which it stays open, such as "3h".
+    #[serde(rename = "for")]
+    pub(super) open_for: Text,
+    /// The time zone of `cron`, such as "Europe/Berlin". Default: each site's own, `{ from_site = "zone" }`.
+    #[schemars(default, schema_with = "schema::window_zone")]
+    pub(super) zone: Option<Spanned<toml::Value>>,
+    /// The time after which a site stops waiting for it, such as "7d". Default: never.
+    pub(super) latest: Option<Text>,
 }

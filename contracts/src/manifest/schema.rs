@@ -54,6 +54,17 @@ pub(super) fn store_replicas(_: &mut SchemaGenerator) -> Schema {
     ] })
 }
 
+pub(super) fn window_zone(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({
+        "type": ["string", "object"],
+        "properties": {
+            "from_site": { "enum": ["zone"], "description": "The value that holds the site's time zone." },
+        },
+        "required": ["from_site"],
+        "additionalProperties": false,
+    })
+}
+
 pub(super) fn percentage(_: &mut SchemaGenerator) -> Schema {
     json_schema!({ "type": ["string", "integer"], "minimum": 1, "maximum": 100 })
 }

@@ -107,7 +107,8 @@ fn interval(at: Text<'_>, text: &Spanned<String>) -> Result<u64, ManifestError> 
     Ok(millis)
 }
 
-fn check_pattern(
+/// Checks a cron pattern and its time zone.
+pub(super) fn check_pattern(
     at: Text<'_>,
     pattern: &Spanned<String>,
     zone: Option<&Spanned<String>>,
@@ -120,9 +121,9 @@ fn check_pattern(
         .map_err(|why| at.error(pattern.span(), why))?;
     match schedule.next_after(SOME_TIME) {
         Some(_) => Ok(()),
-        None => Err(
-            at.error(pattern.span(), "no date matches this pattern: the timer would never be due")
-        ),
+        None => {
+            Err(at.error(pattern.span(), "no date matches this pattern: it would never be due"))
+        }
     }
 }
 

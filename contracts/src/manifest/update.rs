@@ -5,7 +5,7 @@ use std::fmt::{self, Write as _};
 use super::position::{ManifestError, Text};
 use super::quantities::{millis, parse_percent};
 use super::quoted;
-use super::raw::RawUpdate;
+use super::raw::RawManifest;
 use super::spanned::Spanned;
 use crate::quantity::format_millis;
 use crate::record::{HttpRoute, UpdatePolicy};
@@ -15,9 +15,10 @@ const REVERT: [(&str, bool); 2] = [("auto", false), ("manual", true)];
 
 pub(super) fn policy(
     at: Text<'_>,
-    raw: &RawUpdate,
+    manifest: &RawManifest,
     routes: &[HttpRoute],
 ) -> Result<UpdatePolicy, ManifestError> {
+    let raw = &manifest.update;
     let usual = UpdatePolicy::default();
     let time = |text: &Option<Spanned<String>>, usual, longest| match text {
         Some(text) => millis(at, text, longest),
@@ -45,6 +46,7 @@ pub(super) fn policy(
             }
         },
         first: super::parse::selector(at, &raw.first)?,
+        window: super::window::window(at, manifest)?,
     };
     if let Some(path) = &raw.probe {
         check_probe(at, path, &policy, routes)?;
@@ -114,6 +116,9 @@ pub(super) fn write(out: &mut String, policy: &UpdatePolicy) -> fmt::Result {
         }
     }
     super::write::selector(out, "first", &policy.first)?;
+    if let Some(window) = &policy.window {
+        super::window::write(out, window)?;
+    }
     match REVERT.iter().find(|(_, is_manual)| *is_manual == policy.is_manual) {
         Some((name, _)) if policy.is_manual != usual.is_manual => {
             writeln!(out, "revert = \"{name}\"")
@@ -157,6 +162,7 @@ revert = "manual"
             canary_percent: Some(10),
             is_manual: true,
             first: [("cell".into(), "north".into())].into(),
+            window: None,
         };
         assert_eq!(manifest.update, expected);
         assert_eq!(manifest.to_string(), SHOP);

@@ -5,7 +5,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, UpdatePolicy};
+use super::{
+    Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, UpdatePolicy, WindowOverrides,
+    WindowWait,
+};
 use crate::id::{AppName, LocalName, NodeId};
 
 /// The nodes that prove a version together, and roll back together: a site, or the nodes of the shared components.
@@ -72,6 +75,9 @@ pub struct SitePlan {
     /// The time at which the app was last removed. No site rolls back to a version from before that.
     #[serde(default)]
     pub removed: Hlc,
+    /// The units that an operator has told not to wait for their maintenance window.
+    #[serde(default, skip_serializing_if = "WindowOverrides::is_empty")]
+    pub overrides: WindowOverrides,
 }
 
 impl SitePlan {
@@ -87,6 +93,7 @@ impl SitePlan {
             previous_policy: UpdatePolicy::default(),
             is_previous_withdrawn: false,
             removed: Hlc::default(),
+            overrides: WindowOverrides::default(),
         }
     }
 
@@ -147,6 +154,9 @@ pub struct SiteVerdict {
     /// The id of the newest version, if it has failed at every site of which the node knows a result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abandoned: Option<String>,
+    /// The node's wait for its maintenance window, if the unit has a later trial to begin.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits: Option<WindowWait>,
 }
 
 /// A node's reports as a pilot. Unlike its other verdicts, they reach every site.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{App, ComponentSpec, Hlc, HttpRoute, SitePlan};
+use super::{App, ComponentSpec, Hlc, HttpRoute, SitePlan, Window};
 use crate::id::{Digest, LabelCondition as _, LabelSelector, LocalName, MeshId, NodeId};
 use crate::trust::UnixMillis;
 
@@ -113,6 +113,9 @@ pub struct UpdatePolicy {
     /// The labels of the pilots, which prove the new version before the others take it; empty for none.
     #[serde(default, skip_serializing_if = "LabelSelector::is_empty")]
     pub first: LabelSelector,
+    /// The hours in which a site begins the new version; `None` for any time. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<Window>,
 }
 
 impl Default for UpdatePolicy {
@@ -125,6 +128,7 @@ impl Default for UpdatePolicy {
             canary_percent: None,
             is_manual: false,
             first: LabelSelector::new(),
+            window: None,
         }
     }
 }

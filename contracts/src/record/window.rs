@@ -1,9 +1,12 @@
 //! Maintenance windows: the recurring hours, in a site's local time, in which it may switch to a new version.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::RolloutUnit;
 use crate::schedule::{Schedule, ScheduleError};
 use crate::trust::UnixMillis;
 
@@ -17,12 +20,21 @@ pub struct Window {
     /// The time zone of all sites. Without one, each site uses its value [`super::SiteValues::ZONE`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// The time after the declaration at which a site stops waiting for the window, in seconds.
+    /// The time for which a site waits for the window at most, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub latest_seconds: Option<u64>,
 }
 
 impl Window {
+    /// The shortest time for which a window stays open.
+    pub const MIN_OPEN: Duration = Duration::from_secs(60);
+
+    /// The longest time for which a window stays open.
+    pub const MAX_OPEN: Duration = Duration::from_secs(7 * 24 * 3600);
+
+    /// The maximum value of `latest`.
+    pub const MAX_LATEST: Duration = Duration::from_secs(366 * 24 * 3600);
+
     /// The earliest time from `now` on at which a site may switch to a version that was declared at `declared`; `None` if
     /// there is none. `site_zone` is the site's own time zone.
     pub fn next_switch(
@@ -42,6 +54,58 @@ impl Window {
 
         let latest = self.latest_seconds.map(|seconds| declared.plus(Duration::from_secs(seconds)));
         Ok(opening.into_iter().chain(latest.map(|latest| latest.max(from))).min())
+    }
+}
+
+/// A node's wait for the window of an app, as it reports it in its verdict.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WindowWait {
+    /// The time since which only the window has held the node back.
+    pub since: UnixMillis,
+    /// The time zone of its site, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+}
+
+/// The units that an operator has told not to wait for their window, each with the time of that command.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WindowOverrides {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    all: Option<UnixMillis>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    units: BTreeMap<RolloutUnit, UnixMillis>,
+}
+
+impl WindowOverrides {
+    /// An override for all units, by a command at the time `at`.
+    pub fn everywhere(at: UnixMillis) -> Self {
+        Self { all: Some(at), units: BTreeMap::new() }
+    }
+
+    /// Adds an override for `unit`, by a command at the time `at`.
+    pub fn add(&mut self, unit: RolloutUnit, at: UnixMillis) {
+        self.units.insert(unit, at);
+    }
+
+    /// The time of the last override for `unit`, if there is one.
+    pub fn at(&self, unit: &RolloutUnit) -> Option<UnixMillis> {
+        self.units.get(unit).copied().max(self.all)
+    }
+
+    /// Whether every unit waits for its window.
+    pub fn is_empty(&self) -> bool {
+        self.all.is_none() && self.units.is_empty()
+    }
+}
+
+/// Lists the units.
+impl fmt::Display for WindowOverrides {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.all.is_some() {
+            return f.write_str("all");
+        }
+        let units: Vec<String> = self.units.keys().map(ToString::to_string).collect();
+        f.write_str(&units.join(", "))
     }
 }
 

@@ -35,6 +35,7 @@ mod site;
 mod trial;
 mod unit;
 mod verdicts;
+mod window;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,6 +60,7 @@ pub use trial::replicas_on_trial;
 use trial::{FinalProbe, Placed, Trial};
 pub use unit::site_label;
 use verdicts::Verdicts;
+pub use window::{NextSwitch, PlannedSwitch, planned_switches};
 
 /// Time for which a component may fail to start on a node before it counts as failed there. A
 /// missing dependency may be on its way.
@@ -124,6 +126,8 @@ pub struct Surroundings<'a, P, H> {
     pub health: H,
     /// Returns the labels of a node that is alive.
     pub labels: &'a dyn Fn(NodeId) -> Option<&'a Labels>,
+    /// Whether this node holds the files of a component.
+    pub has_files: &'a dyn Fn(&ComponentSpec) -> bool,
     /// Whether bytes of a file are arriving at this node.
     pub is_arriving: &'a dyn Fn(Digest) -> bool,
     /// Whether this node has had the time to find the others: one that has just started sees nobody.
@@ -379,6 +383,9 @@ impl Rollouts {
         self.wakes = Time::NEVER;
         let mut has_news = self.unwritten.is_some_and(|at| at <= now);
         for app in apps {
+            if let Some(site) = sites.get_mut(&app.name) {
+                self.watch_window((now, wall), site, mesh, out);
+            }
             let Some(declared) = Declared::of(app, &sites) else { continue };
             let known = trials.remove(&app.name).filter(|trial| trial.id == declared.update.id);
             let mut trial = known.unwrap_or_else(|| Trial::new(declared.update));

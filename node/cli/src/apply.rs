@@ -70,6 +70,10 @@ pub(crate) struct Changes {
     /// without this flag continues it.
     #[arg(long)]
     pause: bool,
+    /// Switch without waiting for the maintenance window, also to a version or a site's value that is waiting already.
+    /// The audit log records this.
+    #[arg(long, conflicts_with = "at_once")]
+    now: bool,
     /// Update only the sites or nodes with this label, or try a failed version there again; exit status 0 then only
     /// means that it runs there. The same command without this flag updates the others. Repeat it for more sites.
     #[arg(long, value_name = "LABEL=VALUE", value_parser = label, conflicts_with_all = ["pause", "at_once"])]
@@ -84,6 +88,7 @@ impl Changes {
         new_stores: true,
         at_once: true,
         pause: false,
+        now: false,
         only: Vec::new(),
     };
 }
@@ -96,7 +101,7 @@ pub(super) enum State {
     Running,
     /// It is healthy on the first nodes, and the others wait (`--pause`, `--only`).
     Paused,
-    /// It is declared, and nothing else is known (`--wait 0`), or it waits for its machines.
+    /// It is declared, and nothing else is known (`--wait 0`), or it waits for its machines or a maintenance window.
     Declared,
 }
 
@@ -135,6 +140,12 @@ impl Declare {
     /// Adds the precondition that the app is still at `version`, unless `--if` names another.
     pub(super) fn if_still(mut self, version: Option<u64>) -> Self {
         self.changes.if_version = self.changes.if_version.or(version);
+        self
+    }
+
+    /// Lets the sites switch without waiting for their maintenance window.
+    pub(super) fn without_window(mut self) -> Self {
+        self.changes.now = true;
         self
     }
 

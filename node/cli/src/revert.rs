@@ -7,6 +7,7 @@ use wattle_contracts::id::AppName;
 use wattle_contracts::manifest::Manifest;
 use wattle_contracts::record::{App, UpdatePolicy, VersionHealth};
 use wattle_mesh_core::app_versions::{Earlier, Timeline, is_same_version};
+use wattle_mesh_core::rollout::site_label;
 use wattle_node_api::{AppFiles, VersionInfo};
 
 use super::apply::{Declare, SignedApp, State, command_line};
@@ -17,8 +18,8 @@ use super::{NodeArgs, output};
 
 /// Roll an app back to its last healthy version, or another.
 ///
-/// This creates a new version, which is rolled out and probed like any update. Stores stay where they are, with their
-/// data; overrides and secrets are kept too.
+/// This creates a new version, which is rolled out and probed like any update, but waits for no maintenance window.
+/// Stores stay where they are, with their data; overrides and secrets are kept too.
 #[derive(Args)]
 pub(super) struct Revert {
     /// The app, which may have been removed.
@@ -89,7 +90,8 @@ impl Revert {
                 command_line(&self.node, &["app", "revert", name.as_str(), &to.to_string()]);
             let app = SignedApp::of_version(file, manifest, AppFiles::of(app)).declared_by(command);
             // The plan that was shown must still hold.
-            Some(self.declare.if_still(history.version).run(&self.node, &client, &app).await?)
+            let declare = self.declare.if_still(history.version).without_window();
+            Some(declare.run(&self.node, &client, &app).await?)
         };
         if self.node.json {
             let (state, notes) = applied.map(|applied| (applied.state, applied.notes)).unzip();
@@ -138,6 +140,9 @@ fn policy<'a>(app: &'a App, all: impl Iterator<Item = &'a App> + Clone) -> Updat
     let mut policy = recorded.map(|update| update.policy.clone()).unwrap_or_default();
     if policy.probed(&app.http).is_none() {
         policy.probe = None;
+    }
+    if site_label(&app.alone()).is_none() {
+        policy.window = None;
     }
     policy
 }

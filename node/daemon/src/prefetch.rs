@@ -1,6 +1,7 @@
 //! Prefetches the files of components that would fail over to this node, and of the providers that it serves. A file
 //! that only a lost node held would keep an app down until that node returns. A hub also keeps the files of per-cell
-//! components, since a new site can fetch them nowhere else.
+//! components, since a new site can fetch them nowhere else. A version that waits for a maintenance window is fetched
+//! at once, by every node that may run it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,8 +9,8 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{CellName, ComponentId, Digest, LabelSelector, NodeId, PublisherKey};
-use wattle_contracts::record::ProviderKind;
-use wattle_mesh_core::desired_state::DesiredState;
+use wattle_contracts::record::{App, ComponentSpec, ProviderKind};
+use wattle_mesh_core::desired_state::{AppUpdate, DesiredState, Target};
 use wattle_mesh_core::placement::{self, Candidate};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{Mesh, View};
@@ -111,7 +112,18 @@ fn missing(prefetcher: &Prefetcher, mesh: &Mesh) -> Vec<Wanted> {
     let desired = prefetcher.refresher.fresh_desired_state();
     let mut wanted = spares(prefetcher, mesh, &desired);
     let (me, view) = (prefetcher.state.id(), mesh.view());
-    for app in desired.apps() {
+    let upcoming: Vec<&App> = desired.updates().flat_map(AppUpdate::upcoming).collect();
+    for app in &upcoming {
+        for (name, spec) in app.components.iter().filter(|(_, spec)| spec.max_replicas() > 0) {
+            let id = ComponentId::new(app.name.clone(), name.clone());
+            if Target::Component(spec).may_run_on(desired.labels())
+                || keeps_for_sites(&view, me, &id, spec.per.as_deref(), &spec.on)
+            {
+                wanted.extend(files_of(&id, spec));
+            }
+        }
+    }
+    for app in desired.apps().chain(upcoming) {
         for (name, spec) in &app.providers {
             let id = ComponentId::new(app.name.clone(), name.clone());
             if !prefetcher.state.carries(&spec.on)
@@ -161,15 +173,19 @@ fn spares(prefetcher: &Prefetcher, mesh: &Mesh, desired: &DesiredState) -> Vec<W
             let is_spare = (is_in_force && successors.contains(&me))
                 || keeps_for_sites(&view, me, &id, spec.per.as_deref(), &spec.on);
             if spec.replicas > 0 && is_spare {
-                wanted.extend(spec.artifacts().map(|(digest, publisher)| Wanted {
-                    id: id.clone(),
-                    digest,
-                    publishers: vec![publisher],
-                }));
+                wanted.extend(files_of(&id, spec));
             }
         }
     }
     wanted
+}
+
+fn files_of(id: &ComponentId, spec: &ComponentSpec) -> impl Iterator<Item = Wanted> {
+    spec.artifacts().map(move |(digest, publisher)| Wanted {
+        id: id.clone(),
+        digest,
+        publishers: vec![publisher],
+    })
 }
 
 /// Whether the node `me` is one of those in a hub that keep the files of the per-cell `id` for the other sites.

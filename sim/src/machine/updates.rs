@@ -41,7 +41,15 @@ impl Machine {
         let nodes: Vec<_> = nodes.chain([(&*self.labels, true)]).collect();
         let (only, now) = (&LabelSelector::new(), cx.wall);
         let offline = self.desired.offline_sites();
-        let request = UpdateRequest { policy, is_paused: false, only, nodes: &nodes, offline, now };
+        let request = UpdateRequest {
+            policy,
+            is_paused: false,
+            skips_window: false,
+            only,
+            nodes: &nodes,
+            offline,
+            now,
+        };
         let update =
             self.updates.rollouts.plan(record, &app, &request).filter(|_| self.mixed.is_none());
         drop(known);

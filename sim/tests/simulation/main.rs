@@ -22,6 +22,7 @@ mod sites;
 mod timers;
 mod versions;
 mod wasm;
+mod windows;
 
 /// The allocator of the `wattle` binary.
 #[global_allocator]

@@ -230,7 +230,9 @@ pub(crate) fn library() -> Result<()> {
         "wattle-sim",
         "--test",
         "simulation",
+        "--",
         "every_scenario_of_the_library",
+        "switch_only_within_their_windows",
     ]);
     command::run(cargo.env("WATTLE_FULL_SIZE", "1"))
 }

@@ -85,6 +85,15 @@ impl AppUpdate {
         self.site.as_ref().map_or(&self.declared, |site| &site.tried)
     }
 
+    /// The versions to which this node's unit may switch in a maintenance window. Their files are fetched beforehand.
+    pub fn upcoming(&self) -> Vec<&App> {
+        let update = self.declared.update.as_deref().filter(|one| one.policy.window.is_some());
+        let (Some(update), Some(site)) = (update, &self.site) else { return Vec::new() };
+        // A unit that is further behind takes the last released version while the newest is held back.
+        let released = (site.at < update.since).then_some(&*update.previous);
+        [&self.declared].into_iter().chain(released).collect()
+    }
+
     /// The time of the declaration that this node runs `component` by, unless that is the current record.
     pub(super) fn declared_at(&self, component: &LocalName) -> Option<Hlc> {
         let is_rolled_back = self.site.is_some() && matches!(self.outcome, Outcome::WentBack(_));

@@ -55,6 +55,7 @@ impl RolloutInputs<'_> {
             },
             health: |id: &ComponentId| self.health(id),
             labels: &|node| self.nodes.get(node).map(|node| node.labels),
+            has_files: self.has_files,
             is_arriving: self.is_arriving,
             has_joined,
         };

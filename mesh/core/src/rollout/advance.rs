@@ -282,7 +282,7 @@ impl Rollouts {
 }
 
 /// The nodes on which a component is to run: those of this node's unit, if the app has sites.
-fn placed_in<P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>, H>(
+pub(super) fn placed_in<P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>, H>(
     site: Option<&SiteTrial>,
     mesh: &Surroundings<'_, P, H>,
     id: &ComponentId,

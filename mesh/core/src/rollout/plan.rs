@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{
     App, Hlc, Record, RolloutUnit, SitePlan, SiteVersion, Update, UpdatePolicy, VersionHealth,
+    WindowOverrides,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -24,6 +25,8 @@ pub struct UpdateRequest<'a> {
     pub policy: &'a UpdatePolicy,
     /// Whether the update stops after its first nodes or sites.
     pub is_paused: bool,
+    /// Whether the sites switch without waiting for their maintenance window.
+    pub skips_window: bool,
     /// The nodes to which it is confined; empty for no limit.
     pub only: &'a LabelSelector,
     /// The labels of all known nodes, each with whether the node is alive.
@@ -59,7 +62,7 @@ impl Rollouts {
             let plan = declared.update.as_ref().and_then(|update| update.sites.as_ref());
             per_label(declared).or(plan.filter(|_| is_open).map(|plan| plan.label.as_str()))
         });
-        let UpdateRequest { policy, is_paused, only, nodes, offline, now } = *request;
+        let UpdateRequest { policy, is_paused, only, nodes, offline, now, .. } = *request;
         // An offline site is always late, so it needs a trial of its own even in an app without sites.
         let labels: Vec<&Labels> = nodes.iter().map(|(labels, _)| *labels).collect();
         let offline = offline.needing_units(app, &labels);
@@ -107,7 +110,16 @@ impl Rollouts {
         let repeated = declared.filter(|declared| is_same_version(declared, app));
         let repeated = repeated.and_then(|declared| self.repeat(declared, &only, nodes));
         let is_only_version = declared.is_none() || repeated.is_some();
-        let (update, plan) = repeated.unwrap_or_else(|| self.succeed(record, app, label, request));
+        let (update, mut plan) =
+            repeated.unwrap_or_else(|| self.succeed(record, app, label, request));
+        if policy.window.is_none() {
+            plan.overrides = WindowOverrides::default();
+        } else if request.skips_window && only.is_empty() {
+            plan.overrides = WindowOverrides::everywhere(now);
+        } else if request.skips_window {
+            let selected = nodes.iter().filter(|(labels, _)| only.matches(labels));
+            selected.for_each(|(labels, _)| plan.overrides.add(unit_of(app, label, labels), now));
+        }
         // Nothing needs protection from the first version, or from the one that was released last.
         let is_harmless = is_same_version(&update.previous, app)
             || (is_only_version && update.previous.components.is_empty());
@@ -139,6 +151,8 @@ impl Rollouts {
         for unit in failed.into_iter().filter(|unit| only.is_empty() || selected.contains(unit)) {
             let retries = plan.retries.entry(unit).or_default();
             *retries = retries.saturating_add(1);
+            // The operator has asked for one trial outside the window, and not for every later one.
+            plan.overrides = WindowOverrides::default();
         }
         // A retry at one site must not withhold the version from those that return or join.
         plan.is_released |= self.stands(declared);

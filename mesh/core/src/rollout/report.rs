@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use wattle_contracts::id::{ComponentId, LabelCondition as _, Labels, LocalName, NodeId};
-use wattle_contracts::record::{App, Hlc, RolloutUnit, SitePlan, Update};
+use wattle_contracts::record::{App, Hlc, RolloutUnit, SitePlan, Update, Window};
 use wattle_contracts::trust::UnixMillis;
 
 use super::Rollouts;
 use super::gate::SiteGate;
 use super::kept::version_id;
-use super::unit::{can_run, is_host, site_label, unit_of};
+use super::unit::{UnitVerdicts, can_run, is_host, site_label, unit_of};
+use super::window::NextSwitch;
 use crate::statement::Runs;
 
 /// Maximum number of sites that a summary names.
@@ -29,6 +30,8 @@ pub enum SiteUpdate {
     Updating,
     /// The unit may take it, but no verdict has arrived from there.
     Unseen,
+    /// The unit waits for its maintenance window.
+    AwaitsWindow(NextSwitch),
     /// It has failed at a pilot, so the unit does not take it.
     Withheld,
     /// The unit waits until the pilots have proven it.
@@ -47,6 +50,14 @@ impl SiteUpdate {
             _ => None,
         }
     }
+
+    /// The time of the switch, if the unit waits for its maintenance window.
+    pub fn next_switch(&self) -> Option<&NextSwitch> {
+        match self {
+            Self::AwaitsWindow(next) => Some(next),
+            _ => None,
+        }
+    }
 }
 
 /// Describes the state without its [reason](SiteUpdate::reason).
@@ -58,6 +69,7 @@ impl fmt::Display for SiteUpdate {
             Self::Obstructed(_) => "the new version can't start",
             Self::Updating => "updating",
             Self::Unseen => "has not seen the update yet",
+            Self::AwaitsWindow(next) => return write!(f, "{next}"),
             Self::Withheld => "skips the update, which has failed at a pilot",
             Self::AwaitsPilots => "waits for the pilots",
             Self::Excluded => "keeps its version, because the update is confined to other sites",
@@ -113,6 +125,8 @@ pub enum SitesPhase {
     Updating,
     /// The selected units have finished, and the others wait for the operator.
     Confined,
+    /// No unit is busy, and the update goes on when a maintenance window opens.
+    Scheduled,
     /// A pilot can't prove the version, or it has failed at one.
     Blocked,
     /// The version has failed wherever it was tried, and no unit runs it.
@@ -132,6 +146,8 @@ pub struct SitesOverview {
     pub units: Vec<UnitStatus>,
     /// The components that no known node can run, each with the labels that it waits for.
     pub unplaced: BTreeMap<LocalName, String>,
+    /// Whether a site that has yet to begin waits for its maintenance window.
+    pub has_window: bool,
     gate: SiteGate,
     /// The selector of `--only`, or else of the pilots, as text.
     selector: String,
@@ -142,6 +158,7 @@ pub struct SiteReport<'a> {
     rollouts: &'a Rollouts,
     app: &'a App,
     at: Hlc,
+    now: UnixMillis,
     id: String,
     label: &'a str,
     staged: Option<(&'a Update, &'a SitePlan)>,
@@ -150,14 +167,28 @@ pub struct SiteReport<'a> {
 
 impl Rollouts {
     /// The report on `app`, as its record from the time `at` declares it; `None` if it has no sites.
-    pub fn site_report<'a>(&'a self, app: &'a App, at: Hlc) -> Option<SiteReport<'a>> {
+    pub fn site_report<'a>(
+        &'a self,
+        app: &'a App,
+        at: Hlc,
+        now: UnixMillis,
+    ) -> Option<SiteReport<'a>> {
         let label = site_label(app)?;
         let staged =
             app.update.as_deref().and_then(|update| Some((update, update.sites.as_ref()?)));
         let gate = staged.map_or(SiteGate::Open, |(update, plan)| {
             SiteGate::of(&self.verdicts, &app.name, update, plan)
         });
-        Some(SiteReport { rollouts: self, app, at, id: version_id(app, at), label, staged, gate })
+        Some(SiteReport {
+            rollouts: self,
+            app,
+            at,
+            now,
+            id: version_id(app, at),
+            label,
+            staged,
+            gate,
+        })
     }
 }
 
@@ -200,10 +231,13 @@ impl SiteReport<'_> {
         let selector = self.staged.map(|(update, _)| {
             if update.only.is_empty() { &update.policy.first } else { &update.only }.to_string()
         });
+        let has_window =
+            units.iter().any(|one| one.is_selected && self.window_at(&one.unit).is_some());
         let mut overview = SitesOverview {
             phase: SitesPhase::Done,
             units,
             unplaced: unplaced.collect(),
+            has_window,
             gate: self.gate.clone(),
             selector: selector.unwrap_or_default(),
         };
@@ -239,8 +273,29 @@ impl SiteReport<'_> {
             SiteGate::Confined if !self.is_selected(hosts) => SiteUpdate::Excluded,
             SiteGate::Waiting(_) if !is_pilot => SiteUpdate::AwaitsPilots,
             SiteGate::Closed(..) if !is_pilot => SiteUpdate::Withheld,
-            _ => SiteUpdate::Unseen,
+            _ => self.before_trial(&verdicts),
         }
+    }
+
+    /// The state of a unit that may take the version, and has not begun.
+    fn before_trial(&self, verdicts: &UnitVerdicts<'_>) -> SiteUpdate {
+        let next = self.window_at(verdicts.unit()).and_then(|window| {
+            NextSwitch::earliest(
+                verdicts.waits().map(|wait| NextSwitch::of(window, wait, self.now)),
+            )
+        });
+        match next {
+            None => SiteUpdate::Unseen,
+            // Its window is open, so it begins once it has the files.
+            Some(next) if next.at.is_some_and(|at| at <= self.now) => SiteUpdate::Updating,
+            Some(next) => SiteUpdate::AwaitsWindow(next),
+        }
+    }
+
+    /// The maintenance window for which `unit` waits before it begins the version.
+    fn window_at(&self, unit: &RolloutUnit) -> Option<&Window> {
+        let (update, _) = self.staged.filter(|(_, plan)| plan.overrides.at(unit).is_none())?;
+        update.policy.window.as_ref()
     }
 
     fn is_selected(&self, hosts: &[(NodeId, &Labels)]) -> bool {
@@ -330,6 +385,9 @@ impl SitesOverview {
                     match self.units.iter().find(|one| one.unit == *pilot) {
                         None => format!("{pilot} has no node yet"),
                         Some(one) if !one.is_reachable => format!("no contact with {pilot}"),
+                        Some(UnitStatus { update: SiteUpdate::AwaitsWindow(next), .. }) => {
+                            format!("{pilot} {next}")
+                        }
                         Some(_) => format!("{pilot} has not proven it"),
                     }
                 });
@@ -359,10 +417,24 @@ impl SitesOverview {
         parts.extend(offline.map(|sites| format!("no bundle from {sites} has reported on it yet")));
         let is_named = matches!(self.gate, SiteGate::Waiting(_));
         parts.extend(silent.filter(|_| !is_named).map(|sites| format!("no contact with {sites}")));
+        parts.extend(self.describe_windows().filter(|_| !is_named));
         let waits = |(name, labels)| format!("{name} waits for nodes with {labels}");
         parts.extend(self.unplaced.iter().map(waits));
         parts.retain(|part| !part.is_empty());
         parts.join("; ")
+    }
+
+    /// Describes the units that wait for their maintenance window, if there are any.
+    fn describe_windows(&self) -> Option<String> {
+        let waiting =
+            self.units.iter().filter_map(|one| Some((one.update.next_switch()?, &one.unit)));
+        let waiting: Vec<_> = waiting.collect();
+        let (next, first) =
+            waiting.iter().min_by_key(|(next, _)| (!next.needs_attention(), next.at))?;
+        Some(match waiting.len() {
+            1 => format!("{first} {next}"),
+            count => format!("{count} wait for their maintenance window, of which {first} {next}"),
+        })
     }
 
     fn phase(&self, is_partial: bool) -> SitesPhase {
@@ -373,11 +445,19 @@ impl SitesOverview {
         let is_rolled_back = any(|one| matches!(one.update, SiteUpdate::RolledBack(_)))
             && !any(|one| matches!(one.update, SiteUpdate::Done | SiteUpdate::Stopped(_)));
         let is_unknown = |pilot: &RolloutUnit| self.units.iter().all(|one| one.unit != *pilot);
+        let is_scheduled = any(|one| one.update.next_switch().is_some());
+        let is_on_schedule = |pilot: &RolloutUnit| {
+            self.units.iter().any(|one| one.unit == *pilot && one.update.next_switch().is_some())
+        };
         match &self.gate {
             _ if is_busy => SitesPhase::Updating,
             SiteGate::Waiting(pending) if is_partial && pending.iter().all(is_unknown) => {
-                SitesPhase::Updating
+                if self.has_window { SitesPhase::Scheduled } else { SitesPhase::Updating }
             }
+            SiteGate::Waiting(pending) if is_scheduled && pending.iter().all(is_on_schedule) => {
+                SitesPhase::Scheduled
+            }
+            SiteGate::Open if is_scheduled => SitesPhase::Scheduled,
             _ if is_rolled_back => SitesPhase::RolledBack,
             SiteGate::Confined => SitesPhase::Confined,
             _ if self.done() == self.units.len() && self.unplaced.is_empty() => SitesPhase::Done,

@@ -6,7 +6,7 @@
 use wattle_contracts::id::{AppName, LabelCondition as _, LabelSelector, Labels, NodeId};
 use wattle_contracts::record::{
     App, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
-    Update, UpdatePolicy, UpdateVerdict,
+    Update, UpdatePolicy, UpdateVerdict, Window,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -16,6 +16,7 @@ use super::in_force::with_homes;
 use super::kept::{KnownVersion, Shelf, version_id};
 use super::unit::{UnitVerdicts, is_host, site_label, unit_of};
 use super::verdicts::{Fact, Verdicts};
+use super::window::{Postponed, zone_of};
 use super::{Declared, Outcome, Rollouts, on_trial};
 
 /// Number of failed trials that a verdict remembers.
@@ -33,6 +34,10 @@ pub(super) struct SiteTrial {
     pub(super) labels: Labels,
     /// The versions that other units may run, each with whether it is the newest.
     pub(super) others: Vec<(App, bool)>,
+    /// The next trial, if it waits for the maintenance window.
+    pub(super) postponed: Option<Postponed>,
+    /// The id of the trial for which this node has just seen the window open.
+    pub(super) opened: Option<String>,
     /// The newest version, whose update defines the units.
     newest: App,
     label: String,
@@ -81,7 +86,13 @@ impl Rollouts {
         let undivided = self.undivided.get(&app.name).copied();
         let at = record.version.at;
         let situation = Situation::new(self.me, (app, at), labels, unit, &self.verdicts, undivided);
-        let (target, is_own_base) = situation.target();
+        let opened = self.sites.get(&app.name).and_then(|site| site.opened.clone());
+        let (mut target, mut is_own_base) = situation.target();
+        let mut awaited = None;
+        if let Some((window, kept)) = situation.postponement(&target, opened.as_deref()) {
+            awaited = Some((target, window, zone_of(labels, &get)));
+            (target, is_own_base) = kept;
+        }
         let held = situation.held.iter().map(|(_, version)| version.id.as_str());
         let in_use = self.verdicts.marked(&app.name, Fact::InUse);
         let wanted: Vec<&str> =
@@ -89,7 +100,18 @@ impl Rollouts {
         let shelf = self.shelves.entry(app.name.clone()).or_default();
         shelf.stock(&app.name, record, &wanted, get);
         let base = if is_own_base { Some(target.clone()) } else { situation.base(&target, shelf) };
-        let trial = situation.trial(self.me, label, (target, base), shelf);
+        let mut trial = situation.trial(self.me, label, (target, base), shelf);
+        trial.opened = opened;
+        trial.postponed = awaited.and_then(|(version, window, zone)| {
+            Some(Postponed {
+                trial: version.trial(&trial.unit),
+                app: shelf.find(&version.id)?.app.alone(),
+                declared: at,
+                window: window.clone(),
+                zone,
+                since: None,
+            })
+        });
         self.sites.insert(app.name.clone(), trial);
     }
 }
@@ -109,7 +131,10 @@ impl<'a> Situation<'a> {
             Some((update, plan, SiteGate::of(verdicts, &app.name, update, plan)))
         });
         let removed = staged.as_ref().map(|(_, plan, _)| plan.removed).unwrap_or_default();
-        let of_unit = verdicts.unit(&app.name, &unit, removed);
+        let mut of_unit = verdicts.unit(&app.name, &unit, removed);
+        if staged.as_ref().is_some_and(|(update, ..)| update.policy.window.is_some()) {
+            of_unit.drop_premature();
+        }
         let mut held = of_unit.held();
         // A neighbour's verdict may arrive before the declaration that it is about.
         held.retain(|(node, version)| *node == me || version.since <= at);
@@ -136,8 +161,7 @@ impl<'a> Situation<'a> {
                 SiteGate::Confined => update.only.matches(self.labels),
                 SiteGate::Waiting(_) | SiteGate::Closed(..) => self.is_pilot(),
             };
-        let held = self.held.iter().map(|(_, version)| version);
-        let Some(running) = held.max_by_key(|version| (version.proven, version.since)) else {
+        let Some(running) = self.running() else {
             // With nothing to roll back to, the unit takes the version that the others run.
             let is_marked = |fact| self.verdicts.is_marked(&self.app.name, fact, &newest.id);
             let is_abandoned =
@@ -158,12 +182,42 @@ impl<'a> Situation<'a> {
             && running.since < previous.since
             && !self.unit.has_rejected(&previous.id);
         // Otherwise the unit goes on as if it had not heard of the update.
+        let unchanged = self.unchanged(running);
+        if catches_up && unchanged.0.id != previous.id { (previous, false) } else { unchanged }
+    }
+
+    /// The version that the unit runs, unless it is trying another.
+    fn running(&self) -> Option<&SiteVersion> {
+        let held = self.held.iter().map(|(_, version)| version);
+        held.max_by_key(|version| (version.proven, version.since))
+    }
+
+    /// The [target](Self::target) of a unit that runs `running`, and begins no other trial.
+    fn unchanged(&self, running: &SiteVersion) -> (SiteVersion, bool) {
         match self.unit.latest().filter(|latest| (running.since..=self.at).contains(&latest.since))
         {
-            Some(latest) if !catches_up || latest.id == previous.id => (latest.clone(), false),
-            _ if catches_up => (previous, false),
-            _ => (running.clone(), true),
+            Some(latest) => (latest.clone(), false),
+            None => (running.clone(), true),
         }
+    }
+
+    /// The window for which the trial of `target` waits, and the unit's target until then. `opened` is the trial for
+    /// which the window is open.
+    fn postponement(
+        &self,
+        target: &SiteVersion,
+        opened: Option<&str>,
+    ) -> Option<(&'a Window, (SiteVersion, bool))> {
+        let (update, plan) = self.staged.as_ref().map(|(update, plan, _)| (*update, *plan))?;
+        let window = update.policy.window.as_ref()?;
+        // A first installation disturbs nobody.
+        let running = self.running()?;
+
+        let trial = target.trial(self.unit.unit());
+        let has_begun = running.id == target.id || self.unit.on(&trial).next().is_some();
+        let is_overridden = target.id == update.id && plan.overrides.at(self.unit.unit()).is_some();
+        let may_begin = is_overridden || opened == Some(trial.as_str());
+        (!has_begun && !may_begin).then(|| (window, self.unchanged(running)))
     }
 
     /// The version to which a failure of `target` rolls the unit back.
@@ -229,7 +283,9 @@ impl<'a> Situation<'a> {
             app: App { update: Some(Box::new(update)), ..app },
             at: new.at,
             labels: self.labels.clone(),
-            others: self.others(&newest, shelf),
+            others: self.others(&newest, target.id == newest, shelf),
+            postponed: None,
+            opened: None,
             newest: self.app.clone(),
             label: label.into(),
             is_behind,
@@ -242,11 +298,16 @@ impl<'a> Situation<'a> {
         }
     }
 
-    /// The versions that any unit runs or is about to try.
-    fn others(&self, newest: &str, shelf: &Shelf) -> Vec<(App, bool)> {
-        let Some((_, _, gate)) = &self.staged else { return Vec::new() };
+    /// The versions that any unit runs or is about to try. `is_current` tells whether this unit has begun the `newest`.
+    fn others(&self, newest: &str, is_current: bool, shelf: &Shelf) -> Vec<(App, bool)> {
+        let Some((update, _, gate)) = &self.staged else { return Vec::new() };
         let in_use = |id: &str| self.verdicts.is_marked(&self.app.name, Fact::InUse, id);
-        let is_expected = matches!(gate, SiteGate::Waiting(_) | SiteGate::Confined);
+        let is_expected = match gate {
+            SiteGate::Waiting(_) | SiteGate::Confined => true,
+            // The window of another unit may open before that of this one.
+            SiteGate::Open => update.policy.window.is_some() && !is_current,
+            SiteGate::Closed(..) => false,
+        };
         let earlier = self.verdicts.marked(&self.app.name, Fact::InUse).filter(|id| *id != newest);
         let ids = (is_expected || in_use(newest)).then_some(newest).into_iter().chain(earlier);
         let other = |id: &str| Some((with_homes(shelf.find(id)?.app, self.app), id == newest));
@@ -277,11 +338,12 @@ impl SiteTrial {
     /// The site part of this node's verdict, which follows its `last` verdict on any trial of the app.
     pub(super) fn verdict(&self, last: Option<&UpdateVerdict>) -> SiteVerdict {
         let (base, abandoned) = (self.base.clone(), self.abandoned.clone());
+        let waits = self.postponed.as_ref().and_then(Postponed::report);
         let known = last.and_then(|last| Some((last, last.site.as_deref()?)));
         let mut failed = Vec::new();
         if let Some((last, known)) = known {
             if last.update == self.target.trial(&self.unit) {
-                return SiteVerdict { base, abandoned, ..known.clone() };
+                return SiteVerdict { base, abandoned, waits, ..known.clone() };
             }
             failed.clone_from(&known.failed);
             if last.failure.is_some() && !failed.contains(&last.update) {
@@ -290,7 +352,7 @@ impl SiteTrial {
             failed.drain(..failed.len().saturating_sub(MAX_FAILED_TRIALS));
         }
         let target = self.target.clone();
-        SiteVerdict { target, base, is_idle: false, obstacle: None, failed, abandoned }
+        SiteVerdict { target, base, is_idle: false, obstacle: None, failed, abandoned, waits }
     }
 
     /// The report of a pilot to all sites, if there is anything to report.

@@ -3,6 +3,7 @@
 use wattle_contracts::id::{CellName, LabelCondition as _, Labels, NodeId};
 use wattle_contracts::record::{
     App, ComponentSpec, Hlc, RolloutUnit, SiteVerdict, SiteVersion, UpdateFailure, UpdateVerdict,
+    WindowWait,
 };
 
 /// The label whose values are the sites that update `app` one by one; `None` if all its nodes update together.
@@ -69,6 +70,21 @@ impl<'a> UnitVerdicts<'a> {
         let all = all.filter_map(|(node, verdict)| Some((node, verdict, verdict.site.as_deref()?)));
         let all = all.filter(|(_, _, site)| site.target.since >= removed).collect();
         Self { unit, all, removed }
+    }
+
+    /// Drops the verdicts of new nodes that took the unit for a new one, because the app's record reached them before
+    /// the other verdicts did. They would otherwise move the whole unit to the newest version.
+    pub(super) fn drop_premature(&mut self) {
+        let Some(oldest) = self.held().into_iter().map(|(_, one)| one.since).min() else { return };
+        self.all.retain(|(_, _, site)| site.base.is_some() || site.target.since <= oldest);
+    }
+
+    /// The waits for a maintenance window that its nodes report. A node that missed a later trial has no say.
+    pub(super) fn waits(&self) -> impl Iterator<Item = &'a WindowWait> {
+        let latest = self.latest().map(|latest| latest.trial(&self.unit));
+        let current =
+            self.all.iter().filter(move |(_, one, _)| latest.as_ref() == Some(&one.update));
+        current.filter_map(|&(_, _, site)| site.waits.as_ref())
     }
 
     pub(super) fn unit(&self) -> &RolloutUnit {

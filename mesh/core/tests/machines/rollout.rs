@@ -203,6 +203,7 @@ impl World {
                 }
             },
             labels: &|_| None,
+            has_files: &|_| true,
             is_arriving: &|_| false,
             has_joined: seen.len() > 1 || now - machine.started > 5_000,
         };

@@ -25,6 +25,17 @@ impl Driver {
             written: record.version.at.written().0,
             deletes: record.is_tombstone(),
         });
+
+        if let Some(app) = record.app()
+            && let Some(plan) = app.update.as_ref().and_then(|update| update.sites.as_ref())
+            && !plan.overrides.is_empty()
+        {
+            self.audit.note(AuditEvent::WindowOverridden {
+                app: app.name.clone(),
+                sites: plan.overrides.to_string(),
+                writer: record.version.writer,
+            });
+        }
     }
 
     /// Reports a record that was dropped because its writer turned out not to be authorized.

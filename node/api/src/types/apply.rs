@@ -30,6 +30,9 @@ pub struct ApplyRequest {
     /// Whether an update stops before its next wave.
     #[serde(default)]
     pub pause: bool,
+    /// Whether the sites switch without waiting for their maintenance window.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub now: bool,
     /// The nodes or sites to which the update is confined; empty for no limit. Nodes before version 0.3 ignore it.
     #[serde(default, skip_serializing_if = "LabelSelector::is_empty")]
     pub only: LabelSelector,

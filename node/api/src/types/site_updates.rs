@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{LocalName, SiteName};
+use wattle_mesh_core::rollout::NextSwitch;
 
 use crate::SiteUpdateState;
 
@@ -17,6 +18,9 @@ pub struct SitesUpdateInfo {
     /// Whether the responding node is in a leaf cell, and so knows only its own site and the hubs.
     #[serde(default)]
     pub partial: bool,
+    /// Whether a site that has yet to begin waits for its maintenance window.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_window: bool,
     /// The components that no known node can run, each with the labels that it waits for.
     #[serde(default)]
     pub unplaced: BTreeMap<LocalName, String>,
@@ -47,6 +51,9 @@ pub struct SiteUpdateInfo {
     pub selected: bool,
     /// Whether its live nodes announce all their replicas, and only this version.
     pub serves: bool,
+    /// The time of its switch, if it waits for its maintenance window.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub switch: Option<SwitchInfo>,
 }
 
 impl SiteUpdateInfo {
@@ -54,5 +61,22 @@ impl SiteUpdateInfo {
     pub fn title(&self) -> &str {
         let name = self.site_name.as_ref().map(SiteName::as_str);
         name.or(self.name.as_deref()).unwrap_or("the shared components")
+    }
+}
+
+/// The switch of a site that waits for its maintenance window.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchInfo {
+    /// The time, in milliseconds since the Unix epoch; `None` if the window never opens.
+    pub at: Option<u64>,
+    /// The time zone of the window.
+    pub zone: String,
+    /// A description with the local time, which follows the site's name.
+    pub text: String,
+}
+
+impl From<&NextSwitch> for SwitchInfo {
+    fn from(next: &NextSwitch) -> Self {
+        Self { at: next.at.map(|at| at.0), zone: next.zone.clone(), text: next.to_string() }
     }
 }

@@ -168,6 +168,8 @@ open_enum! {
         Stopped = "stopped",
         /// All reachable sites have finished, but one has rolled back, is unreachable, or has no nodes yet.
         Partial = "partial",
+        /// The update goes on when the maintenance window of a site opens.
+        Scheduled = "scheduled",
     }
 }
 
@@ -182,6 +184,8 @@ open_enum! {
         Excluded = "excluded",
         /// The site may take it, but has reported nothing yet.
         NotSeen = "not-seen",
+        /// The site waits for its maintenance window.
+        Scheduled = "scheduled",
         /// It is on trial there.
         Updating = "updating",
         /// The site runs it.

@@ -273,7 +273,7 @@ async fn declare(
     changes: Changes,
 ) -> Result<ApplyReply> {
     let (file, files, command) = (app.file.clone(), app.files.clone(), app.command.clone());
-    let Changes { if_version, take_over, new_stores, at_once, pause, only } = changes;
+    let Changes { if_version, take_over, new_stores, at_once, pause, now, only } = changes;
     if !only.is_empty() {
         let NodesReply { nodes, .. } = client.get("/v1/nodes").await?;
         if !nodes.iter().any(|node| node.is_self && node.reads >= Some(wire::RELEASE_0_3)) {
@@ -293,6 +293,11 @@ async fn declare(
             "this change can't go to some nodes first, so nothing was changed: {UNPROVEN}; to apply it anyway, use --at-once"
         );
     }
+    if is_unproven && !now && manifest.update.window.is_some() {
+        bail!(
+            "this change can't wait for the maintenance window, so nothing was changed: {UNPROVEN}; to apply it anyway, use --at-once"
+        );
+    }
     let at_once = at_once || is_unproven;
     let (manifest, former) = (Box::new(manifest), former.unwrap_or_default());
     let is_built_in = |digest: &_| wattle_runtime::Adapter::built_in(digest).is_some();
@@ -306,6 +311,7 @@ async fn declare(
         new_stores,
         at_once,
         pause,
+        now,
         only: only.into_iter().collect(),
         if_version,
         command,

@@ -111,8 +111,10 @@ pub(super) async fn until_running(
                 stores::check_nodes(info, &nodes.nodes)?;
             }
             let mut notes = Vec::new();
-            // After `--pause`, it is unknown which nodes run this version.
-            if state != State::Paused || !changes.only.is_empty() {
+            // After `--pause`, it is unknown which nodes run this version. A site elects the homes of new stores only
+            // in its maintenance window.
+            let is_scheduled = info.update.as_ref().is_some_and(sites::is_scheduled);
+            if !is_scheduled && (state != State::Paused || !changes.only.is_empty()) {
                 let only = LabelSelector::from_iter(changes.only.clone());
                 let until = patience.map(|patience| begun + patience);
                 let served =

@@ -148,6 +148,8 @@ impl Rehearsal<'_> {
         let policy = &mut next.update;
         policy.healthy_after_millis = policy.healthy_after_millis.min(MAX_HEALTHY_AFTER_MILLIS);
         policy.deadline_millis = policy.deadline_millis.min(MAX_DEADLINE_MILLIS);
+        // A rehearsal ends long before the night.
+        policy.window = None;
         next
     }
 

@@ -78,7 +78,9 @@ impl Deployer {
         let offline = desired.offline_sites();
         let labels: Vec<_> = nodes.iter().map(|(labels, _)| *labels).collect();
         offline.check_pilots(&policy.first, &labels)?;
-        let asked = UpdateRequest { policy, is_paused, only, nodes: &nodes, offline, now };
+        let skips_window = request.now;
+        let asked =
+            UpdateRequest { policy, is_paused, skips_window, only, nodes: &nodes, offline, now };
         let update = self.updates.with(|rollouts| rollouts.plan(record, &app, &asked));
         let Some(mut update) = update else {
             let is_same =

@@ -7,10 +7,12 @@ use std::slice;
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::{App, Hlc};
 use wattle_mesh_core::health::{FindingLevel, HealthFinding};
-use wattle_mesh_core::rollout::{SiteUpdate, SitesPhase, UnitNode, UnitStatus};
+use wattle_mesh_core::rollout::{NextSwitch, SiteUpdate, SitesPhase, UnitNode, UnitStatus};
 use wattle_mesh_core::roster::SiteTitles;
-use wattle_mesh_net::{NodeStatus, NodeView, View};
-use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
+use wattle_mesh_net::{NodeStatus, NodeView, View, WallClock};
+use wattle_node_api::{
+    SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, SwitchInfo, UpdateInfo, UpdateState,
+};
 use wattle_node_base::updates::Updates;
 
 use crate::snapshot::of_closed_sites;
@@ -30,7 +32,7 @@ pub(crate) fn describe_sites(
     with_reasons: bool,
 ) -> Option<UpdateInfo> {
     let (label, overview) = updates.with(|rollouts| {
-        let report = rollouts.site_report(app, at)?;
+        let report = rollouts.site_report(app, at, WallClock::default().now())?;
         let known = nodes_of_update(view, app).into_iter().map(|node| UnitNode {
             id: node.id,
             labels: &node.about.labels,
@@ -57,12 +59,14 @@ pub(crate) fn describe_sites(
         last_contact: status.last_contact.map(|at| at.0),
         selected: status.is_selected,
         serves: status.serves,
+        switch: status.update.next_switch().map(SwitchInfo::from),
     };
     let done = overview.units.iter().filter(|status| status.update == SiteUpdate::Done);
     Some(UpdateInfo {
         state: match overview.phase {
             SitesPhase::Updating => UpdateState::Updating,
             SitesPhase::Confined => UpdateState::Paused,
+            SitesPhase::Scheduled => UpdateState::Scheduled,
             SitesPhase::Blocked => UpdateState::Stopped,
             SitesPhase::RolledBack => UpdateState::RolledBack,
             SitesPhase::Partial => UpdateState::Partial,
@@ -74,6 +78,7 @@ pub(crate) fn describe_sites(
         sites: Some(SitesUpdateInfo {
             label: label.clone(),
             partial: view.is_partial,
+            has_window: overview.has_window,
             sites: overview.units.iter().map(site).collect(),
             unplaced: overview.unplaced.clone(),
         }),
@@ -88,7 +93,8 @@ pub(crate) fn site_findings(
     (app, at): (&App, Hlc),
 ) -> Option<BTreeMap<(String, String), HealthFinding>> {
     updates.with(|rollouts| {
-        let (report, names) = (rollouts.site_report(app, at)?, NodeNamer::new(view));
+        let (report, names) =
+            (rollouts.site_report(app, at, WallClock::default().now())?, NodeNamer::new(view));
         let mut sites = BTreeMap::<(&str, &str), Vec<&NodeView>>::new();
         for node in nodes_of_update(view, app) {
             sites.entry((CellName::LABEL, node.cell.as_str())).or_default().push(node);
@@ -105,6 +111,9 @@ pub(crate) fn site_findings(
             let finding = match state.reason() {
                 Some(why) => HealthFinding::new(FindingLevel::Warning, state.to_string())
                     .with_error(names.in_text(why)),
+                None if state.next_switch().is_some_and(NextSwitch::needs_attention) => {
+                    HealthFinding::new(FindingLevel::Warning, state.to_string())
+                }
                 None => HealthFinding::new(FindingLevel::Info, state.to_string()),
             };
             findings.insert((label.to_owned(), site.to_owned()), finding);
@@ -120,6 +129,7 @@ fn state_of(update: &SiteUpdate) -> SiteUpdateState {
         SiteUpdate::Obstructed(_) => SiteUpdateState::Failing,
         SiteUpdate::Updating => SiteUpdateState::Updating,
         SiteUpdate::Unseen => SiteUpdateState::NotSeen,
+        SiteUpdate::AwaitsWindow(_) => SiteUpdateState::Scheduled,
         SiteUpdate::Withheld => SiteUpdateState::Withheld,
         SiteUpdate::AwaitsPilots => SiteUpdateState::Waiting,
         SiteUpdate::Excluded => SiteUpdateState::Excluded,

@@ -106,6 +106,7 @@ impl Node {
             },
             health: |_: &ComponentId| self.health.clone(),
             labels: &|_| Some(&labels),
+            has_files: &|_| true,
             is_arriving: &|_| self.is_arriving,
             has_joined: true,
         };
@@ -232,6 +233,7 @@ fn pilots_go_first_in_an_app_without_sites_and_only_confines_it() {
         let request = UpdateRequest {
             policy,
             is_paused: false,
+            skips_window: false,
             only,
             nodes: &[],
             offline: &Default::default(),

@@ -1,5 +1,7 @@
-//! Waiting for an update that goes site by site. Sites without contact are named, and not waited for.
+//! Waiting for an update that goes site by site. Sites without contact are named, and not waited for. Neither is a
+//! maintenance window.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use wattle_node_api::{SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, UpdateInfo, UpdateState};
@@ -86,11 +88,19 @@ impl Watch {
             UpdateState::Paused if !self.pause => {
                 Err(NotRunning::Paused { app, text, command: self.command.clone() })
             }
-            _ if !runs => Ok(Some(State::Declared)),
+            _ if !runs || is_scheduled(update) => Ok(Some(State::Declared)),
             UpdateState::Paused => Ok(Some(State::Paused)),
             _ => Ok(Some(State::Running)),
         }
     }
+}
+
+/// Whether the update waits for the maintenance window of a reachable site, or of a pilot.
+pub(super) fn is_scheduled(update: &UpdateInfo) -> bool {
+    let sites = || update.sites.iter().flat_map(|all| &all.sites);
+    sites().any(|site| site.reachable && site.switch.is_some())
+        || (update.state == UpdateState::Scheduled
+            && sites().any(|site| site.state == SiteUpdateState::Waiting))
 }
 
 /// Notes about the sites that do not run `version`, and the components without nodes. `command` continues an update.
@@ -102,6 +112,12 @@ pub(super) fn notes(all: &SitesUpdateInfo, version: Option<u64>, command: &str) 
         let since = site.last_contact.map(|at| format!(" since {}", rfc3339(at)));
         let then = match &site.why {
             Some(why) if has_failed(site) => format!("{version} has failed there: {}", shown(why)),
+            _ if all.has_window && site.offline => {
+                format!("it takes {version} in a maintenance window after its next bundle")
+            }
+            _ if all.has_window => {
+                format!("it takes {version} in a maintenance window once it has it")
+            }
             _ if site.offline => format!("it takes {version} with its next bundle"),
             _ => format!("it takes {version} when it returns"),
         };
@@ -114,6 +130,7 @@ pub(super) fn notes(all: &SitesUpdateInfo, version: Option<u64>, command: &str) 
     if silent.len() > MAX_LINES {
         notes.push(format!("no contact with {} more sites", silent.len() - MAX_LINES));
     }
+    notes.extend(window_notes(all, &version, command));
     notes.extend(all.unplaced.iter().map(|(name, labels)| {
         format!("`{name}` does not run yet: it waits for nodes with {}", shown(labels))
     }));
@@ -129,6 +146,44 @@ pub(super) fn notes(all: &SitesUpdateInfo, version: Option<u64>, command: &str) 
         let sites = all.sites.len();
         notes.push(format!(
             "{excluded} of {sites} sites keep their version; to update them: {command}"
+        ));
+    }
+    notes
+}
+
+/// Notes about the reachable sites that wait for a maintenance window: their own, or that of a pilot.
+fn window_notes(all: &SitesUpdateInfo, version: &str, command: &str) -> Vec<String> {
+    let mut by_time = BTreeMap::<_, Vec<&str>>::new();
+    for site in all.sites.iter().filter(|site| site.reachable) {
+        if let Some(switch) = &site.switch {
+            by_time.entry((switch.at, &switch.text)).or_default().push(site.title());
+        }
+    }
+
+    let note = |((_, text), sites): (&(Option<u64>, &String), &Vec<&str>)| {
+        let more = match sites.len().saturating_sub(MAX_LINES) {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        let names: Vec<&str> = sites.iter().copied().take(MAX_LINES).collect();
+        shown(&format!("{}{more}: {text}", names.join(", ")))
+    };
+    let mut notes: Vec<String> = by_time.iter().take(MAX_LINES).map(note).collect();
+    let later: usize = by_time.values().skip(MAX_LINES).map(Vec::len).sum();
+    if later > 0 {
+        notes.push(format!("{later} more sites switch later"));
+    }
+
+    let behind = all.sites.iter().filter(|site| site.state == SiteUpdateState::Waiting).count();
+    if all.has_window && behind > 0 {
+        let sites = all.sites.len();
+        notes.push(format!(
+            "{behind} of {sites} sites wait for the pilots, and then for their own window"
+        ));
+    }
+    if !notes.is_empty() {
+        notes.push(format!(
+            "{version} does not run there yet; to switch without waiting: {command} --now"
         ));
     }
     notes
@@ -205,6 +260,7 @@ mod tests {
             json!({
                 "name": (!name.is_empty()).then_some(name), "state": state, "why": why,
                 "reachable": reachable, "last_contact": 0,
+                "switch": (*state == "scheduled").then(|| json!({ "at": 5, "zone": "UTC", "text": "switches tonight" })),
                 "selected": *state != "excluded", "serves": *state == "done",
             })
         });
@@ -229,6 +285,16 @@ mod tests {
         assert!(notes.ends_with("; it takes version 3 when it returns"), "{notes}");
         let (state, _) = verdict("partial", &[("south", "not-seen", false)], 0);
         assert_eq!(state, Ok(Some(State::Declared)), "no site is known to run it");
+    }
+
+    #[test]
+    fn a_version_that_waits_for_a_window_is_only_declared() {
+        let sites =
+            [("east", "scheduled", true), ("north", "done", true), ("south", "scheduled", true)];
+        let (state, notes) = verdict("scheduled", &sites, 0);
+        assert_eq!(state, Ok(Some(State::Declared)));
+        assert!(notes.starts_with("east, south: switches tonight\n"), "{notes}");
+        assert!(notes.ends_with("again --now"), "{notes}");
     }
 
     #[test]

@@ -57,6 +57,8 @@ pub(super) struct ChainNode {
     pub(super) refuses: BTreeSet<u64>,
     /// Whether it lacks the files of the versions that it refuses.
     pub(super) lacks_files: bool,
+    /// The time by which its wall clock is behind, in milliseconds.
+    pub(super) clock_lag: u64,
     /// Every version that it has tried to start.
     pub(super) tried: BTreeSet<u64>,
     /// The nodes that it saw at its last step; empty after any other news.
@@ -71,6 +73,8 @@ pub(super) struct Chain {
     replaced: u64,
     pub(super) nodes: Vec<ChainNode>,
     pub(super) policy: UpdatePolicy,
+    /// Whether declarations override the maintenance window.
+    pub(super) skips_window: bool,
     pub(super) offline: OfflineSites,
     /// The cells whose line is down.
     pub(super) cut: BTreeSet<&'static str>,
@@ -95,6 +99,7 @@ impl Chain {
             replaced: 0,
             nodes: CELLS.map(node).into(),
             policy: UpdatePolicy { deadline_millis: DEADLINE, first, ..UpdatePolicy::default() },
+            skips_window: false,
             offline: OfflineSites::default(),
             cut: BTreeSet::new(),
             isolated: None,
@@ -114,6 +119,7 @@ impl Chain {
         let request = UpdateRequest {
             policy: &self.policy,
             is_paused: false,
+            skips_window: self.skips_window,
             only,
             nodes: &nodes,
             offline: &self.offline,
@@ -168,6 +174,42 @@ impl Chain {
         }
     }
 
+    /// The correct time.
+    pub(super) fn wall(&self) -> UnixMillis {
+        UnixMillis(BEGINNING + self.now)
+    }
+
+    /// Skips the time until the next full `hour` in UTC, and lets `seconds` pass.
+    pub(super) fn run_at(&mut self, hour: u64, seconds: u64) {
+        const DAY: u64 = 24 * 3_600_000;
+        self.now += (DAY + hour * 3_600_000 - self.wall().0 % DAY) % DAY;
+        self.run(seconds);
+    }
+
+    /// Gives the nodes of `cell` a record.
+    pub(super) fn give(&mut self, cell: &str, about: RecordKey, body: RecordBody) {
+        self.now += STEP;
+        let at = Hlc { millis: self.wall().0, counter: 0 };
+        let key = SigningKey::from_seed([1; 32]).unwrap();
+        let record = Arc::new(Record::sign(&key, about.clone(), at, body).unwrap());
+        // The office passes its own on with each declaration.
+        for node in
+            self.nodes.iter_mut().filter(|node| [cell, "hq"].contains(&&*node.labels["cell"]))
+        {
+            node.history.insert(about.clone(), Arc::clone(&record));
+            node.seen.clear();
+        }
+    }
+
+    /// Replaces a machine with a new one, which gets the app's record before any verdict.
+    pub(super) fn replace(&mut self, number: usize) {
+        let ChainNode { record, history, .. } = &self.nodes[0];
+        let (record, history) = (record.clone(), history.clone());
+        let labels = self.nodes[number].labels.clone();
+        self.nodes[number] = ChainNode { labels, record, history, ..ChainNode::default() };
+        self.start(number);
+    }
+
     /// The version that each node serves; 0 for none.
     pub(super) fn versions(&self) -> Vec<u64> {
         self.nodes.iter().map(|node| node.serving.unwrap_or(0)).collect()
@@ -177,8 +219,11 @@ impl Chain {
     pub(super) fn state(&self, cell: &str) -> SiteUpdate {
         let (office, nodes) = (&self.nodes[0], self.nodes.iter().enumerate());
         let record = office.record.as_ref().unwrap();
-        let report =
-            office.rollouts.as_ref().unwrap().site_report(record.app().unwrap(), record.version.at);
+        let report = office.rollouts.as_ref().unwrap().site_report(
+            record.app().unwrap(),
+            record.version.at,
+            self.wall(),
+        );
         let nodes = nodes.filter(|(number, _)| CELLS[*number] == cell);
         report.unwrap().at(nodes.map(|(number, node)| (id(number), &node.labels))).unwrap()
     }
@@ -271,11 +316,15 @@ impl Chain {
                 if of.name == name { health.clone() } else { Health::Starting }
             },
             labels: &|node| labels.get(usize::from(node.as_bytes()[0])),
+            has_files: &|spec| {
+                !node.lacks_files || !node.refuses.contains(&version_of(spec.digest))
+            },
             is_arriving: &|_| false,
             has_joined: seen.len() > 1 || now - node.started > 5_000,
         };
         let mut out = Vec::new();
-        rollouts.handle_timeout(local, UnixMillis(BEGINNING + now), [app], &mesh, &mut out);
+        let wall = UnixMillis((BEGINNING + now).saturating_sub(node.clock_lag));
+        rollouts.handle_timeout(local, wall, [app], &mesh, &mut out);
         node.seen = if is_settled && out.is_empty() { seen.clone() } else { Vec::new() };
         node.in_force = Some(in_force);
         for output in out {
