@@ -20,6 +20,7 @@ mod replicas;
 mod replication;
 mod route;
 mod schema;
+mod site;
 mod sockets;
 mod spanned;
 mod timer;
@@ -44,7 +45,7 @@ pub use written::{MAX_TEXT_FILE, as_toml, decode, read_limited, too_large, with_
 
 use crate::id::{AppName, LabelSelector, LocalName, SubjectPattern};
 use crate::record::{
-    BridgeSpec, FromNode, HttpRoute, LimitSpec, LinkSpec, ProviderKind, ReplicaRange,
+    BridgeSpec, FromNode, HttpRoute, LimitSpec, LinkSpec, ProviderKind, ReplicaRange, SiteInputs,
     SubscriptionSpec, TimerSpec, UpdatePolicy,
 };
 
@@ -67,6 +68,8 @@ pub struct Manifest {
     pub bridges: Vec<BridgeSpec>,
     /// The timers that call components on a schedule.
     pub timers: Vec<TimerSpec>,
+    /// The values that it takes from each site.
+    pub site: SiteInputs,
     /// The policy for rolling out a new version.
     pub update: UpdatePolicy,
 }

@@ -34,6 +34,7 @@ mod revocation;
 mod route;
 mod secret;
 mod site;
+mod site_inputs;
 mod site_update;
 mod site_values;
 mod store_deletion;
@@ -84,6 +85,7 @@ pub use revocation::{Revocation, Revoked};
 pub use route::{HttpRoute, internal_host_name};
 pub use secret::{SealedKey, Secret};
 pub use site::{Site, SiteClosing, SiteRecord};
+pub use site_inputs::{InvalidValue, SiteInputs, ValueKind, ValuePlace, ValueUse};
 pub use site_update::{
     PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
 };
@@ -407,6 +409,9 @@ impl Record {
     /// The version of the wire that a node must speak to read it.
     pub fn needs(&self) -> u16 {
         match (&self.key, &self.body) {
+            (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_4) => {
+                wire::RELEASE_0_4
+            }
             (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_3) => {
                 wire::RELEASE_0_3
             }

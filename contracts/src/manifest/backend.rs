@@ -8,7 +8,7 @@ use super::position::{ManifestError, Text};
 use super::process::Process;
 use super::raw::RawProvider;
 use super::spanned::Spanned;
-use super::values;
+use super::{site, values};
 use crate::id::ContractId;
 use crate::record::Backend;
 
@@ -37,15 +37,18 @@ pub(super) fn provider(
             };
         }
     };
-    let only_embedded = [(&raw.hosts, "hosts"), (&raw.subjects, "subjects")];
+    let only_embedded = [
+        (raw.hosts.as_ref().map(Spanned::span), "hosts"),
+        (raw.subjects.as_ref().map(Spanned::span), "subjects"),
+    ];
     for (list, what) in only_embedded {
         if let Some(list) = list {
             let why = format!("the backend `{name}` has no `{what}`");
-            return Err(at.error(list.span(), why));
+            return Err(at.error(list, why));
         }
     }
-    let settings =
-        raw.settings.iter().map(|(name, value)| Ok((name.get_ref().clone(), text(at, value)?)));
+    let literal = raw.settings.iter().filter(|(_, value)| !site::is_reference(value));
+    let settings = literal.map(|(name, value)| Ok((name.get_ref().clone(), text(at, value)?)));
     let mut settings = settings.collect::<Result<BTreeMap<_, _>, ManifestError>>()?;
     if let Some(program) = &raw.process {
         settings.insert(Process::PROGRAM.to_owned(), program.get_ref().clone());

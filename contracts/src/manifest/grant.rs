@@ -6,8 +6,9 @@ use super::parse::parsed;
 use super::position::{ManifestError, Text};
 use super::quantities::size;
 use super::raw::RawLink;
+use super::site;
 use super::spanned::Spanned;
-use crate::record::{Grant, ProviderKind, Rule};
+use crate::record::{Grant, ProviderKind, Rule, SiteInputs};
 
 type Texts = Spanned<Vec<Spanned<String>>>;
 
@@ -24,11 +25,18 @@ pub(super) fn grant(
         }
         None => Vec::new(),
     };
+    let hosts = match &raw.hosts {
+        Some(hosts) => {
+            check_not_empty(at, hosts, "hosts")?;
+            site::literals(at, hosts)?.iter().map(|host| host.get_ref().clone()).collect()
+        }
+        None => Vec::new(),
+    };
     let grant = Grant {
         functions: texts(at, raw.functions.as_ref(), "functions")?,
         buckets: texts(at, raw.buckets.as_ref(), "buckets")?,
         keys: texts(at, raw.keys.as_ref(), "keys")?,
-        hosts: texts(at, raw.hosts.as_ref(), "hosts")?,
+        hosts,
         methods: texts(at, raw.methods.as_ref(), "methods")?,
         subjects,
         calls_per_second: raw.calls_per_second.as_ref().map(|rate| *rate.get_ref()),
@@ -38,7 +46,12 @@ pub(super) fn grant(
         containers: texts(at, raw.containers.as_ref(), "containers")?,
         unknown: Vec::new(),
     };
-    let checked = grant.check_for(to).and_then(|()| grant.check());
+
+    // The hosts that sites supply count like the others.
+    let mut filled = grant.clone();
+    let host_count = raw.hosts.as_ref().map_or(0, |hosts| hosts.get_ref().len());
+    filled.hosts.resize(host_count, SiteInputs::NO_HOST.to_owned());
+    let checked = filled.check_for(to).and_then(|()| filled.check());
     checked.map_err(|error| at.error(place(raw, error.rule()), error))?;
     Ok(grant)
 }
@@ -51,7 +64,7 @@ fn place(raw: &RawLink, rule: Rule) -> Range<usize> {
         Rule::Function => list(&raw.functions),
         Rule::Bucket => list(&raw.buckets),
         Rule::KeyPrefix => list(&raw.keys),
-        Rule::Host => list(&raw.hosts),
+        Rule::Host => raw.hosts.as_ref().map(Spanned::span),
         Rule::Method => list(&raw.methods),
         Rule::Subject => list(&raw.subjects),
         Rule::Database => list(&raw.databases),
@@ -71,7 +84,11 @@ fn texts(at: Text<'_>, raw: Option<&Texts>, what: &str) -> Result<Vec<String>, M
 }
 
 /// Rejects an empty list, which could be read as granting either nothing or everything.
-fn check_not_empty(at: Text<'_>, raw: &Texts, what: &str) -> Result<(), ManifestError> {
+fn check_not_empty<T>(
+    at: Text<'_>,
+    raw: &Spanned<Vec<T>>,
+    what: &str,
+) -> Result<(), ManifestError> {
     if raw.get_ref().is_empty() {
         let why = format!("`{what}` is empty: leave it out to grant all of them");
         Err(at.error(raw.span(), why))

@@ -12,7 +12,7 @@ use super::raw::{
 use super::spanned::Spanned;
 use super::{Manifest, ManifestComponent, ManifestProvider};
 use super::{
-    as_toml, backend, bridge, grant, messaging, replicas, route, timer, update, uses, values,
+    as_toml, backend, bridge, grant, messaging, replicas, route, site, timer, update, uses, values,
     with_hint,
 };
 use crate::id::{ContractId, LabelSelector, Labels, LinkName, LocalName};
@@ -76,7 +76,19 @@ pub(super) fn manifest(file: &str, text: &str) -> Result<Manifest, ManifestError
     if components.is_empty() && providers.is_empty() {
         return Err(at.error(raw.app.span(), "the app has neither a [component] nor a [provider]"));
     }
-    Ok(Manifest { app, components, providers, links, http, subscriptions, bridges, timers, update })
+    let manifest = Manifest {
+        app,
+        components,
+        providers,
+        links,
+        http,
+        subscriptions,
+        bridges,
+        timers,
+        site: Default::default(),
+        update,
+    };
+    Ok(Manifest { site: site::inputs(at, &raw, &manifest)?, ..manifest })
 }
 
 pub(super) fn parsed<T>(at: Text<'_>, text: &Spanned<String>) -> Result<T, ManifestError>
@@ -247,14 +259,15 @@ fn embedded(
     match (kind, &raw.hosts) {
         (ProviderKind::Sockets { .. }, _) => super::sockets::provider(at, raw),
         (ProviderKind::HttpClient { .. }, Some(hosts)) => {
-            for host in hosts.get_ref() {
+            let hosts = site::literals(at, hosts)?;
+            for host in &hosts {
                 if host.get_ref().is_empty() || host.get_ref().contains('/') {
                     let message = "expected a host such as \"api.example.com\", \
                                    \"*.example.com\" or \"localhost:8080\"";
                     return Err(at.error(host.span(), message));
                 }
             }
-            let hosts = hosts.get_ref().iter().map(|host| host.get_ref().clone()).collect();
+            let hosts = hosts.iter().map(|host| host.get_ref().clone()).collect();
             Ok(ProviderKind::HttpClient { hosts })
         }
         (ProviderKind::HttpClient { .. }, None) => {

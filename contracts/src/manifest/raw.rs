@@ -21,6 +21,9 @@ pub(super) type RawSelector = BTreeMap<Text, Spanned<toml::Value>>;
 pub(super) struct RawManifest {
     /// The app's name: lower-case letters, digits and `-`.
     pub(super) app: Text,
+    /// The values that each site supplies, by name. `{ from_site = "NAME" }` uses one.
+    #[serde(default)]
+    pub(super) site: BTreeMap<Text, RawSiteValue>,
     /// The app's WebAssembly components, by name.
     #[serde(default)]
     pub(super) component: BTreeMap<Text, RawComponent>,
@@ -45,6 +48,16 @@ pub(super) struct RawManifest {
     /// The checks that a new version must pass before it reaches all nodes.
     #[serde(default)]
     pub(super) update: RawUpdate,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, expecting = "{ default = \"VALUE\" } or { required = true }")]
+pub(super) struct RawSiteValue {
+    /// The value at the sites that set none.
+    pub(super) default: Option<Text>,
+    /// Whether every site must set it, instead of having a default.
+    #[serde(default)]
+    pub(super) required: bool,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -77,7 +90,7 @@ pub(super) struct RawComponent {
     pub(super) on: RawSelector,
     /// A label, usually "cell": each of its values gets an independent instance.
     pub(super) per: Option<Text>,
-    /// Configuration values: text, `{ from_node = "NAME" }` or `{ from_label = "NAME" }`.
+    /// Configuration values: text, `{ from_site = "NAME" }`, `{ from_node = "NAME" }` or `{ from_label = "NAME" }`.
     #[serde(default)]
     #[schemars(schema_with = "schema::config")]
     pub(super) config: BTreeMap<Text, Spanned<toml::Value>>,
@@ -144,7 +157,8 @@ pub(super) struct RawProvider {
     /// A label, usually "cell": each of its values gets an independent instance.
     pub(super) per: Option<Text>,
     /// For outgoing HTTP and sockets: the hosts that may be reached, such as "db.example:5432".
-    pub(super) hosts: Option<Spanned<Vec<Text>>>,
+    #[schemars(default, schema_with = "schema::hosts")]
+    pub(super) hosts: Option<Spanned<Vec<Spanned<toml::Value>>>>,
     /// For messaging: patterns of the subjects that may be published. ">" matches all.
     pub(super) subjects: Option<Spanned<Vec<Text>>>,
     /// For messaging: an SQL provider with whose transactions durable messages commit.
@@ -202,7 +216,8 @@ pub(super) struct RawLink {
     /// Grants only keys with these prefixes.
     pub(super) keys: Option<Spanned<Vec<Text>>>,
     /// Grants only these hosts.
-    pub(super) hosts: Option<Spanned<Vec<Text>>>,
+    #[schemars(default, schema_with = "schema::hosts")]
+    pub(super) hosts: Option<Spanned<Vec<Spanned<toml::Value>>>>,
     /// Grants only these HTTP methods.
     pub(super) methods: Option<Spanned<Vec<Text>>>,
     /// Grants only subjects that match these patterns.
@@ -275,7 +290,8 @@ pub(super) struct RawTimer {
     /// A schedule instead, as in crontab: "0 3 * * 1-5".
     pub(super) cron: Option<Text>,
     /// The time zone of `cron`, such as "Europe/Berlin". Default: "UTC".
-    pub(super) zone: Option<Text>,
+    #[schemars(default, schema_with = "schema::text_or_site_value")]
+    pub(super) zone: Option<Spanned<toml::Value>>,
     /// The side of a network partition that runs it. Default: "each-side".
     #[schemars(extend("enum" = ["each-side", "majority"]))]
     pub(super) during_partition: Option<Text>,

@@ -90,6 +90,7 @@ pub(super) fn config(_: &mut SchemaGenerator) -> Schema {
         "additionalProperties": {
             "type": ["string", "object"],
             "properties": {
+                "from_site": site_value(),
                 "from_node": node_value(),
                 "from_label": { "type": "string", "description": "The name of a label of the node." },
             },
@@ -111,7 +112,31 @@ pub(super) fn secrets(_: &mut SchemaGenerator) -> Schema {
 
 /// Only a node knows the settings of its backends.
 pub(super) fn settings(_: &mut SchemaGenerator) -> Schema {
-    json_schema!({ "type": "object", "additionalProperties": { "type": ["string", "number", "boolean"] } })
+    let setting = or_site_value(&["string", "number", "boolean"]);
+    json_schema!({ "type": "object", "additionalProperties": setting })
+}
+
+pub(super) fn hosts(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "type": "array", "items": or_site_value(&["string"]) })
+}
+
+pub(super) fn text_or_site_value(_: &mut SchemaGenerator) -> Schema {
+    or_site_value(&["string"])
+}
+
+/// A value of one of these `types`, or `{ from_site = "NAME" }`.
+fn or_site_value(types: &[&str]) -> Schema {
+    let types = [types, &["object"]].concat();
+    json_schema!({
+        "type": types,
+        "properties": { "from_site": site_value() },
+        "required": ["from_site"],
+        "additionalProperties": false,
+    })
+}
+
+fn site_value() -> Schema {
+    json_schema!({ "type": "string", "description": "The name of a value in [site], or \"name\" for the site's name." })
 }
 
 fn node_value() -> Schema {

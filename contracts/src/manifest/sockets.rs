@@ -14,10 +14,11 @@ pub(super) fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ProviderKind, 
         let why = "expected `hosts`, the hosts and ports that sockets may reach: hosts = [\"db.example.com:5432\"]";
         return Err(at.error(raw.contract.span(), why));
     };
-    for host in hosts.get_ref() {
+    let hosts = super::site::literals(at, hosts)?;
+    for host in &hosts {
         check_socket_pattern(host.get_ref()).map_err(|why| at.error(host.span(), why))?;
     }
-    let hosts = hosts.get_ref().iter().map(|host| host.get_ref().clone()).collect();
+    let hosts = hosts.iter().map(|host| host.get_ref().clone()).collect();
     Ok(ProviderKind::Sockets { hosts })
 }
 

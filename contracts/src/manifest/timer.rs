@@ -6,12 +6,12 @@ use std::time::Duration;
 use super::parse::{Names, parsed};
 use super::position::{ManifestError, Text};
 use super::quantities::millis;
-use super::quoted;
 use super::raw::{RawManifest, RawTimer};
 use super::spanned::Spanned;
+use super::{quoted, site};
 use crate::id::LocalName;
 use crate::quantity::format_millis;
-use crate::record::{CatchUp, DuringPartition, TimerSpec};
+use crate::record::{CatchUp, DuringPartition, SiteInputs, TimerSpec, ValuePlace};
 use crate::schedule::{Schedule, crontab};
 use crate::trust::UnixMillis;
 
@@ -53,6 +53,7 @@ fn timer(
 ) -> Result<TimerSpec, ManifestError> {
     let plain = |text: &Spanned<String>| text.get_ref().clone();
     let every_millis = raw.every.as_ref().map(|text| interval(at, text)).transpose()?;
+    let zone = raw.zone.as_ref().map(|zone| site::literal(at, zone)).transpose()?.flatten();
     match (&raw.every, &raw.cron) {
         (None, None) => {
             let message = "expected a schedule: every = \"15min\", or cron = \"0 3 * * 1-5\"";
@@ -70,7 +71,7 @@ fn timer(
                 return Err(at.error(zone.span(), message));
             }
         }
-        (None, Some(cron)) => check_pattern(at, cron, raw.zone.as_ref())?,
+        (None, Some(cron)) => check_pattern(at, cron, zone.as_ref())?,
     }
     let during_partition = match &raw.during_partition {
         None => DuringPartition::default(),
@@ -95,7 +96,7 @@ fn timer(
         component,
         every_millis,
         cron: raw.cron.as_ref().map(|pattern| crontab::to_recorded(pattern.get_ref())),
-        zone: raw.zone.as_ref().map(plain),
+        zone: zone.as_ref().map(plain),
         during_partition,
         catch_up,
     })
@@ -128,7 +129,7 @@ pub(super) fn check_pattern(
 }
 
 /// Writes a timer in manifest syntax.
-pub(super) fn write(out: &mut String, spec: &TimerSpec) -> fmt::Result {
+pub(super) fn write(out: &mut String, spec: &TimerSpec, inputs: &SiteInputs) -> fmt::Result {
     writeln!(out, "\n[[timer]]\ncomponent = {}", quoted(spec.component.as_str()))?;
     if spec.name != spec.component {
         writeln!(out, "name = {}", quoted(spec.name.as_str()))?;
@@ -141,6 +142,9 @@ pub(super) fn write(out: &mut String, spec: &TimerSpec) -> fmt::Result {
         if let Some(text) = text {
             writeln!(out, "{key} = {}", quoted(text))?;
         }
+    }
+    if let Some(value) = inputs.at(ValuePlace::TimerZone(spec.name.clone())).next() {
+        writeln!(out, "zone = {}", site::reference(value))?;
     }
     if spec.during_partition != DuringPartition::default() {
         writeln!(out, "during_partition = {}", quoted(&spec.during_partition.to_string()))?;

@@ -8,8 +8,8 @@ use super::parse::{label, parsed};
 use super::position::{ManifestError, Text};
 use super::raw::RawComponent;
 use super::spanned::Spanned;
-use super::with_hint;
 use super::write::quoted;
+use super::{site, with_hint};
 use crate::id::{ConfigName, NodeValueName};
 use crate::record::{ConfigRecord, FromNode};
 
@@ -32,6 +32,7 @@ pub(super) fn values(
                 ConfigRecord::check(text).map_err(|why| at.error(value.span(), why))?;
                 config.insert(name.get_ref().clone(), text.clone());
             }
+            Value::Table(_) if site::is_reference(value) => {}
             Value::Table(table) if table.len() == 1 && table.contains_key(FROM_LABEL) => {
                 let key = table.get(FROM_LABEL).and_then(Value::as_str).unwrap_or_default();
                 from_node.labels.insert(known, label(at, &Spanned::new(value.span(), key.into()))?);
@@ -71,7 +72,7 @@ pub(super) fn secrets(
 type Entries = BTreeMap<Spanned<String>, Spanned<Value>>;
 
 /// Joins the names that TOML has split at their dots: `env.MODE = "live"` means `"env.MODE" = "live"`.
-fn flattened(at: Text<'_>, raw: &Entries) -> Result<Entries, ManifestError> {
+pub(super) fn flattened(at: Text<'_>, raw: &Entries) -> Result<Entries, ManifestError> {
     // `from-node` and `from_file` are mistakes, not parts of a name.
     let is_source = |key: &String| key.len() > "from".len() && key.starts_with("from");
     let (mut flat, mut left) = (Entries::new(), Vec::from_iter(raw.clone()));
@@ -99,7 +100,7 @@ fn node_value(at: Text<'_>, value: &Spanned<Value>) -> Result<NodeValueName, Man
     let name = name.ok_or_else(|| {
         let message = format!(
             "expected a string, or the name of a node's value: {{ {FROM_NODE} = \"NAME\" }}, or in `config` that of a \
-             label: {{ {FROM_LABEL} = \"NAME\" }}; if this is a name with a dot, put it in quotes"
+             label or a site's value: {{ {FROM_LABEL} = \"NAME\" }}, {{ from_site = \"NAME\" }}; if this is a name with a dot, put it in quotes"
         );
         at.error(value.span(), message)
     })?;
@@ -110,12 +111,17 @@ fn node_value(at: Text<'_>, value: &Spanned<Value>) -> Result<NodeValueName, Man
 pub(super) fn lines(
     config: &BTreeMap<String, String>,
     from_node: &FromNode,
+    from_site: &[(&ConfigName, &ConfigName)],
 ) -> impl Iterator<Item = String> {
     let plain = config.iter().map(|(name, value)| format!("{} = {}", quoted(name), quoted(value)));
     let labels = from_node.labels.iter().map(|(name, label)| {
         format!("{} = {{ {FROM_LABEL} = {} }}", quoted(name.as_str()), quoted(label))
     });
-    let config = table("config", plain.chain(from_node.config.iter().map(of_node)).chain(labels));
+    let of_site = from_site
+        .iter()
+        .map(|(name, value)| format!("{} = {}", quoted(name.as_str()), site::reference(value)));
+    let of_nodes = from_node.config.iter().map(of_node).chain(labels);
+    let config = table("config", plain.chain(of_nodes).chain(of_site));
     config.into_iter().chain(secrets_line(&from_node.secrets))
 }
 
@@ -128,7 +134,7 @@ fn of_node((name, value): (&ConfigName, &NodeValueName)) -> String {
     format!("{} = {{ {FROM_NODE} = {} }}", quoted(name.as_str()), quoted(value.as_str()))
 }
 
-fn table(key: &str, pairs: impl Iterator<Item = String>) -> Option<String> {
+pub(super) fn table(key: &str, pairs: impl Iterator<Item = String>) -> Option<String> {
     let pairs: Vec<String> = pairs.collect();
     (!pairs.is_empty()).then(|| format!("{key} = {{ {} }}", pairs.join(", ")))
 }

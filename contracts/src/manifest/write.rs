@@ -3,9 +3,11 @@
 use std::fmt::{self, Display, Write as _};
 use std::time::Duration;
 
-use super::{Manifest, replicas, timer, update, values};
+use super::{Manifest, replicas, site, timer, update, values};
 use crate::id::{LabelSelector, Labels, LinkName};
-use crate::record::{BridgeDirection, BridgeSpec, Grant, LimitSpec, LinkOptions, ProviderKind};
+use crate::record::{
+    BridgeDirection, BridgeSpec, Grant, LimitSpec, LinkOptions, ProviderKind, ValuePlace,
+};
 
 /// Quotes a string for TOML (TOML 1.0, "basic strings").
 pub fn quoted(text: &str) -> String {
@@ -49,6 +51,7 @@ impl Display for Manifest {
 impl Manifest {
     fn write(&self, out: &mut String) -> fmt::Result {
         writeln!(out, "app = {}", quoted(self.app.as_str()))?;
+        site::write(out, &self.site)?;
         for (name, component) in &self.components {
             writeln!(out, "\n[component.{name}]")?;
             writeln!(out, "wasm = {}", quoted(&component.wasm.display().to_string()))?;
@@ -71,7 +74,8 @@ impl Manifest {
             replicas::write(out, component)?;
             selector(out, "on", &component.on)?;
             per(out, component.per.as_deref())?;
-            for line in values::lines(&component.config, &component.from_node) {
+            let from_site: Vec<_> = self.site.config_of(name).collect();
+            for line in values::lines(&component.config, &component.from_node, &from_site) {
                 writeln!(out, "{line}")?;
             }
             limits(out, &component.limits)?;
@@ -82,7 +86,9 @@ impl Manifest {
             match &provider.kind {
                 ProviderKind::KeyValue => {}
                 ProviderKind::HttpClient { hosts } | ProviderKind::Sockets { hosts } => {
-                    writeln!(out, "hosts = {}", list(hosts))?
+                    let all =
+                        site::hosts(hosts, &self.site, ValuePlace::ProviderHost(name.clone()));
+                    writeln!(out, "hosts = {}", all.as_deref().unwrap_or("[]"))?;
                 }
                 ProviderKind::Messaging { subjects } => {
                     writeln!(out, "subjects = {}", list(subjects))?;
@@ -90,8 +96,15 @@ impl Manifest {
                 ProviderKind::Backend(backend) if backend.is_embedded() => {}
                 ProviderKind::Backend(backend) => {
                     writeln!(out, "backend = {}", quoted(&backend.name))?;
-                    if !backend.settings.is_empty() {
-                        writeln!(out, "settings = {}", quoted_pairs(&backend.settings))?;
+                    let literal =
+                        backend.settings.iter().map(|(key, text)| (key.as_str(), quoted(text)));
+                    let of_site =
+                        self.site.settings_of(name).map(|(key, of)| (key, site::reference(of)));
+                    let settings = literal
+                        .chain(of_site)
+                        .map(|(key, value)| format!("{} = {value}", quoted(key)));
+                    if let Some(line) = values::table("settings", settings) {
+                        writeln!(out, "{line}")?;
                     }
                     if let Some(line) = values::secrets_line(&backend.secrets) {
                         writeln!(out, "{line}")?;
@@ -118,6 +131,10 @@ impl Manifest {
                 writeln!(out, "name = {}", quoted(link.name.as_str()))?;
             }
             options(out, &link.options)?;
+            let hosts = &link.options.grant.hosts;
+            if let Some(hosts) = site::hosts(hosts, &self.site, ValuePlace::hosts_of(link)) {
+                writeln!(out, "hosts = {hosts}")?;
+            }
         }
         for route in &self.http {
             writeln!(out, "\n[[http]]\ncomponent = {}", quoted(route.component.as_str()))?;
@@ -153,7 +170,7 @@ impl Manifest {
             writeln!(out, "\n[[bridge]]\n{end} = {}", quoted(provider.as_str()))?;
             writeln!(out, "subjects = {}", list(subjects))?;
         }
-        self.timers.iter().try_for_each(|spec| timer::write(out, spec))?;
+        self.timers.iter().try_for_each(|spec| timer::write(out, spec, &self.site))?;
         update::write(out, &self.update)
     }
 }
@@ -210,12 +227,12 @@ fn options(out: &mut String, options: &LinkOptions) -> fmt::Result {
     grant(out, &options.grant)
 }
 
+/// Writes a grant without its hosts, some of which a site may supply.
 fn grant(out: &mut String, grant: &Grant) -> fmt::Result {
     let lists = [
         ("functions", &grant.functions),
         ("buckets", &grant.buckets),
         ("keys", &grant.keys),
-        ("hosts", &grant.hosts),
         ("methods", &grant.methods),
         ("databases", &grant.databases),
         ("containers", &grant.containers),
@@ -305,6 +322,7 @@ mod tests {
                 labels: values.iter().map(label).collect(),
                 config: values.clone(),
                 secrets: values,
+                lacking: Default::default(),
             }
         });
         let source = option::of("(?s:.){1,12}".prop_map(Into::into));
@@ -498,6 +516,7 @@ mod tests {
                     during_partition: DuringPartition::Majority,
                     catch_up: CatchUp::Last,
                 }],
+                site: Default::default(),
                 update: UpdatePolicy { deadline_millis: millis, ..UpdatePolicy::default() },
             };
             prop_assert_eq!(read(&manifest), manifest);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AdapterSpec, Backend, BridgeSpec, FromNode, HttpRoute, LinkOptions, Migrations, ReplicaRange,
-    TimerSpec, Update,
+    SiteInputs, TimerSpec, Update,
 };
 use crate::id::{
     AppName, ContractId, Digest, LabelSelector, LinkName, LocalName, NodeId, PublisherKey, Subject,
@@ -35,6 +35,9 @@ pub struct App {
     /// The timers that call its components. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::in_text")]
     pub timers: Vec<TimerSpec>,
+    /// The values that it takes from each site. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "SiteInputs::is_empty", with = "super::in_text")]
+    pub site: SiteInputs,
     /// The rollout from the previous version, unless the change applies at once. Not part of the 0.1 record format.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub update: Option<Box<Update>>,
@@ -336,6 +339,7 @@ impl App {
             subscriptions: Vec::new(),
             bridges: Vec::new(),
             timers: Vec::new(),
+            site: SiteInputs::default(),
             update: None,
         }
     }

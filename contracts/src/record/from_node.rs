@@ -1,6 +1,6 @@
 //! The values that a component reads from the node that it runs on, instead of from the manifest or a record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,10 @@ pub struct FromNode {
     /// The values served through `wasi:config` that are labels of the node. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<ConfigName, String>,
+    /// The values that the component needs from the node's site, and that the site lacks. Only a node's own copy of
+    /// an app has any.
+    #[serde(skip)]
+    pub lacking: BTreeSet<ConfigName>,
 }
 
 impl FromNode {

@@ -18,8 +18,8 @@ use self::link::OpenLink;
 use self::provider::OpenProvider;
 use super::{
     App, BoundsError, BridgeSpec, ComponentSpec, HttpRoute, LinkSpec, Open, ProviderKind,
-    ProviderSpec, Record, RecordBody, RecordKey, StoreDeletion, SubscriptionSpec, TimerSpec,
-    Update,
+    ProviderSpec, Record, RecordBody, RecordKey, SiteInputs, StoreDeletion, SubscriptionSpec,
+    TimerSpec, Update,
 };
 use crate::id::{AppName, ContractId, IdError, LocalName};
 use crate::provider::KeyValueOperation;
@@ -45,6 +45,8 @@ struct OpenApp {
     bridges: Vec<BridgeSpec>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     timers: Vec<TimerSpec>,
+    #[serde(default, skip_serializing_if = "SiteInputs::is_empty")]
+    site: SiteInputs,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     update: Option<Update<OpenApp>>,
 }
@@ -211,6 +213,12 @@ fn keep_unknown(all: &Value, known: &Value, next: &mut Value) {
 }
 
 impl App {
+    /// Whether the app uses anything that a node of version 0.3 would misread or ignore.
+    pub fn needs_release_0_4(&self) -> bool {
+        !self.site.is_empty()
+            || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_4())
+    }
+
     /// Whether the app uses anything that a node of version 0.2 would misread or ignore.
     pub fn needs_release_0_3(&self) -> bool {
         let components = self.components.values().map(|spec| (&spec.on, &spec.per));
@@ -270,7 +278,8 @@ impl App {
             || !self.bridges.is_empty()
             || !self.timers.is_empty()
             || self.update.is_some()
-            || self.needs_release_0_3();
+            || self.needs_release_0_3()
+            || self.needs_release_0_4();
         if is_new { Err(BoundsError::NotPlain) } else { Ok(()) }
     }
 }
@@ -286,13 +295,25 @@ impl From<App> for OpenApp {
             subscriptions,
             bridges,
             timers,
+            site,
             update,
         } = app;
         let providers = providers.into_iter().map(|(name, spec)| (name, spec.into())).collect();
         let links = links.into_iter().map(Into::into).collect();
         let previous = |app: App| Ok::<_, Infallible>(Self::from(App { update: None, ..app }));
         let update = update.and_then(|update| update.try_map(previous).ok());
-        Self { name, components, providers, links, http, subscriptions, bridges, timers, update }
+        Self {
+            name,
+            components,
+            providers,
+            links,
+            http,
+            subscriptions,
+            bridges,
+            timers,
+            site,
+            update,
+        }
     }
 }
 
@@ -320,6 +341,7 @@ impl TryFrom<OpenApp> for App {
             subscriptions,
             bridges,
             timers,
+            site,
             update,
         } = app;
         let links = links.into_iter().map(LinkSpec::try_from).collect::<Result<_, _>>()?;
@@ -341,6 +363,7 @@ impl TryFrom<OpenApp> for App {
             subscriptions,
             bridges,
             timers,
+            site,
             update,
         })
     }

@@ -143,6 +143,7 @@ fn app() -> App {
         }],
         bridges: Vec::new(),
         timers: Vec::new(),
+        site: Default::default(),
         update: None,
     }
 }

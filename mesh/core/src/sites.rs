@@ -3,11 +3,17 @@
 //! A node belongs to at most one site for each label, so it needs only its own instance. Its desired state therefore
 //! holds the app as it applies there ([`localize`]), under the same names at every site.
 
+mod values;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use wattle_contracts::id::{ConfigName, LabelCondition, LabelSelector, Labels};
 use wattle_contracts::record::{App, ComponentSpec};
+
+pub use values::{
+    ValueProblem, check_values, declared_values, fill_values, lacking_values, reads_values,
+};
 
 /// The site of a node's own instance of a component or provider. A shared one has all nodes in it.
 #[derive(Debug, Clone, Copy, Default)]

@@ -77,6 +77,7 @@ pub fn app(
         subscriptions: manifest.subscriptions.clone(),
         bridges: manifest.bridges.clone(),
         timers: manifest.timers.clone(),
+        site: manifest.site.clone(),
         update: None,
     }
 }
@@ -162,7 +163,7 @@ mod tests {
             }
             assert_eq!(is_declared(&group, &manifest, &files, |_| false), replicas == 1);
         }
-        let changes: [fn(&mut App); 9] = [
+        let changes: [fn(&mut App); 10] = [
             |app| app.name = "bank".parse().unwrap(),
             |app| app.components.values_mut().for_each(|one| one.digest = Digest::of(b"other")),
             |app| app.components.values_mut().for_each(|one| one.config.clear()),
@@ -175,6 +176,7 @@ mod tests {
             |app| app.links[0].to = "thief".parse().unwrap(),
             |app| app.links.clear(),
             |app| app.providers.clear(),
+            |app| _ = app.site.declared.insert("plc".parse().unwrap(), None),
         ];
         for (at, change) in changes.into_iter().enumerate() {
             let mut other = honest.clone();

@@ -63,7 +63,7 @@ pub(super) fn link_used(
 
 /// The app, with the homes of its stores among these nodes.
 pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, AppError> {
-    let manifest = manifest.without_brokers();
+    let manifest = manifest.without_brokers().with_stand_ins();
     let ids = SimulatedMesh::ids_of(nodes.len());
     let candidates: Vec<Candidate<'_>> = nodes
         .iter()
@@ -141,6 +141,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
         subscriptions: manifest.subscriptions,
         bridges: manifest.bridges,
         timers: manifest.timers,
+        site: manifest.site,
         update: None,
     })
 }

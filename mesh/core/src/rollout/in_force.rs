@@ -250,6 +250,7 @@ impl InForce {
             }),
             bridges: if leads { new.bridges.clone() } else { old.bridges.clone() },
             timers,
+            site: new.site.clone(),
             update: None,
         }
     }

@@ -17,6 +17,10 @@ const SHOWN: usize = 12;
 pub(super) fn flat(manifest: &Manifest, digest: impl Fn(&LocalName) -> Option<Digest>) -> Parts {
     let mut table = toml::from_str::<Table>(&manifest.to_string()).unwrap_or_default();
     let mut parts = Parts::new();
+    for name in manifest.site.declared.keys() {
+        let settings = settings(take(&mut table, "site", name.as_str()));
+        parts.insert(format!("site value {name}"), settings);
+    }
     for name in manifest.components.keys() {
         let mut settings = settings(take(&mut table, "component", name.as_str()));
         for elsewhere in ["wasm", "source", "build", "adapters", "files"] {
@@ -108,7 +112,7 @@ fn settings(table: Table) -> BTreeMap<String, String> {
     let mut settings = BTreeMap::new();
     for (name, value) in table {
         match value {
-            Value::Table(inner) => {
+            Value::Table(inner) if !inner.contains_key("from_site") => {
                 let inner = self::settings(inner).into_iter();
                 settings.extend(inner.map(|(below, value)| (format!("{name}.{below}"), value)));
             }
@@ -127,7 +131,10 @@ fn text(value: &Value) -> String {
         Value::Boolean(is) => is.to_string(),
         Value::Datetime(time) => time.to_string(),
         Value::Array(all) => format!("[{}]", all.iter().map(text).collect::<Vec<_>>().join(", ")),
-        Value::Table(_) => "{ … }".into(),
+        Value::Table(table) => {
+            let pairs = table.iter().map(|(key, value)| format!("{key} = {}", text(value)));
+            format!("{{ {} }}", pairs.collect::<Vec<_>>().join(", "))
+        }
     }
 }
 

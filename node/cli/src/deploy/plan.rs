@@ -163,6 +163,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
         subscriptions: app.subscriptions.clone(),
         bridges: app.bridges.clone(),
         timers: app.timers.clone(),
+        site: app.site.clone(),
         update: UpdatePolicy::default(),
     }
 }

@@ -12,8 +12,9 @@ pub(super) const LOCAL_HOST: &str = ".localhost";
 
 /// Adapts an app to a single node without labels or external services. Everything runs there, with built-in
 /// providers, and each route also matches any host. A value from a label is the first that `on` allows, or [`SITE`].
+/// A site's value is its default, or a stand-in.
 pub(super) fn alone(written: &Manifest) -> Manifest {
-    let mut manifest = written.clone().without_brokers();
+    let mut manifest = written.clone().for_one_site(SITE).without_brokers();
     for component in manifest.components.values_mut() {
         let mut labels = component.on.example();
         for (name, label) in std::mem::take(&mut component.from_node.labels) {

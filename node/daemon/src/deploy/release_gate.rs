@@ -1,8 +1,8 @@
-//! Keeps the settings of Wattle 0.3 from nodes and command lines that would ignore them.
+//! Keeps the settings of newer releases from nodes and command lines that would ignore them.
 
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
 use wattle_contracts::record::{App, Record, RecordKey};
-use wattle_contracts::wire::RELEASE_0_3;
+use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_net::RecordSnapshot;
 use wattle_node_api::ApplyRequest;
 
@@ -17,16 +17,16 @@ const MAX_NAMED_NODES: usize = 8;
 pub(crate) enum ReleaseError {
     /// Some members would ignore a setting.
     #[error(
-        "{what} Wattle 0.3 on every node of the mesh, so nothing was changed. These \
+        "{what} Wattle {release} on every node of the mesh, so nothing was changed. These \
          nodes are not known to have it: {nodes}; update them, or revoke those that are gone for good (wattle access revoke NODE)"
     )]
-    OldNodes { what: &'static str, nodes: String },
+    OldNodes { what: &'static str, release: &'static str, nodes: String },
     /// The client has read the app without its newer settings, and would drop them.
     #[error(
-        "`{0}` has settings of Wattle 0.3, which this command line can't see and would drop, so nothing was changed: \
+        "`{0}` has settings of Wattle {1}, which this command line can't see and would drop, so nothing was changed: \
          upgrade the command line"
     )]
-    OldClient(AppName),
+    OldClient(AppName, &'static str),
     /// The client would take the draft of a deletion for a forgery.
     #[error(
         "this command line can't sign the deletion of the lost store `{0}`, so nothing was changed: use that of Wattle 0.4"
@@ -42,22 +42,46 @@ impl Deployer {
         request: &ApplyRequest,
     ) -> Result<(), ReleaseError> {
         let Some(mesh) = self.state.mesh() else { return Ok(()) };
+        if app.needs_release_0_4() {
+            return self
+                .check_members_read(RELEASE_0_4, "this manifest has settings that need")
+                .await;
+        }
+        if request.reads < RELEASE_0_4
+            && is_misread(&mesh.records(), &app.name, request, RELEASE_0_4)
+        {
+            return Err(ReleaseError::OldClient(app.name.clone(), release_name(RELEASE_0_4)));
+        }
+
         // Version 0.2 stores such links, so they don't change the record's version. But it denies their requests.
         if app.links.iter().any(|link| link.contract.is_http_handler()) {
             self.check_members("HTTP requests between components need").await?;
         }
         if !app.needs_release_0_3() {
-            let drops =
-                request.reads < RELEASE_0_3 && is_misread(&mesh.records(), &app.name, request);
-            return if drops { Err(ReleaseError::OldClient(app.name.clone())) } else { Ok(()) };
+            let drops = request.reads < RELEASE_0_3
+                && is_misread(&mesh.records(), &app.name, request, RELEASE_0_3);
+            return if drops {
+                Err(ReleaseError::OldClient(app.name.clone(), release_name(RELEASE_0_3)))
+            } else {
+                Ok(())
+            };
         }
         self.check_members("this manifest has settings that need").await
     }
 
     /// Checks that all members run 0.3 or later. `what` begins the error.
     pub(super) async fn check_members(&self, what: &'static str) -> Result<(), ReleaseError> {
+        self.check_members_read(RELEASE_0_3, what).await
+    }
+
+    /// Checks that all members read the wire version `reads`, which is that of a release. `what` begins the error.
+    pub(super) async fn check_members_read(
+        &self,
+        reads: u16,
+        what: &'static str,
+    ) -> Result<(), ReleaseError> {
         let Some(mesh) = self.state.mesh() else { return Ok(()) };
-        let behind = members_behind(mesh, RELEASE_0_3).await;
+        let behind = members_behind(mesh, reads).await;
         if behind.is_empty() {
             return Ok(());
         }
@@ -71,14 +95,24 @@ impl Deployer {
         if behind.len() > MAX_NAMED_NODES {
             nodes += &format!(" and {} more", behind.len() - MAX_NAMED_NODES);
         }
-        Err(ReleaseError::OldNodes { what, nodes })
+        Err(ReleaseError::OldNodes { what, release: release_name(reads), nodes })
     }
 }
 
-/// Whether an earlier client misreads the current version of `app`, or the one that it reverts to. `wattle app revert`
+/// The first release that reads the wire version `reads`.
+fn release_name(reads: u16) -> &'static str {
+    if reads > RELEASE_0_3 { "0.4" } else { "0.3" }
+}
+
+/// Whether a client from before the wire version `release` misreads the current version of `app`, or the one that it reverts to. `wattle app revert`
 /// names that one instead of a file.
-fn is_misread(records: &RecordSnapshot, app: &AppName, request: &ApplyRequest) -> bool {
-    let is_newer = |record: &Record| record.needs() >= RELEASE_0_3;
+fn is_misread(
+    records: &RecordSnapshot,
+    app: &AppName,
+    request: &ApplyRequest,
+    release: u16,
+) -> bool {
+    let is_newer = |record: &Record| record.needs() >= release;
     let versions = records.versions(app);
     let mut reverted = versions
         .earlier

@@ -38,6 +38,7 @@ impl Draft {
             subscriptions: Vec::new(),
             bridges: Vec::new(),
             timers: Vec::new(),
+            site: Default::default(),
             update: Default::default(),
         };
         Ok(Self { manifest, folder: folder.into(), notes, copies: BTreeMap::new() })

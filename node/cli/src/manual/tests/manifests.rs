@@ -124,6 +124,13 @@ fn the_schema_and_the_parser_agree_on_values_with_several_forms() {
         (component, "on.role = ['a', 'b']", "on.role = []"),
         (component, "config.env.MODE = 'live'", "config.tax = 19"),
         (component, "config.shop.from_label = 'cell'", "config.shop.from_label = 1"),
+        (component, "config.shop.from_site = 'name'", "config.shop.from_site = 1"),
+        ("[site]", "tax.default = '19'", "tax.default = 19"),
+        (
+            "site.plc.required = true\n[provider.a]\ncontract = 'wasi:sockets'",
+            "hosts = ['a:1', { from_site = 'plc' }]",
+            "hosts = [{ from_node = 'plc' }]",
+        ),
         (component, "secrets.db.key.from_node = 'key'", "secrets.key = 'plain'"),
         (component, "limits.reuse = 1", "limits.reuse = 0"),
         ("[provider.a]", "contract = 'wasi:keyvalue@0.2.0-draft'", "backend = 'redis'"),
