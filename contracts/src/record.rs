@@ -72,7 +72,7 @@ pub use key_rotation::KeyRotationRecord;
 pub use link::{Link, LinkKey, LinkOptions};
 pub use migrations::{Migration, MigrationConflict, Migrations};
 pub use node_key_rotation::NodeKeyRotationRecord;
-pub use offline_site::{OfflineSite, SiteInvitation};
+pub use offline_site::{OfflineSite, SiteInvitation, SiteLine};
 pub use open::{Kept, Open, OtherKey, Right};
 pub use operator::{Accepted, Admin, MembershipRecord, Operator, OperatorsOnlyPolicy};
 pub use path_pattern::PathPattern;

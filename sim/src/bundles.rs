@@ -13,8 +13,7 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::trust::{NodeCertificate, UnixMillis};
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::{
-    Arrival, BundleRefusal, EARLIEST_TIME, Exchange, Lacking, Receiver, Review, Route, Trip,
-    record_tags,
+    Arrival, BundleRefusal, Exchange, Lacking, Receiver, Review, Route, Trip, record_tags,
 };
 use wattle_mesh_core::merge::Vector;
 use wattle_mesh_core::records::Records;
@@ -79,9 +78,7 @@ impl Porter<'_> {
         away: Vec<NodeId>,
         mut fits: impl FnMut(&Lacking<'_>) -> bool,
     ) -> Option<Head> {
-        if self.wall < EARLIEST_TIME {
-            return None;
-        }
+        let packed = exchange.date(route, self.wall)?;
         let current = || self.records.iter().map(|record| &**record);
         let lost = || self.records.lost().map(|record| &**record);
         let tags = record_tags(route, current(), lost());
@@ -108,7 +105,7 @@ impl Porter<'_> {
             to: route.peer().clone(),
             sequence,
             seen,
-            packed: self.wall,
+            packed,
             certificate: self.certificate.clone(),
             signer_name: None,
             is_one_way: false,
@@ -146,6 +143,7 @@ impl Accepted {
     }
 
     pub(crate) fn finish(&self, exchange: &mut Exchange, taken: UnixMillis, is_complete: bool) {
+        let is_complete = is_complete && !self.review.is_from_future;
         let (Index { sequence, packed, .. }, signer) = (&self.index, self.index.signer());
         let (index, sequence, packed, items) = (self.digest, *sequence, *packed, [].into());
         exchange.finish(Trip { index, sequence, signer, packed, taken, items, is_complete });

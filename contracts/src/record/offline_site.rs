@@ -1,4 +1,4 @@
-//! The declaration that a cell has no network, and exchanges [bundles](crate::bundle) instead.
+//! The declaration that a cell exchanges [bundles](crate::bundle), because it has no network, or not always.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +20,41 @@ pub struct OfflineSite {
     /// The invitations with which machines are set up there, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub invitations: Vec<SiteInvitation>,
+    /// When it has a line beside its bundles.
+    #[serde(default, skip_serializing_if = "SiteLine::is_never")]
+    pub line: SiteLine,
+    /// The join addresses that it dials, beside those that the nodes of the hubs announce.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<String>,
+}
+
+/// When a site that exchanges bundles has a line.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SiteLine {
+    /// It is offline, and sends no packet.
+    #[default]
+    Never,
+    /// It is offline, but dials the hubs and uses a line while it has one, as a ship does in port.
+    Sometimes,
+    /// It is online, and uses bundles only while its line is down.
+    Always,
+}
+
+impl SiteLine {
+    /// Whether the site must stay silent.
+    pub fn is_never(&self) -> bool {
+        *self == Self::Never
+    }
+}
+
+/// The payload of the record. That of an online site is nested: Wattle 0.3 then finds no declaration in it, and treats the
+/// site as connected, which it is.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Payload {
+    Online { online: OfflineSite },
+    Offline(OfflineSite),
 }
 
 /// The public part of an invitation to an offline site. Its key stands in for nodes that the office doesn't know yet.
@@ -49,9 +84,23 @@ impl SiteInvitation {
 }
 
 impl OfflineSite {
+    /// Maximum number of [`Self::addresses`].
+    pub const MAX_ADDRESSES: usize = 8;
+
     /// A site that exchanges bundles with the cell `via`, at no particular interval.
     pub fn new(via: CellName) -> Self {
-        Self { via, expect_seconds: None, invitations: Vec::new() }
+        Self {
+            via,
+            expect_seconds: None,
+            invitations: Vec::new(),
+            line: SiteLine::Never,
+            addresses: Vec::new(),
+        }
+    }
+
+    /// Whether the site counts as connected, so that no air gap lies before it.
+    pub fn is_online(&self) -> bool {
+        self.line == SiteLine::Always
     }
 
     /// The key of the record about `cell`.
@@ -70,15 +119,58 @@ impl OfflineSite {
 
     /// The body of its record.
     pub fn to_body(&self) -> RecordBody {
-        RecordBody::Open(Box::new(Open::new(LocalName::fixed(KIND), self)))
+        let site = self.clone();
+        let payload = if self.is_online() {
+            Payload::Online { online: site }
+        } else {
+            Payload::Offline(site)
+        };
+        RecordBody::Open(Box::new(Open::new(LocalName::fixed(KIND), &payload)))
     }
 
     /// The cell and its settings, if `record` declares an offline site.
     pub fn of(record: &Record) -> Option<(CellName, Self)> {
+        Self::offline_or_online(record).filter(|(_, site)| !site.is_online())
+    }
+
+    /// The cell and its settings, if `record` lets a site exchange bundles.
+    pub fn offline_or_online(record: &Record) -> Option<(CellName, Self)> {
         let (cell, RecordBody::Open(open)) = (Self::cell_of(&record.key)?, &record.body) else {
             return None;
         };
-        let site: Self = serde_json::from_slice(&open.bytes).ok()?;
+        let (Payload::Online { online: site } | Payload::Offline(site)) =
+            serde_json::from_slice(&open.bytes).ok()?;
         (site.via != cell).then_some((cell, site))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key::SigningKey;
+    use crate::record::Hlc;
+
+    #[test]
+    fn release_0_3_reads_a_dialling_site_as_offline_and_an_online_one_as_connected() {
+        #[derive(Deserialize)]
+        struct Released {
+            via: CellName,
+        }
+
+        let ship: CellName = "ship".parse().unwrap();
+        let key = SigningKey::from_seed([1; 32]).unwrap();
+        for line in [SiteLine::Never, SiteLine::Sometimes, SiteLine::Always] {
+            let site = OfflineSite { line, ..OfflineSite::new("hq".parse().unwrap()) };
+            let record =
+                Record::sign(&key, OfflineSite::key(&ship), Hlc::default(), site.to_body())
+                    .unwrap();
+            let RecordBody::Open(open) = &record.body else { unreachable!() };
+            let released = serde_json::from_slice::<Released>(&open.bytes).ok();
+
+            assert_eq!(released.map(|it| it.via), OfflineSite::of(&record).map(|it| it.1.via));
+            assert_eq!(OfflineSite::of(&record).is_none(), line == SiteLine::Always);
+            assert_eq!(open.bytes == br#"{"via":"hq"}"#, line == SiteLine::Never);
+            assert_eq!(OfflineSite::offline_or_online(&record), Some((ship.clone(), site)));
+        }
     }
 }

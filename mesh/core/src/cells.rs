@@ -27,7 +27,8 @@
 //! longer.
 //!
 //! A cell across an [air gap](crate::offline) is never dialled, and its summary is no evidence of liveness. Records are
-//! still exchanged over a connection that it opens.
+//! still exchanged over a connection that it opens. The exception is an offline site that is declared to dial: it looks for
+//! the hubs as any leaf does, and counts as an ordinary leaf while it reaches one.
 //!
 //! A summary is trusted if its writer is in that cell, as far as this node can know
 //! ([`Cells::hear`]).
@@ -127,6 +128,8 @@ pub struct CellPlan {
     pub leaves: BTreeSet<CellName>,
     /// The known cells that an air gap separates from this one.
     pub across_gap: BTreeSet<CellName>,
+    /// Those of them that a line reaches now, and whose summary is recent.
+    pub in_port: BTreeSet<CellName>,
     /// The other known cells, each with whether this cell reaches it.
     pub cells: BTreeMap<CellName, bool>,
     /// Nodes of other cells with which this one exchanges records.
@@ -165,6 +168,8 @@ pub struct Cells {
     /// Whether this cell has a metered node.
     is_metered: bool,
     offline_sites: OfflineSites,
+    /// [`CellPlan::in_port`], which the rest of the plan depends on.
+    in_port: BTreeSet<CellName>,
     known: BTreeMap<CellName, KnownCell>,
     /// The cell of each node in a summary, keyed by the short id that reports use.
     names: BTreeMap<u64, CellName>,
@@ -214,6 +219,7 @@ impl Cells {
             is_leaf: false,
             is_metered: false,
             offline_sites: OfflineSites::default(),
+            in_port: BTreeSet::new(),
             known: BTreeMap::new(),
             names: BTreeMap::new(),
             unreached: BTreeMap::new(),
@@ -268,7 +274,8 @@ impl Cells {
     }
 
     fn is_young(&self, cell: &CellName, known: &KnownCell, wall: UnixMillis) -> bool {
-        wall <= self.believed_until(known) && !self.offline_sites.separates(&self.cell, cell)
+        wall <= self.believed_until(known)
+            && (!self.offline_sites.separates(&self.cell, cell) || self.in_port.contains(cell))
     }
 
     fn believed_until(&self, known: &KnownCell) -> UnixMillis {
@@ -338,13 +345,21 @@ impl Cells {
             let (reached, is_relayed) =
                 (remote.is_reached(), self.transit.through.contains_key(*cell));
             let is_leaf = remote.members.is_leaf || (self.is_leaf && !remote.members.has_summary);
-            if self.offline_sites.separates(&self.cell, cell) {
+            let is_across_gap = self.offline_sites.separates(&self.cell, cell);
+            if is_across_gap {
                 plan.across_gap.insert((*cell).clone());
-                plan.leaves.extend(is_leaf.then(|| (*cell).clone()));
-                uninvited.extend(&remote.linked);
-                continue;
+                // Only the offline side dials. The other could not tell when to, and would mostly meet a NAT.
+                let dials = !is_leaf && self.offline_sites.contains(&self.cell);
+                if !(self.offline_sites.may_connect(&self.cell, cell) && (reached || dials)) {
+                    plan.leaves.extend(is_leaf.then(|| (*cell).clone()));
+                    uninvited.extend(&remote.linked);
+                    continue;
+                }
+                let is_recent =
+                    self.known.get(*cell).is_some_and(|it| wall <= self.believed_until(it));
+                plan.in_port.extend((reached && is_recent).then(|| (*cell).clone()));
             }
-            if reached || !(is_leaf && self.is_leaf) {
+            if reached || !(is_across_gap || (is_leaf && self.is_leaf)) {
                 plan.cells.insert((*cell).clone(), reached || is_relayed);
             }
             plan.is_bridge |= !remote.linked.is_empty();
@@ -363,6 +378,7 @@ impl Cells {
                 self.plan_links(remote, (step, count), &mut plan);
             }
         }
+        self.in_port.clone_from(&plan.in_port);
         plan.wanted.extend(&plan.remote_peers);
         plan.remote_peers.extend(uninvited);
         if self.is_leaf {

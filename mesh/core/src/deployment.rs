@@ -36,6 +36,8 @@ pub struct ObservedNode<'a> {
     /// Its status, as the observer sees it.
     pub status: NodeStatus,
     /// Whether an air gap separates it from the observer.
+    pub is_across_gap: bool,
+    /// Whether no line crosses that gap now.
     pub is_offline: bool,
     /// Whether it is a gateway for HTTP requests.
     pub serves_http: bool,

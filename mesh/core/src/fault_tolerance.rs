@@ -314,6 +314,7 @@ pub(crate) mod tests {
                 cell: &cell,
                 labels: if *carries { &store } else { &plain },
                 status: NodeStatus::Alive,
+                is_across_gap: false,
                 is_offline: false,
                 serves_http: *http,
                 runs: &runs,

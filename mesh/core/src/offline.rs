@@ -1,12 +1,15 @@
-//! The cells that are declared offline. Each exchanges [bundles](crate::bundles) with one connected cell, and has no
-//! other contact with the mesh.
+//! The cells that are declared offline. Each exchanges [bundles](crate::bundles) with one connected cell.
+//!
+//! An offline site may also dial the hubs, and is *in port* while it reaches one. Records, files, messages and the changes
+//! of stores then use the line. The air gap stays for everything that is placed or elected: the line may end at any
+//! moment, and neither side must then lack a component or a replica.
 
 mod apps;
 
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{CellName, Labels, NodeId};
-use wattle_contracts::record::{OfflineSite, Record, Summary};
+use wattle_contracts::record::{OfflineSite, Record, SiteLine, Summary};
 use wattle_contracts::trust::UnixMillis;
 
 use crate::cells::listing;
@@ -15,7 +18,11 @@ pub(crate) use apps::is_confined_to;
 
 /// The declared offline sites, by cell.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct OfflineSites(BTreeMap<CellName, OfflineSite>);
+pub struct OfflineSites {
+    offline: BTreeMap<CellName, OfflineSite>,
+    /// The connected sites that may use bundles while their line is down.
+    online: BTreeMap<CellName, OfflineSite>,
+}
 
 /// The reason why a cell can't be declared offline.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -37,43 +44,64 @@ pub enum OfflineSiteError {
         /// The other site.
         site: CellName,
     },
+    /// The counterpart names the cell as its own.
+    #[error(
+        "{cell} exchanges the bundles of {site}, and not the other way round: run this at {cell}, for {site}"
+    )]
+    Mutual {
+        /// The cell.
+        cell: CellName,
+        /// Its counterpart.
+        site: CellName,
+    },
+    /// The list of addresses is too long.
+    #[error(
+        "a site dials at most {} addresses: give fewer with --join",
+        OfflineSite::MAX_ADDRESSES
+    )]
+    TooManyAddresses,
 }
 
 impl OfflineSites {
     /// The sites that `records` declare.
     pub fn of<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
-        Self(records.into_iter().filter_map(OfflineSite::of).collect())
+        records.into_iter().filter_map(OfflineSite::offline_or_online).collect()
     }
 
     /// Adds the site that `record` declares, if any.
     pub fn add(&mut self, record: &Record) {
-        self.0.extend(OfflineSite::of(record));
+        self.extend(OfflineSite::offline_or_online(record));
     }
 
-    /// Whether no site is declared.
+    /// Whether no site is offline.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.offline.is_empty()
     }
 
     /// The sites with their declarations.
     pub fn iter(&self) -> impl Iterator<Item = (&CellName, &OfflineSite)> {
-        self.0.iter()
+        self.offline.iter()
     }
 
     /// The declaration of `cell`, if it is offline.
     pub fn get(&self, cell: &CellName) -> Option<&OfflineSite> {
-        self.0.get(cell)
+        self.offline.get(cell)
+    }
+
+    /// The declaration of `cell`, if it exchanges bundles: as an offline site, or while its line is down.
+    pub fn offline_or_online(&self, cell: &CellName) -> Option<&OfflineSite> {
+        self.offline.get(cell).or_else(|| self.online.get(cell))
     }
 
     /// Whether `cell` is offline.
     pub fn contains(&self, cell: &CellName) -> bool {
-        self.0.contains_key(cell)
+        self.offline.contains_key(cell)
     }
 
     /// The offline site of a node with `labels`, if it is in one.
     pub fn site_of(&self, labels: &Labels) -> Option<&CellName> {
         let cell = labels.get(CellName::LABEL).map_or(CellName::DEFAULT, String::as_str);
-        self.0.keys().find(|site| site.as_str() == cell)
+        self.offline.keys().find(|site| site.as_str() == cell)
     }
 
     /// Whether an air gap lies between two cells.
@@ -81,9 +109,28 @@ impl OfflineSites {
         one != other && (self.contains(one) || self.contains(other))
     }
 
-    /// Whether `cell` exchanges the bundles of any site.
+    /// Whether two cells may use a line. Two offline sites never do.
+    pub fn may_connect(&self, one: &CellName, other: &CellName) -> bool {
+        match (self.get(one), self.get(other)) {
+            (None, None) => true,
+            (Some(site), None) | (None, Some(site)) => site.line == SiteLine::Sometimes,
+            (Some(_), Some(_)) => one == other,
+        }
+    }
+
+    /// Whether `cell` must not dial any other.
+    pub fn is_silent(&self, cell: &CellName) -> bool {
+        self.get(cell).is_some_and(|site| site.line.is_never())
+    }
+
+    /// Whether `cell` is either end of an exchange of bundles.
+    pub fn exchanges_bundles(&self, cell: &CellName) -> bool {
+        self.offline.iter().chain(&self.online).any(|(site, it)| site == cell || it.via == *cell)
+    }
+
+    /// Whether `cell` exchanges the bundles of any offline site.
     pub fn is_via(&self, cell: &CellName) -> bool {
-        self.0.values().any(|site| site.via == *cell)
+        self.offline.values().any(|site| site.via == *cell)
     }
 
     /// Whether the node `me` is all of the offline site `cell`, by the site's `summary` and its invitations. Such a node
@@ -109,7 +156,14 @@ impl OfflineSites {
         if self.contains(&site.via) {
             return Err(OfflineSiteError::OfflineVia(site.via.clone()));
         }
-        match self.iter().find(|(_, other)| other.via == *cell) {
+        if site.addresses.len() > OfflineSite::MAX_ADDRESSES {
+            return Err(OfflineSiteError::TooManyAddresses);
+        }
+        if self.online.get(&site.via).is_some_and(|other| other.via == *cell) {
+            return Err(OfflineSiteError::Mutual { cell: cell.clone(), site: site.via.clone() });
+        }
+
+        match self.iter().find(|(_, other)| other.via == *cell && !site.is_online()) {
             Some((other, _)) => {
                 Err(OfflineSiteError::Serves { cell: cell.clone(), site: other.clone() })
             }
@@ -120,7 +174,18 @@ impl OfflineSites {
 
 impl FromIterator<(CellName, OfflineSite)> for OfflineSites {
     fn from_iter<I: IntoIterator<Item = (CellName, OfflineSite)>>(sites: I) -> Self {
-        Self(sites.into_iter().collect())
+        let mut all = Self::default();
+        all.extend(sites);
+        all
+    }
+}
+
+impl Extend<(CellName, OfflineSite)> for OfflineSites {
+    fn extend<I: IntoIterator<Item = (CellName, OfflineSite)>>(&mut self, sites: I) {
+        for (cell, site) in sites {
+            let kind = if site.is_online() { &mut self.online } else { &mut self.offline };
+            kind.insert(cell, site);
+        }
     }
 }
 
@@ -139,5 +204,28 @@ mod tests {
         assert_eq!(check("rig", "ship"), Err(OfflineSiteError::OfflineVia(cell("ship"))));
         let serves = OfflineSiteError::Serves { cell: cell("hq"), site: cell("ship") };
         assert_eq!(check("hq", "port"), Err(serves));
+    }
+
+    #[test]
+    fn only_a_dialling_site_and_a_connected_one_may_use_a_line_across_a_gap() {
+        let cell = |name: &str| name.parse::<CellName>().unwrap();
+        let site = |name, line| (cell(name), OfflineSite { line, ..OfflineSite::new(cell("hq")) });
+        let sites = OfflineSites::from_iter([
+            site("vault", SiteLine::Never),
+            site("ship", SiteLine::Sometimes),
+            site("ferry", SiteLine::Sometimes),
+            site("north", SiteLine::Always),
+        ]);
+        let relation = |one, other| {
+            (sites.separates(&cell(one), &cell(other)), sites.may_connect(&cell(one), &cell(other)))
+        };
+
+        assert_eq!(relation("hq", "vault"), (true, false));
+        assert_eq!(relation("hq", "ship"), (true, true));
+        assert_eq!(relation("ship", "ferry"), (true, false));
+        assert_eq!(relation("hq", "north"), (false, true));
+        assert!(sites.exchanges_bundles(&cell("north")));
+        let mutual = OfflineSiteError::Mutual { cell: cell("hq"), site: cell("north") };
+        assert_eq!(sites.check(&cell("hq"), &OfflineSite::new(cell("north"))), Err(mutual));
     }
 }

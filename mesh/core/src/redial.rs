@@ -217,6 +217,12 @@ impl Redial {
         news
     }
 
+    /// Removes a target, and ignores the result of its attempt.
+    pub fn forget(&mut self, target: &DialTarget) {
+        self.targets.remove(target);
+        self.dialling.remove(target);
+    }
+
     /// Records an admitted connection to `node`, dialled by either side. `address` is set if this
     /// node dialled.
     pub fn connected(&mut self, now: Time, node: NodeId, address: Option<String>) {

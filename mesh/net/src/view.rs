@@ -35,6 +35,8 @@ pub struct View {
     pub leaves: BTreeSet<CellName>,
     /// The known cells that an air gap separates from this node.
     pub across_gap: BTreeSet<CellName>,
+    /// Those of them that a line reaches now.
+    pub in_port: BTreeSet<CellName>,
 }
 
 impl NodeView {
@@ -96,6 +98,10 @@ impl MeshView for View {
     fn known_node(&self, id: NodeId) -> Option<impl KnownNode> {
         self.node(id)
     }
+
+    fn is_out_of_port(&self, id: NodeId) -> bool {
+        self.node(id).is_some_and(|it| self.is_across_gap(it) && !self.in_port.contains(&it.cell))
+    }
 }
 
 impl View {
@@ -112,7 +118,12 @@ impl View {
 
     /// Whether only bundles tell of `node`.
     pub fn is_offline(&self, node: &NodeView) -> bool {
-        self.across_gap.contains(&node.cell) && !node.connected
+        self.is_across_gap(node) && !node.connected && !self.in_port.contains(&node.cell)
+    }
+
+    /// Whether an air gap lies between this node and `node`, even if a line crosses it now.
+    pub fn is_across_gap(&self, node: &NodeView) -> bool {
+        self.across_gap.contains(&node.cell)
     }
 
     /// The nodes other than this one.
@@ -125,9 +136,14 @@ impl View {
         self.nodes.values().filter(|node| node.status == NodeStatus::Alive)
     }
 
-    /// The nodes that are alive, in the form that the state machines of the node `me` take.
+    /// The nodes that something may be placed on: those that are alive on this side of any air gap.
+    pub fn placeable(&self) -> impl Iterator<Item = &NodeView> {
+        self.alive().filter(|node| !self.is_across_gap(node))
+    }
+
+    /// The same nodes, in the form that the state machines of the node `me` take.
     pub fn live_nodes(&self, me: NodeId) -> LiveNodes<'_> {
-        let nodes = self.alive().map(|node| LiveNode {
+        let nodes = self.placeable().map(|node| LiveNode {
             id: node.id,
             labels: &node.about.labels,
             runs: &node.runs,

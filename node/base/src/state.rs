@@ -261,7 +261,7 @@ impl NodeState {
 
 /// The nodes that something may be placed on.
 pub fn homes(view: &View) -> Vec<Home<'_>> {
-    view.alive().map(|node| Home { node: node.id, labels: &node.about.labels }).collect()
+    view.placeable().map(|node| Home { node: node.id, labels: &node.about.labels }).collect()
 }
 
 /// Runs `probe` with `desired` as the result of [`NodeState::desired`].

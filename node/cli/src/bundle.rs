@@ -6,6 +6,7 @@ mod pack;
 mod settle;
 mod setup;
 mod show;
+mod sites;
 mod status;
 mod sync;
 mod transfer;

@@ -1,5 +1,6 @@
 //! `wattle doctor`.
 
+mod bundles;
 mod machine;
 mod network;
 mod report;
@@ -13,6 +14,7 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 use wattle_node_api::{Diagnosis, NodesReply};
+use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::output::{print_outcome, shown};
@@ -54,7 +56,10 @@ impl Doctor {
             Ok(_) => {
                 // The tests take seconds, in which connections may end.
                 let diagnosis = client.post("/v1/diagnosis", &json!({})).await?;
-                check(&client.get("/v1/nodes").await?, &diagnosis)
+                let mut findings = check(&client.get("/v1/nodes").await?, &diagnosis);
+                let bundles = client.get("/v1/bundles").await.ok();
+                findings.extend(bundles.and_then(|it| bundles::contact(&it, timestamp::now().0)));
+                findings
             }
             Err(error) if error.is_nobody() => machine::stopped(&error, self.node.data_folder()),
             Err(error) => return Err(error.into()),

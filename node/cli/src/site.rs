@@ -14,7 +14,7 @@ use clap::Subcommand;
 pub(crate) use self::add::find_or_add;
 pub(crate) use self::args::{SiteArgs, SiteLabel, declared_app, listed};
 pub(crate) use self::flag::resolve_flags;
-pub(crate) use self::roster::{fetch_roster, quoted, record_name};
+pub(crate) use self::roster::{SiteRef, fetch_roster, quoted, record_name};
 
 #[derive(Subcommand)]
 pub(super) enum SiteVerb {

@@ -167,6 +167,7 @@ fn observed<'a>(view: &View, node: &'a NodeView) -> ObservedNode<'a> {
         cell: &node.cell,
         labels: &node.about.labels,
         status: node.status,
+        is_across_gap: view.is_across_gap(node),
         is_offline: view.is_offline(node),
         serves_http: node.about.http.is_some(),
         runs: &node.runs,

@@ -3,10 +3,14 @@
 //! Bundles are lost, doubled, reordered, truncated, misdelivered and limited in size. Nodes crash, also while they take
 //! one, are restored from backups, and have wrong clocks. Then the faults end, and after two round trips both ends must be
 //! equal. A restore excuses only the loss of what no other node held.
+//!
+//! Each seed runs a second time with port calls, in which a line carries some of the same data while sticks are on their
+//! way.
 
 mod courier;
 mod messages;
 mod node;
+mod port_call;
 mod store;
 
 use std::time::Duration;
@@ -57,6 +61,9 @@ fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Result<(), Violati
 struct Run {
     rng: Seeded,
     mutant: Option<Mutant>,
+    has_port_calls: bool,
+    /// Whether a line connects the two ends now.
+    is_in_port: bool,
     /// The true time.
     now: UnixMillis,
     /// The nodes of the office, and those of the site.
@@ -83,6 +90,8 @@ impl Run {
         Self {
             rng,
             mutant,
+            has_port_calls: false,
+            is_in_port: false,
             now: BEGINNING,
             ends,
             observed,
@@ -105,6 +114,9 @@ impl Run {
         let [crashes, restores, clocks, carries_badly] = [0.7; 4].map(|p| self.rng.random_bool(p));
         for _ in 0..STEPS {
             self.pass_time();
+            if self.has_port_calls {
+                self.move_site();
+            }
             let end = self.rng.random_range(0..2);
             let at = self.any_node(end);
             match self.rng.random_range(0..100) {
@@ -272,6 +284,7 @@ impl Run {
     /// Ends the faults, and makes two round trips from either end. A third must carry nothing.
     fn heal(&mut self) -> Result<(), Violation> {
         self.note(|| "the faults end".into());
+        self.is_in_port = false;
         self.ends.iter_mut().flatten().for_each(|node| node.offset = 0);
         self.start_all();
         let first = self.rng.random_range(0..2);
@@ -318,11 +331,21 @@ impl Run {
 
 #[test]
 fn both_ends_are_equal_after_two_clean_round_trips() {
-    let violation = |seed| Some((seed, Run::new(seed, None).run().err()?.0));
+    check_seeds(false);
+}
+
+#[test]
+fn nothing_is_lost_or_handled_twice_if_line_and_stick_are_mixed() {
+    check_seeds(true);
+}
+
+fn check_seeds(has_port_calls: bool) {
+    let new = |seed| Run { has_port_calls, ..Run::new(seed, None) };
+    let violation = |seed| Some((seed, new(seed).run().err()?.0));
     let found: Vec<_> =
         Remembered::default().during(|| seeds(40).chain(FOUND).filter_map(violation).collect());
     let Some(&(seed, _)) = found.first() else { return };
-    let mut again = Run { log: Some(Vec::new()), ..Run::new(seed, None) };
+    let mut again = Run { log: Some(Vec::new()), ..new(seed) };
     _ = again.run();
     let steps = again.log.unwrap_or_default().join("\n");
     panic!("{steps}\n{found:?}; repeat the first with: cargo xtask bundles --seeds {seed}");

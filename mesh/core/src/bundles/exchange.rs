@@ -7,6 +7,8 @@ use wattle_contracts::bundle::{CargoKind, Holding, Index, Inventory, Tag, TagDel
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::trust::UnixMillis;
 
+use super::{EARLIEST_TIME, Route};
+
 /// The tags of records and files.
 pub type Tags = BTreeSet<Tag>;
 
@@ -108,6 +110,19 @@ impl Exchange {
         gathered.extend(self.our_holdings.drain(..).filter(|one| away.contains(&one.node)));
         self.our_holdings = gathered;
         self.advance();
+    }
+
+    /// The date of a bundle that is packed on `route` while the clock says `wall`; `None` if that must be set first.
+    ///
+    /// A site whose clock was never set still answers, since nobody there may be able to set it before the stick leaves.
+    /// It then gives the date of the last bundle that it took, which is never too late.
+    pub fn date(&self, route: &Route, wall: UnixMillis) -> Option<UnixMillis> {
+        if wall >= EARLIEST_TIME {
+            return Some(wall);
+        }
+
+        let last = self.last.as_ref().map_or(EARLIEST_TIME, |last| last.packed.min(last.taken));
+        route.is_at_site.then_some(last)
     }
 
     /// Begins a bundle of a cell that holds `tags`. Returns its sequence, its `seen` and its inventory.

@@ -85,6 +85,8 @@ pub struct Review {
     pub dropped: Vec<RecordKey>,
     /// Its reports of which this node has a newer version.
     pub declined: Tags,
+    /// Whether it was packed after the time of this node's clock, so that its newest records are held back.
+    pub is_from_future: bool,
 }
 
 impl Receiver<'_> {
@@ -99,6 +101,11 @@ impl Receiver<'_> {
         }
         let proven = index.certificate.prove(ours, signer);
         proven.map_err(|why| BundleRefusal::Certificate(signer, Box::new(why)))?;
+        // No certificate can be judged by a clock that was never set.
+        if self.now < EARLIEST_TIME { self.check_clocks(index) } else { Ok(()) }
+    }
+
+    fn check_clocks(&self, index: &Index) -> Result<(), BundleRefusal> {
         clock::check(self.now, Hlc { millis: index.packed.0, counter: 0 })
             .map_err(|_| BundleRefusal::Clocks { now: self.now, packed: index.packed })
     }
@@ -118,7 +125,8 @@ impl Receiver<'_> {
         let about_rights = carried.current.iter().filter(|one| Rights::is_about_rights(&one.key));
         let both = own.values().copied().chain(about_rights.filter(is_genuine));
         let rights = Rights::of(self.rights.mesh(), self.rights.known_rotations().clone(), both);
-        self.check_signer(index, &rights)?;
+        let clocks = self.check_clocks(index);
+        self.check_signer(index, &rights).map_err(|why| clocks.clone().err().unwrap_or(why))?;
 
         let newest = |key: &RecordKey| {
             let carried = carried.current.iter().filter(|record| record.key == *key);
@@ -128,7 +136,11 @@ impl Receiver<'_> {
         let route = Route::between(self.cell, &index.from, newest).ok_or_else(|| {
             BundleRefusal::Undeclared { from: index.from.clone(), to: index.to.clone() }
         })?;
-        if !route.is_at_site {
+        // A site would hold back the declarations that the cargo belongs to. The office has its own, and can't have the
+        // site's clock set without wasting the trip.
+        if route.is_at_site {
+            clocks.clone()?;
+        } else {
             self.check_newcomer(index)?;
         }
         let dropped = own.values().filter(|record| rights.check(record).is_err());
@@ -141,6 +153,7 @@ impl Receiver<'_> {
             route,
             dropped: dropped.map(|record| record.key.clone()).collect(),
             declined: carried.current.iter().filter(is_outdated).filter_map(tag_of).collect(),
+            is_from_future: clocks.is_err(),
             rights,
         })
     }

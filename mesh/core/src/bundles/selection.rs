@@ -43,7 +43,8 @@ impl Route {
         record: impl Fn(&RecordKey) -> Option<&'a Record>,
     ) -> Option<Self> {
         let route = |site: &CellName, via: &CellName| {
-            let (site, declared) = OfflineSite::of(record(&OfflineSite::key(site))?)?;
+            let (site, declared) =
+                OfflineSite::offline_or_online(record(&OfflineSite::key(site))?)?;
             (declared.via == *via).then(|| Self::new(own, (site, declared), &record))
         };
         route(own, peer).or_else(|| route(peer, own))

@@ -162,6 +162,7 @@ impl Chain {
             cell: &node.cell,
             labels: &node.labels,
             status: node.status,
+            is_across_gap: self.offline.contains(&node.cell.as_str()),
             is_offline: self.offline.contains(&node.cell.as_str()),
             serves_http: node.serves_http,
             runs: &node.runs,

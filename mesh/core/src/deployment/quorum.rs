@@ -53,7 +53,12 @@ impl Quorum {
         let count = instance.serving.len();
         let has_tie = replication.tiebreaker.is_some() && count.is_multiple_of(2);
         let counts = has_tie && !troubles().flatten().any(ReplicaTrouble::is_warning);
-        let tiebreakers = part.tiebreakers.iter().filter(|node| counts && is_up(node));
+        // An offline site has no tiebreaker in the office, not even during a port call.
+        let is_near = |node: &ObservedNode<'a>| {
+            instance.serving.iter().any(|one| one.is_across_gap == node.is_across_gap)
+        };
+        let tiebreakers =
+            part.tiebreakers.iter().filter(|node| counts && is_up(node) && is_near(node));
         let tiebreakers: Vec<NodeId> =
             tiebreakers.map(|node| node.id).filter(|node| !replicas.contains(node)).collect();
 

@@ -128,6 +128,25 @@ impl Layout {
             layout.links.iter().map(|link| (*link, graph.detour(me, *link, &hubs))).collect();
         layout
     }
+
+    /// The place of `me` among the `near` nodes on its side of an air gap, with links to the `far` ones while a line
+    /// crosses it. Those take nobody's place, since each side needs its own replicas when the line ends.
+    pub fn with_port_call(
+        store: &ComponentId,
+        replication: &Replication,
+        me: NodeId,
+        near: &[Eligible<'_>],
+        far: &[Eligible<'_>],
+    ) -> Self {
+        let own = Self::new(store, replication, me, near);
+        if far.is_empty() {
+            return own;
+        }
+
+        let Self { upstream, links, detours, .. } =
+            Self::new(store, replication, me, &[near, far].concat());
+        Self { upstream, links, detours, ..own }
+    }
 }
 
 /// The links of all replicas.

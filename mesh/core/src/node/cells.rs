@@ -70,7 +70,7 @@ impl RemoteCells {
 
     /// Sets the offline sites. A cell at either end of a gap writes its summary, although it meets no other.
     pub(super) fn set_offline_sites(&mut self, sites: OfflineSites) {
-        self.is_alone &= sites.is_empty();
+        self.is_alone &= sites.is_empty() && !sites.exchanges_bundles(&self.own);
         self.cells.set_offline_sites(sites);
     }
 
@@ -191,11 +191,11 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.remote_member(node).map(RemoteMember::runs).or_else(said)
     }
 
-    /// The nodes that are alive, of whatever cell, with their statements.
+    /// The nodes that are alive on this side of any air gap, with their statements.
     pub fn live_nodes(&self) -> LiveNodes<'_> {
         static NOTHING: LazyLock<Runs> = LazyLock::new(Runs::default);
         let alive = self.everybody().filter(|id| self.status(*id) == Some(NodeStatus::Alive));
-        let nodes = alive.map(|id| LiveNode {
+        let nodes = alive.filter(|id| !self.is_across_gap(*id)).map(|id| LiveNode {
             id,
             labels: self.labels(id),
             runs: self.runs(id).unwrap_or(&NOTHING),
@@ -264,6 +264,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         let changed = self.cells.merge_summaries(wall);
         self.has_changed |= !changed.is_empty();
         self.unobserved.extend(changed);
+        self.follow_declared_addresses(now);
         self.confine_dialling(now, wall);
         if self.release_moved_neighbours(now) {
             // The plan has counted them among this cell's bridges and authors.

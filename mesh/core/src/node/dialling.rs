@@ -38,6 +38,8 @@ pub(super) struct Dialling {
     /// Nodes that are never dialled, and those of other cells that this one leaves to others.
     excluded: Arc<BTreeSet<NodeId>>,
     left_to_others: Arc<BTreeSet<NodeId>>,
+    /// The join addresses that are targets only because the site's declaration names them.
+    declared: BTreeSet<String>,
     has_stopped: bool,
     has_news: bool,
     remembered: Vec<(NodeId, Vec<String>)>,
@@ -65,6 +67,7 @@ impl Dialling {
             due: Time::ZERO,
             excluded: Arc::default(),
             left_to_others: Arc::default(),
+            declared: BTreeSet::new(),
             has_stopped: false,
             has_news: false,
             remembered: remembered.to_vec(),
@@ -116,6 +119,22 @@ impl Dialling {
     pub(super) fn bar(&mut self, targets: BTreeSet<DialTarget>) {
         if self.redial.bar(targets) {
             self.due = Time::ZERO;
+        }
+    }
+
+    /// Sets the join addresses that the site's declaration names. One that a flag has given too stays a target.
+    pub(super) fn declare(&mut self, now: Time, addresses: &[String]) {
+        for former in self.declared.extract_if(.., |known| !addresses.contains(known)) {
+            self.redial.forget(&DialTarget::Address(former));
+        }
+
+        for address in addresses {
+            let target = DialTarget::Address(address.clone());
+            if self.redial.source(&target).is_none() {
+                self.redial.hint(now, target, [], HintSource::Flag);
+                self.declared.insert(address.clone());
+                self.due = Time::ZERO;
+            }
         }
     }
 

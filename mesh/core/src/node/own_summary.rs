@@ -133,8 +133,7 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// Writes the summary of this node's cell, if that is this node's task and is due.
     pub(super) fn write_summary(&mut self, now: Time, wall: UnixMillis, host: &impl Host<C>) {
         self.own_summary.for_older_author = self.details_for_older_author(now, wall, host);
-        let (offline, own) = (self.cells.cells.offline_sites(), &self.config.cell);
-        let is_carried = offline.contains(own) || offline.is_via(own);
+        let is_carried = self.cells.cells.offline_sites().exchanges_bundles(&self.config.cell);
         let is_author = self.cell_plan().is_author(is_carried || self.own_summary.record.is_some());
         if !is_author || !(is_carried || host.may_write_records()) {
             return;

@@ -21,6 +21,10 @@ impl<C: Copy + Ord> MeshView for MeshNode<C> {
     fn known_node(&self, id: NodeId) -> Option<impl KnownNode> {
         self.status(id).map(|_| SeenNode { by: self, id })
     }
+
+    fn is_out_of_port(&self, id: NodeId) -> bool {
+        Self::is_out_of_port(self, id)
+    }
 }
 
 impl<C: Copy + Ord> KnownNode for SeenNode<'_, C> {

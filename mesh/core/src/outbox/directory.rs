@@ -65,6 +65,7 @@ impl SiteDirectory {
     pub fn is_needed(&self, subscriptions: &Subscriptions) -> bool {
         subscriptions.has_sites()
             || !subscriptions.offline_sites().is_empty()
+            || !subscriptions.online_sites().is_empty()
             || !self.nodes.is_empty()
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::message::{Group, GroupSite};
 
 use super::{Gap, OutboxTime};
@@ -18,6 +18,11 @@ pub trait Reach {
     /// The air gap to the subscriber of a group: see [`MessageRouter::gap`](super::MessageRouter::gap).
     fn gap(&self, _: &Group) -> Option<Gap> {
         None
+    }
+    /// Whether a group is behind the line of an online site: see
+    /// [`MessageRouter::needs_line_of`](super::MessageRouter::needs_line_of).
+    fn needs_line_of(&self, _: &CellName, _: &Group) -> bool {
+        false
     }
 }
 

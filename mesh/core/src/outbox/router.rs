@@ -198,6 +198,9 @@ impl<'a> MessageRouter<'a> {
         runs_here: impl Fn(&ComponentId) -> bool,
     ) -> Vec<NodeId> {
         let own = || self.handler(group, self.me).is_some_and(&runs_here).then_some(self.me);
+        // A port call begins with one connection. If messages went to that node before the others are known, it might not
+        // be the node that has handled their copies from a bundle.
+        let is_known = |other: &DeliveryCandidate| !view.is_out_of_port(other.node);
         let site = match (&group.site, self.subscriptions.site_rule(group)) {
             (Some(site), _) => Some(site.clone()),
             // The subscriber was shared when they were published.
@@ -207,14 +210,14 @@ impl<'a> MessageRouter<'a> {
                 let others = others.filter(|node| node.is_reachable());
                 let others = others
                     .filter_map(|node| Some(candidate(&node, self.handler(group, node.id())?)));
-                return by_preference(own(), others);
+                return by_preference(own(), others.filter(is_known));
             }
         };
         let Some(site) = site else { return Vec::new() };
         let others = self.sites.nodes_at(&site).filter(|(id, _)| *id != self.me);
         let others = others
             .filter_map(|(id, _)| Some(candidate(&view.known_node(id)?, self.handler(group, id)?)));
-        by_preference(own().filter(|me| self.is_at(*me, &site)), others)
+        by_preference(own().filter(|me| self.is_at(*me, &site)), others.filter(is_known))
     }
 
     /// Checks that this node's instance of `target` may be given messages of `publisher` that are addressed to `site`.

@@ -31,9 +31,11 @@ pub struct Subscriptions {
     inward: BTreeMap<ComponentId, Vec<SubjectPattern>>,
     /// The components, providers and outlets that have an instance at each site.
     per_site: BTreeMap<ComponentId, SiteRule>,
-    /// The eligible nodes of each component and outlet, if the mesh has offline sites.
+    /// The eligible nodes of each component and outlet, if any site exchanges bundles.
     placements: BTreeMap<ComponentId, LabelSelector>,
     offline: BTreeMap<CellName, OfflineSite>,
+    /// The connected sites that may use bundles while their line is down.
+    online: BTreeMap<CellName, OfflineSite>,
     /// The messaging providers, with the mesh's subjects that may be published through them.
     providers: BTreeMap<ComponentId, (Vec<SubjectPattern>, QueueLimits)>,
     /// All components of the apps, which report the version that they run.
@@ -114,18 +116,20 @@ impl Subscriptions {
             };
             if !is_same && is_rolled_back() { previous } else { app }
         });
-        let offline = records().filter_map(OfflineSite::of).collect();
-        Self::with_offline_sites(&apps.collect::<Vec<_>>(), offline)
+        let sites = records().filter_map(OfflineSite::offline_or_online).collect();
+        Self::with_offline_sites(&apps.collect::<Vec<_>>(), sites)
     }
 
-    /// The subscriptions of `apps`, in a mesh with these `offline` sites.
-    pub fn with_offline_sites(apps: &[&App], offline: BTreeMap<CellName, OfflineSite>) -> Self {
+    /// The subscriptions of `apps`, in a mesh in which these `sites` exchange bundles.
+    pub fn with_offline_sites(apps: &[&App], sites: BTreeMap<CellName, OfflineSite>) -> Self {
         let mut placements = BTreeMap::new();
-        for app in apps.iter().filter(|_| !offline.is_empty()) {
+        for app in apps.iter().filter(|_| !sites.is_empty()) {
             let id = |name| ComponentId::new(app.name.clone(), name);
             placements.extend(handlers(app).map(|(name, _, on)| (id(name), on.clone())));
         }
-        Self { placements, offline, ..Self::new(apps.iter().copied()) }
+
+        let (online, offline) = sites.into_iter().partition(|(_, site)| site.is_online());
+        Self { placements, offline, online, ..Self::new(apps.iter().copied()) }
     }
 
     /// The subscriptions of `apps`.
@@ -258,6 +262,11 @@ impl Subscriptions {
     /// The declared offline sites.
     pub fn offline_sites(&self) -> &BTreeMap<CellName, OfflineSite> {
         &self.offline
+    }
+
+    /// The connected sites that may use bundles while their line is down.
+    pub(super) fn online_sites(&self) -> &BTreeMap<CellName, OfflineSite> {
+        &self.online
     }
 
     /// The nodes that may run the subscriber of `group`, in the declared version or else in another one.

@@ -162,7 +162,7 @@ impl Records {
 
     /// Whether this node's cell is an offline site or serves one, so that its records leave it in bundles.
     pub(super) fn exchanges_bundles(&self) -> bool {
-        let mut sites = self.set.iter().filter_map(|record| OfflineSite::of(record));
+        let mut sites = self.set.iter().filter_map(|record| OfflineSite::offline_or_online(record));
         sites.any(|(site, declared)| [site, declared.via].contains(&self.leaves.cell))
     }
 

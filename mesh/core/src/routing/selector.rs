@@ -18,6 +18,11 @@ pub trait MeshView {
     /// The node `id`, if it is known.
     fn known_node(&self, id: NodeId) -> Option<impl KnownNode>;
 
+    /// Whether a node is across an air gap, and its cell is not [in port](crate::offline).
+    fn is_out_of_port(&self, _: NodeId) -> bool {
+        false
+    }
+
     /// Whether a node that was called has stopped answering.
     fn is_silent(&self, id: NodeId) -> bool {
         self.known_node(id).is_none_or(|node| !node.is_alive())

@@ -114,6 +114,7 @@ impl Driver {
         addresses.retain(|text| {
             !parse(std::slice::from_ref(text)).is_empty()
                 || self.config.join.iter().any(|join| join.to_string() == *text)
+                || self.machine.is_declared_address(text)
         });
         if attempt.transport() == Transport::Tcp
             && (!self.config.tcp || self.is_refused_over_quic(&attempt.target))

@@ -120,8 +120,14 @@ impl Driver {
         nodes.extend(built.into_iter().map(|node| (node.id, Arc::new(node))));
         let departed = NodeViews(nodes.extract_if(.., |(id, _)| gone.contains(id)).collect());
         let (nodes, plan) = (NodeViews(nodes.into_iter().collect()), self.machine.cell_plan());
-        let (leaves, across_gap) = (plan.leaves.clone(), plan.across_gap.clone());
-        let view = View { nodes, departed, is_partial: plan.is_leaf, leaves, across_gap };
+        let view = View {
+            nodes,
+            departed,
+            is_partial: plan.is_leaf,
+            leaves: plan.leaves.clone(),
+            across_gap: plan.across_gap.clone(),
+            in_port: plan.in_port.clone(),
+        };
         self.remote_views = remote_views;
         self.shown = Shown::of(&view);
         self.view.send_replace(Arc::new(view));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use wattle_contracts::id::{ComponentId, NodeId, Subject, SubjectPattern};
+use wattle_contracts::id::{CellName, ComponentId, NodeId, Subject, SubjectPattern};
 use wattle_contracts::message::{Group, GroupSite};
 use wattle_mesh_core::outbox::{
     Gap, MessageRouter, OutboxTime, PublishedFrom, Reach, SiteDirectory, Subscriptions,
@@ -91,5 +91,9 @@ impl Reach for ReachNow {
 
     fn gap(&self, group: &Group) -> Option<Gap> {
         self.router().gap(group)
+    }
+
+    fn needs_line_of(&self, site: &CellName, group: &Group) -> bool {
+        self.router().needs_line_of(site, group)
     }
 }

@@ -1,9 +1,12 @@
 //! Bundles and offline sites: `/v1/bundles`.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use wattle_contracts::bundle::CargoKind;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::quantity::format_millis;
+use wattle_contracts::record::{OfflineSite, SiteLine};
 
 /// The response to `GET /v1/bundles`. With `?waiting=true`, it counts the records that wait.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,8 +15,11 @@ pub struct BundlesReply {
     pub mesh: MeshId,
     /// The cell of the responding node.
     pub cell: CellName,
-    /// The offline sites. At such a site, only that one.
+    /// The sites that exchange bundles. At an offline site, only that one.
     pub sites: Vec<OfflineSiteInfo>,
+    /// The declarations of those that are online.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub online_sites: BTreeMap<CellName, OfflineSite>,
 }
 
 /// The exchange with an offline site, as the responding node's side of the gap knows it.
@@ -25,6 +31,15 @@ pub struct OfflineSiteInfo {
     pub via: CellName,
     /// The expected maximum time between two bundles, in seconds.
     pub expect_seconds: Option<u64>,
+    /// When the site has a line.
+    #[serde(default)]
+    pub line: SiteLine,
+    /// Whether a line reaches the other side now.
+    #[serde(default)]
+    pub is_connected: bool,
+    /// The end of the last connection, in milliseconds since the Unix epoch, if the site dials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_contact: Option<u64>,
     /// Whether a node that takes its bundles has responded. If not, the following fields are unknown.
     pub is_known: bool,
     /// The last bundle from the other side.
@@ -37,10 +52,20 @@ pub struct OfflineSiteInfo {
 }
 
 impl OfflineSiteInfo {
+    /// The time of the last news from the other side, by stick or by line, in milliseconds since the Unix epoch.
+    pub fn last_word(&self) -> Option<u64> {
+        self.last.as_ref().map(|last| last.packed).max(self.last_contact)
+    }
+
+    /// Whether the site is online and connected, so that it needs no stick.
+    pub fn needs_no_stick(&self) -> bool {
+        self.line == SiteLine::Always && self.is_connected
+    }
+
     /// The warning that the last word is older than expected at `now`, in milliseconds since the Unix epoch.
     pub fn overdue(&self, now: u64) -> Option<String> {
         let expected = self.expect_seconds?.saturating_mul(1000);
-        (now.saturating_sub(self.last.as_ref()?.packed) > expected).then(|| {
+        (!self.is_connected && now.saturating_sub(self.last_word()?) > expected).then(|| {
             format!("the last word is older than the expected {}", format_millis(expected))
         })
     }
@@ -115,6 +140,9 @@ pub struct PackRequest {
     /// Whether the receiver is an empty machine, whatever the last inventory of its cell says.
     #[serde(default)]
     pub from_nothing: bool,
+    /// The reason why the bundle that this one answers was not taken. The receiver is shown it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_taken: Option<String>,
 }
 
 /// The end of packing.

@@ -9,13 +9,14 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::id::{CellName, Digest, InviteKey, Labels};
+use wattle_contracts::id::{CellName, Digest, InviteKey, Labels, SiteName};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::SiteInvitation;
+use wattle_contracts::record::{SiteInvitation, SiteLine};
 use wattle_contracts::trust::{
     AuthoritySigner as _, Invitation, InvitationBody, Invited, Token, UnixMillis,
 };
 use wattle_mesh_core::bundles::renewal_lead;
+use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{BundlesReply, Client, OperatorsReply};
 use wattle_node_bundle::Stick;
 use wattle_node_local::{data_dir, timestamp};
@@ -23,10 +24,12 @@ use wattle_node_local::{data_dir, timestamp};
 pub(super) use self::code::SetupCode;
 use self::kit::Program;
 pub(super) use self::kit::{Kit, write_file};
-use super::offline::{declare, declared_or_new};
+use super::offline::{Declarations, declare};
+use super::sites::Sites;
+use crate::invite::bound_label;
 use crate::output::{notes, rfc3339};
+use crate::site::{SiteRef, quoted};
 use crate::units::lifetime;
-use crate::up::label;
 use crate::user_keys::usual_mesh_key;
 
 /// Minimum default lifetime of an invitation.
@@ -41,34 +44,41 @@ const MAX_INVITATIONS: usize = 8;
 pub(crate) struct NewSite {
     /// Declare this site offline, and add the program, an invitation and a setup script. Needs the mesh's key.
     #[arg(long = "new-site", value_name = "SITE")]
-    pub(super) cell: Option<CellName>,
+    pub(super) site: Option<SiteRef>,
     /// Labels for its machines, which they can't override: KEY=VALUE[,KEY=VALUE…]. Repeatable.
-    #[arg(long, value_name = "LABELS", value_delimiter = ',', value_parser = label, requires = "cell")]
+    #[arg(long, value_name = "LABELS", value_delimiter = ',', value_parser = bound_label, requires = "site")]
     labels: Vec<(String, String)>,
     /// Number of machines that may be set up from the stick. Default: 1.
-    #[arg(long, value_name = "COUNT", requires = "cell", value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
+    #[arg(long, value_name = "COUNT", requires = "site", value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
     uses: Option<u32>,
     /// The longest expected time between two bundles, such as 30d.
-    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "cell")]
+    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "site")]
     expect: Option<Duration>,
+    /// Let the site dial the office and use a line whenever it has one, as a ship does in port.
+    #[arg(long, requires = "site")]
+    dial: bool,
+    /// With --dial: an address to dial, beside those that the office announces: HOST:PORT or a multiaddress. Repeatable.
+    #[arg(long, value_name = "ADDRESS", requires = "dial")]
+    join: Vec<JoinTarget>,
     /// Time within which the machines must be set up. Default: 90d, or twice --expect if that is longer.
-    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "cell")]
+    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "site")]
     expires: Option<Duration>,
     /// Lifetime of their certificates. Default: no expiry. See: wattle mesh renewer.
-    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "cell")]
+    #[arg(long, value_name = "TIME", value_parser = lifetime, requires = "site")]
     papers: Option<Duration>,
     /// The program to install, such as one for another processor. Repeatable. Default: this one.
-    #[arg(long = "program", value_name = "FILE", requires = "cell")]
+    #[arg(long = "program", value_name = "FILE", requires = "site")]
     programs: Vec<PathBuf>,
     /// The mesh's private key. Default: `mesh.key` in this folder, or else the one that `wattle up -d` created.
-    #[arg(long, value_name = "FILE", requires = "cell")]
+    #[arg(long, value_name = "FILE", requires = "site")]
     key: Option<PathBuf>,
 }
 
 /// What was added to a stick for a new site.
 #[derive(Serialize)]
 pub(super) struct Prepared {
-    cell: CellName,
+    pub(super) cell: CellName,
+    name: SiteName,
     invitation: InviteKey,
     uses: u32,
     expires: UnixMillis,
@@ -84,10 +94,11 @@ impl NewSite {
     pub(super) async fn prepare(
         &self,
         client: &Client,
+        sites: &Sites,
         stick: &Stick,
         is_clear: bool,
     ) -> Result<Option<Prepared>> {
-        let Some(cell) = &self.cell else { return Ok(None) };
+        let Some(wanted) = &self.site else { return Ok(None) };
         let key_file = self.key.clone().unwrap_or_else(usual_mesh_key);
         let (authority, programs) =
             (data_dir::read_authority(&key_file)?, Program::all(&self.programs)?);
@@ -98,16 +109,35 @@ impl NewSite {
             "{} is not the current key of this node's mesh; name that with --key",
             key_file.display()
         );
+
+        let cell = &sites.find_or_add(client, wanted).await?;
+        let listed = sites.get(cell);
+        let name = match (listed, wanted) {
+            (None, SiteRef::Name(name)) => name.clone(),
+            _ => sites.name(cell),
+        };
         ensure!(
             *cell != own.cell,
-            "{cell} is the site of this node; a new site needs a name of its own"
+            "{name} is the site of this node; a new site needs a name of its own"
         );
-        let mut site = declared_or_new(client, cell).await?;
+        ensure!(
+            listed.is_none_or(|site| site.closed_at.is_none()),
+            "the site with the id {cell} is closed, which is permanent; to set up a new site with \
+             its name: --new-site {}",
+            quoted(&name)
+        );
+
+        let declarations = Declarations::fetch(client).await?;
+        let mut site = declarations.of(cell);
         ensure!(
             site.via == own.cell,
-            "{cell} exchanges bundles with the site {}: run this there",
-            site.via
+            "{name} exchanges bundles with the site {}: run this there",
+            sites.name(&site.via)
         );
+        // Only an offline site starts its stores without the office, so an online one becomes one that dials.
+        if self.dial || site.is_online() {
+            declarations.set_line(&mut site, SiteLine::Sometimes, &self.join)?;
+        }
         site.expect_seconds = self.expect.map(|time| time.as_secs()).or(site.expect_seconds);
 
         let mut labels: Labels = self.labels.iter().cloned().collect();
@@ -131,9 +161,16 @@ impl NewSite {
         let code = (!is_clear).then(SetupCode::generate).transpose()?;
 
         let mut warnings = Vec::new();
+        if let Some(count) = listed.map(|site| site.members.len()).filter(|count| *count > 0) {
+            warnings.push(format!(
+                "{name} has {count} machine(s), which the new ones will wait for. If those are lost, \
+                 first run: wattle site rebuild {}",
+                quoted(&name)
+            ));
+        }
         if let Some(earlier) = site.invitations.last().filter(|earlier| earlier.expires > issued) {
             let key = earlier.key;
-            warnings.push(format!("the previous invitation to {cell} has not expired; if its stick is lost: wattle access revoke {key}"));
+            warnings.push(format!("the previous invitation to {name} has not expired; if its stick is lost: wattle access revoke {key}"));
         }
         if self.papers.is_some_and(|lifetime| lifetime < renewal_lead(&site)) {
             warnings.push("--papers is less than twice the time between two bundles, so the certificates may expire on the way".into());
@@ -143,10 +180,11 @@ impl NewSite {
         site.invitations.drain(..site.invitations.len().saturating_sub(MAX_INVITATIONS - 1));
         site.invitations.push(SiteInvitation::of(&body));
         eprint!("{}", notes(&declare(client, cell, &site).await?.notes));
-        kit.write_invitation(cell, &token, code.as_ref())?;
+        kit.write_invitation(cell, &name, &token, code.as_ref())?;
         let (cell, code) = (cell.clone(), code.map(|code| code.to_string()));
         Ok(Some(Prepared {
             cell,
+            name,
             invitation: body.key,
             uses: body.uses,
             expires: body.expires,
@@ -159,7 +197,7 @@ impl NewSite {
 
 impl Prepared {
     pub(super) fn text(&self) -> String {
-        let Self { cell, invitation, uses, .. } = self;
+        let Self { name, invitation, uses, .. } = self;
         let programs = self
             .programs
             .iter()
@@ -172,11 +210,12 @@ impl Prepared {
             None => "the invitation is not encrypted, so whoever finds the stick can join. If it gets lost".into(),
         };
         format!(
-            "{}{}to set up {uses} machine(s) of {cell}, run this on each before {}:\n\n  sh STICK/wattle/setup --site {cell}\n\n\
+            "{}{}to set up {uses} machine(s) of {name}, run this on each before {}:\n\n  sh STICK/wattle/setup --site {}\n\n\
              {protection}: wattle access revoke {invitation}\n",
             programs.collect::<String>(),
             super::labelled("warning", &self.warnings),
             rfc3339(self.expires.0),
+            quoted(name),
         )
     }
 }

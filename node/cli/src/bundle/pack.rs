@@ -11,8 +11,10 @@ use wattle_node_api::{BundlesReply, Client, PackReport, PackRequest};
 use wattle_node_bundle::{Stick, StickWriter};
 
 use super::new_site::NewSite;
+use super::sites::Sites;
 use super::{labelled, listed, transfer};
 use crate::output::{print, print_json};
+use crate::site::SiteRef;
 use crate::store::bytes;
 use crate::{NodeArgs, units};
 
@@ -24,9 +26,9 @@ pub(crate) struct Pack {
     /// The mounted stick, or any other folder.
     #[arg(value_name = "STICK")]
     stick: PathBuf,
-    /// The site that the bundle is for. Repeatable. Default: all that this site exchanges bundles with.
+    /// The site that the bundle is for. Repeatable. Default: all that this site exchanges bundles with, except online ones that are connected.
     #[arg(long = "for", value_name = "SITE")]
-    cells: Vec<CellName>,
+    sites: Vec<SiteRef>,
     /// No answer can come back, as behind a data diode: repeat recent messages and logs, and then forget them.
     #[arg(long)]
     one_way: bool,
@@ -58,13 +60,20 @@ pub(crate) struct PackOptions {
 impl Pack {
     pub(super) async fn run(self) -> Result<()> {
         let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
-        let (mut cells, new_cell) = (self.cells.clone(), self.new_site.cell.as_ref());
-        cells.extend(new_cell.filter(|cell| !self.cells.contains(cell)).cloned());
-        if cells.is_empty() {
-            cells = peers(&client.get("/v1/bundles").await?)?;
+        let sites = Sites::fetch(&client).await;
+        let others = self.sites.iter().filter(|site| Some(*site) != self.new_site.site.as_ref());
+        let mut cells = others.map(|site| sites.find(site)).collect::<Result<Vec<_>>>()?;
+        if cells.is_empty() && self.new_site.site.is_none() {
+            cells = peers(&client.get("/v1/bundles").await?, &sites)?;
         }
+
         let mut writer = stick.writer()?;
-        let prepared = self.new_site.prepare(&client, &stick, self.options.clear).await?;
+        let prepared = self.new_site.prepare(&client, &sites, &stick, self.options.clear).await?;
+        let new_cell = prepared.as_ref().map(|site| site.cell.clone());
+        let new_cell = new_cell.as_ref();
+        cells.retain(|cell| Some(cell) != new_cell);
+        cells.extend(new_cell.cloned());
+
         let one_way_seconds = self.one_way.then_some(self.since.as_secs());
         let requests = cells.into_iter().map(|to| {
             let from_nothing = Some(&to) == new_cell;
@@ -91,7 +100,8 @@ impl Pack {
                 &serde_json::json!({ "packed": reports, "new_site": prepared, "errors": errors }),
             )?;
         } else {
-            print(&(packed.text() + &prepared.map(|site| site.text()).unwrap_or_default()))?;
+            let sites = Sites::fetch(&client).await;
+            print(&(packed.text(&sites) + &prepared.map(|site| site.text()).unwrap_or_default()))?;
         }
         fail_with(packed.errors)
     }
@@ -100,7 +110,15 @@ impl Pack {
 impl PackOptions {
     pub(super) fn request(&self, to: CellName) -> PackRequest {
         let Self { max_size, part_size, clear } = *self;
-        PackRequest { to, max_size, part_size, clear, one_way_seconds: None, from_nothing: false }
+        PackRequest {
+            to,
+            max_size,
+            part_size,
+            clear,
+            one_way_seconds: None,
+            from_nothing: false,
+            not_taken: None,
+        }
     }
 }
 
@@ -134,10 +152,10 @@ impl Packed {
         }
     }
 
-    pub(super) fn text(&self) -> String {
+    pub(super) fn text(&self, sites: &Sites) -> String {
         let lines = |report: &PackReport| {
             let (size, contents) = (bytes(report.bytes), listed(&report.contents));
-            format!("packed {size} for {}: {contents}\n", report.to)
+            format!("packed {size} for {}: {contents}\n", sites.name(&report.to))
                 + &labelled("left for the next trip", &report.left_out)
                 + &labelled("warning", &report.warnings)
         };
@@ -151,17 +169,17 @@ pub(super) fn fail_with(errors: Vec<String>) -> Result<()> {
 }
 
 /// The cells that the responding node's cell exchanges bundles with.
-fn peers(reply: &BundlesReply) -> Result<Vec<CellName>> {
+fn peers(reply: &BundlesReply, sites: &Sites) -> Result<Vec<CellName>> {
     let peers = reply.sites.iter().filter_map(|one| match &reply.cell {
         own if *own == one.site => Some(one.via.clone()),
-        own => (*own == one.via).then(|| one.site.clone()),
+        own => (*own == one.via && !one.needs_no_stick()).then(|| one.site.clone()),
     });
     let peers: Vec<CellName> = peers.collect();
     if peers.is_empty() {
         bail!(
             "the site {} exchanges bundles with no other; declare an offline site first: wattle \
-             bundle offline SITE",
-            reply.cell
+             bundle offline SITE. For an online site that is connected, add --for SITE",
+            sites.name(&reply.cell)
         );
     }
     Ok(peers)

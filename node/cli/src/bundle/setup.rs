@@ -21,8 +21,10 @@ use wattle_node_local::data_dir::{self, CERTIFICATE, DataDir};
 
 use super::new_site::{Kit, SetupCode};
 use super::pack::{PackOptions, Packed, fail_with};
+use super::sites::Sites;
 use super::{labelled, sync};
 use crate::output::{print, print_json};
+use crate::site::SiteRef;
 use crate::{settings, units, up};
 
 /// Interval between two checks of the node or the stick.
@@ -42,7 +44,7 @@ pub(crate) struct Setup {
     code: Option<String>,
     /// The site, if the stick sets up several.
     #[arg(long, value_name = "SITE")]
-    site: Option<CellName>,
+    site: Option<SiteRef>,
     /// The node's data folder. Default: that of `wattle up -d`.
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
@@ -110,7 +112,7 @@ impl Setup {
                     "apps may be missing, since {from} has left something out: sync the next bundle"
                 ));
             }
-            self.say(&sync::text(&report))?;
+            self.say(&sync::text(&report, &Sites::fetch(&client).await))?;
             taken.push(report);
             if !self.no_answer && !bundle.index.is_one_way {
                 let clear = self.options.clear || (bundle.index.is_clear && is_current);
@@ -141,7 +143,7 @@ impl Setup {
             };
             packed.pack_all(&client, &mut writer, answers).await;
         }
-        self.say(&packed.text())?;
+        self.say(&packed.text(&Sites::fetch(&client).await))?;
         if self.json {
             let (node, errors) = (certificate.node(), &packed.errors);
             print_json(
@@ -151,8 +153,9 @@ impl Setup {
             let serving =
                 if apps.serving.is_empty() { "no app yet".into() } else { apps.serving.join(", ") };
             print(&format!(
-                "{}{cell} runs {serving}\n",
-                labelled("not at this site", &apps.elsewhere)
+                "{}{} runs {serving}\n",
+                labelled("not at this site", &apps.elsewhere),
+                kit.name(&cell)
             ))?;
         }
         fail_with(packed.errors)
@@ -196,7 +199,7 @@ impl Setup {
         if let Err(error) = kit.write_machines(cell, &machines) {
             eprintln!("wattle: the stick won't know that this machine is set up: {error:#}");
         }
-        self.say(&format!("joined {} as a node of {cell}\n", certificate.body.mesh))?;
+        self.say(&format!("joined {} as a node of {}\n", certificate.body.mesh, kit.name(cell)))?;
         Ok(certificate)
     }
 

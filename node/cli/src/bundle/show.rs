@@ -10,12 +10,13 @@ use clap::Args;
 use serde::Serialize;
 use wattle_contracts::bundle::CargoKind;
 use wattle_contracts::id::{CellName, MeshId, NodeId};
-use wattle_contracts::record::{AppVersion, OfflineSite, Record, RecordKey, Upgrade};
+use wattle_contracts::record::{AppVersion, OfflineSite, Record, RecordKey, SiteLine, Upgrade};
 use wattle_node_api::{BundleArrival, BundlesReply, CargoCount, CheckReply, Client};
 use wattle_node_bundle::{FoundIndex, Stick};
 use wattle_node_daemon::frame_as_json;
 
 use super::pack::fail_with;
+use super::sites::Sites;
 use super::transfer::Bundle;
 use super::{labelled, listed};
 use crate::NodeArgs;
@@ -97,7 +98,10 @@ impl Show {
         match (self.contents, self.node.json) {
             (true, _) => {}
             (_, true) => print_json(&serde_json::json!({ "bundles": all, "errors": errors }))?,
-            _ => print(&all.iter().map(Description::text).collect::<Vec<_>>().join("\n"))?,
+            _ => {
+                let sites = Sites::fetch(&client).await;
+                print(&all.iter().map(|one| one.text(&sites)).collect::<Vec<_>>().join("\n"))?;
+            }
         }
         fail_with(errors)
     }
@@ -150,7 +154,12 @@ fn declared(record: &Record) -> Result<Declared> {
         },
         key if let Some(cell) = OfflineSite::cell_of(key) => (
             if record.is_tombstone() { "removes" } else { "declares" },
-            format!("the offline site {cell}"),
+            // A guard must see that a silent site is told to send packets.
+            match OfflineSite::offline_or_online(record).map(|(_, site)| site.line) {
+                Some(SiteLine::Always) => format!("the online site {cell}"),
+                Some(SiteLine::Sometimes) => format!("the offline site {cell}, which dials out"),
+                Some(SiteLine::Never) | None => format!("the offline site {cell}"),
+            },
         ),
         RecordKey::Revocation(revoked) => ("revokes", revoked.to_string()),
         key => (if record.is_tombstone() { "removes" } else { "declares" }, key.to_string()),
@@ -195,8 +204,9 @@ fn print_contents(bundle: &Bundle) -> Result<()> {
 }
 
 impl Description {
-    fn text(&self) -> String {
-        let Self { mesh, from, to, signer, .. } = self;
+    fn text(&self, sites: &Sites) -> String {
+        let Self { mesh, signer, .. } = self;
+        let [from, to] = [&self.from, &self.to].map(|cell| sites.name(cell));
         let name =
             self.signer_name.as_deref().map(|name| format!("{} ", shown(name))).unwrap_or_default();
         let privacy = if self.is_clear { "data in the clear" } else { "data encrypted" };

@@ -4,10 +4,12 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use wattle_contracts::id::{AppName, CellName};
+use wattle_contracts::record::SiteLine;
 use wattle_mesh_core::health::list;
 use wattle_node_api::{AppsReply, BundlesReply, Client, OfflineSiteInfo, SiteHealthInfo};
 use wattle_node_local::timestamp;
 
+use super::sites::Sites;
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
 use crate::status::ago;
@@ -50,7 +52,8 @@ impl Status {
         } else if sites.is_empty() {
             print("no site is offline; declare one with: wattle bundle offline SITE\n")
         } else {
-            print(&sites.iter().map(|site| site.text(now)).collect::<String>())
+            let names = Sites::fetch(&client).await;
+            print(&sites.iter().map(|site| site.text(&names, now)).collect::<String>())
         }
     }
 }
@@ -58,7 +61,8 @@ impl Status {
 /// The lines of `wattle bundle status`.
 pub(crate) async fn offline_sites(client: &Client) -> Result<String> {
     let ((bundles, apps), now) = (query(client).await?, timestamp::now().0);
-    Ok(sites(&bundles, &apps, now).iter().map(|site| site.text(now)).collect())
+    let names = Sites::fetch(client).await;
+    Ok(sites(&bundles, &apps, now).iter().map(|site| site.text(&names, now)).collect())
 }
 
 async fn query(client: &Client) -> Result<(BundlesReply, AppsReply)> {
@@ -78,20 +82,28 @@ fn sites<'a>(bundles: &'a BundlesReply, apps: &'a AppsReply, now: u64) -> Vec<Si
         });
         SiteStatus { info, overdue: info.overdue(now).is_some(), apps: apps.collect(), is_at_site }
     };
-    bundles.sites.iter().map(status).collect()
+    bundles.sites.iter().filter(|info| !info.needs_no_stick()).map(status).collect()
 }
 
 impl SiteStatus<'_> {
     /// `ship: last word 9 days ago, runs version 4, 312 messages delivered`, and a line for each note.
-    fn text(&self, now: u64) -> String {
+    fn text(&self, names: &Sites, now: u64) -> String {
         let OfflineSiteInfo { site, via, last, waiting_records, warnings, is_known, .. } =
             self.info;
+        let [site, via] = [site, via].map(|cell| names.name(cell));
         let from = if self.is_at_site { format!(" from {via}") } else { String::new() };
-        let mut parts = vec![match last {
-            Some(last) => format!("last word{from} {}", ago(last.packed, now)),
+        let mut parts = vec![match self.info.last_word() {
+            _ if self.info.is_connected && self.is_at_site => format!("connected to {via}"),
+            _ if self.info.is_connected => "connected".into(),
+            Some(at) => format!("last word{from} {}", ago(at, now)),
             None if *is_known => format!("no word{from} yet"),
             None => format!("its last word is unknown, since no node of {via} responds"),
         }];
+        match self.info.line {
+            SiteLine::Always => parts.push("online but not connected".into()),
+            SiteLine::Sometimes if !self.info.is_connected => parts.push("dials out".into()),
+            SiteLine::Sometimes | SiteLine::Never => {}
+        }
         let versions = self.apps.iter().filter_map(|one| {
             let app = if self.apps.len() > 1 { format!("{} ", one.app) } else { String::new() };
             Some(format!("{app}version {}", one.health.version()?))
@@ -154,7 +166,7 @@ mod tests {
             let app = json!({ "name": "shop", "components": [], "providers": [], "http": [], "health": health });
             let bundles = serde_json::from_value(bundles).unwrap();
             let apps = serde_json::from_value(json!({ "apps": [app] })).unwrap();
-            sites(&bundles, &apps, days * DAY)[0].text(days * DAY)
+            sites(&bundles, &apps, days * DAY)[0].text(&Sites::default(), days * DAY)
         };
         assert_eq!(
             text("hq", 9),

@@ -7,11 +7,12 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::CellName;
-use wattle_node_api::{BundleArrival, BundlesReply, Client, PackRequest, TakeReport};
+use wattle_node_api::{BundleArrival, BundlesReply, Client, NodesReply, PackRequest, TakeReport};
 use wattle_node_bundle::{FoundIndex, Stick};
 
 use super::pack::{PackOptions, Packed, fail_with};
 use super::settle::settle;
+use super::sites::Sites;
 use super::transfer::Bundle;
 use super::{labelled, listed};
 use crate::output::{print, print_json, rfc3339};
@@ -62,7 +63,14 @@ impl SyncVerb {
                 Ok(report) => report,
                 Err(error) => {
                     let files = stick.folder().join(format!("{from}.{}.*.index", own.cell));
-                    errors.push(format!("can't take the bundle from {from}: {error:#}. The next one from there replaces it; to discard it, delete {}", files.display()));
+                    let name = Sites::fetch(&client).await.name(from);
+                    errors.push(format!("can't take the bundle from {name}: {error:#}. The next one from there replaces it; to discard it, delete {}", files.display()));
+                    // The stick is about to leave. It should take this site's data along, and the reason.
+                    if is_answered(bundle) && is_from_office(&client, &own, bundle).await {
+                        let not_taken = Some(format!("{error:#}"));
+                        answers
+                            .push(PackRequest { not_taken, ..self.options.request(from.clone()) });
+                    }
                     continue;
                 }
             };
@@ -77,7 +85,7 @@ impl SyncVerb {
                 remarks.extend(received.err().map(|error| format!("{error:#}")));
             }
             if !self.node.json {
-                print(&text(&report))?;
+                print(&text(&report, &Sites::fetch(&client).await))?;
             }
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
             let is_awaited = is_end(&own, from) || report.arrival == BundleArrival::New;
@@ -116,10 +124,24 @@ impl SyncVerb {
                 &serde_json::json!({ "taken": taken, "upgrade": upgrade, "apps": apps, "packed": packed.reports, "errors": packed.errors }),
             )?;
         } else {
-            print(&packed.text())?;
+            print(&packed.text(&Sites::fetch(&client).await))?;
         }
         fail_with(packed.errors)
     }
+}
+
+/// Whether a known member of this site's office has signed the index of `bundle`. Anybody can sign one that is refused.
+async fn is_from_office(client: &Client, own: &BundlesReply, bundle: &Bundle) -> bool {
+    let from = &bundle.index.from;
+    if !own.sites.iter().any(|one| one.site == own.cell && one.via == *from) {
+        return false;
+    }
+
+    let nodes = client.get::<NodesReply>("/v1/nodes").await.map(|reply| reply.nodes);
+    nodes
+        .unwrap_or_default()
+        .iter()
+        .any(|node| node.id == bundle.index.signer() && node.cell == *from)
 }
 
 /// Whether `cell` is an offline site, or exchanges the bundles of one.
@@ -214,8 +236,12 @@ pub(super) async fn until_received(
     }
 }
 
-pub(super) fn text(report: &TakeReport) -> String {
-    let bundle = format!("the bundle that {} packed at {}", report.from, rfc3339(report.packed));
+pub(super) fn text(report: &TakeReport, sites: &Sites) -> String {
+    let bundle = format!(
+        "the bundle that {} packed at {}",
+        sites.name(&report.from),
+        rfc3339(report.packed)
+    );
     let outcome = match report.arrival {
         BundleArrival::New => format!("took {bundle}: {}\n", listed(&report.contents)),
         BundleArrival::Repeated => format!("{bundle} was taken before\n"),

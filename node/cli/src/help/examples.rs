@@ -54,7 +54,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ),
     ("bundle setup", &["wattle bundle setup /media/stick -- --watch-bundles /media"]),
     ("bundle show", &["wattle bundle show /media/stick"]),
-    ("bundle offline", &["wattle bundle offline ship --expect 30d"]),
+    (
+        "bundle offline",
+        &[
+            "wattle bundle offline ship --expect 30d",
+            "wattle bundle offline ship --dial --join office.example.com:4747",
+        ],
+    ),
     ("bundle online", &["wattle bundle online ship"]),
     ("bundle status", &["wattle bundle status"]),
     ("bundle sync", &["wattle bundle sync /media/stick"]),

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_node_api::{
-    ClientError, IfKnown, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine, OfflineLogQuery,
+    ClientError, IfKnown, MemberStatus, Names, NodesReply, OFFLINE_LOGS_QUESTION, OfflineLogLine,
+    OfflineLogQuery,
 };
 
 use super::{NodeLine, Wanted};
@@ -119,7 +120,11 @@ impl OfflineSites {
         let has_lines = |node: &NodeId| lines.binary_search_by_key(node, |one| one.node).is_ok();
         let has_logged =
             |cell: &CellName| arrived.get(cell).is_some_and(|of| of.keys().any(has_lines));
-        let cells = sites.map(|(cell, _)| cell);
+        // The nodes of a site in port have answered themselves.
+        let is_in_port = |cell: &CellName| {
+            nodes.nodes.iter().any(|node| node.cell == *cell && node.status == MemberStatus::Alive)
+        };
+        let cells = sites.map(|(cell, _)| cell).filter(|cell| !is_in_port(cell));
         let mut cells: Vec<_> =
             cells.filter(|cell| query.cell.is_some() || runs(cell) || has_logged(cell)).collect();
         let more: Vec<String> =

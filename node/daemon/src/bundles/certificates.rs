@@ -15,7 +15,10 @@ const MIN_SUGGESTED_DAYS: u64 = 90;
 impl Bundles {
     /// The warnings for both ends of `route`, each with the command that fixes it.
     pub(super) fn certificate_warnings(&self, route: &Route) -> Vec<String> {
-        let Some(mesh) = self.state.mesh() else { return Vec::new() };
+        // Those of an online site are renewed over its line.
+        let Some(mesh) = self.state.mesh().filter(|_| !route.declared.is_online()) else {
+            return Vec::new();
+        };
         let (records, rights, now) = (mesh.records(), mesh.rights(), WallClock::default().now());
         let all = Ending::all(route, |key| records.get(key), &rights, now);
         let days = renewal_lead(&route.declared)

@@ -20,7 +20,10 @@ use wattle_node_local::timestamp::rfc3339;
 pub(crate) enum BundleError {
     #[error("this node is starting or stopping; run the command again")]
     NotRunning,
-    #[error("{0} is not an offline site; to declare it: wattle bundle offline {0}")]
+    #[error(
+        "{0} is not an offline site; to declare it: wattle bundle offline {0}. If only its line is \
+         down: wattle bundle online {0}"
+    )]
     NotOffline(CellName),
     #[error(
         "the offline site {site} exchanges bundles only with the cell {via}, and this node is in {own}"
@@ -38,7 +41,7 @@ pub(crate) enum BundleError {
         "--max-size is too small for the inventory and the records about members, which every bundle needs"
     )]
     TooSmall,
-    #[error("it needs {} of free space on this node's disk, which has {}", format_size(*.needed), format_size(*.free))]
+    #[error("it needs {} of free space on this node's disk, which has {}: make room, or have it packed with --max-size", format_size(*.needed), format_size(*.free))]
     NoRoom { needed: u64, free: u64 },
     #[error(
         "its data is encrypted for {0}, and this node reaches none of them; start one, or send a bundle back first \
@@ -70,7 +73,8 @@ pub(crate) enum BundleError {
 impl BundleError {
     /// The reason why no route leads from the cell `own` to `peer`.
     pub(super) fn undeclared(own: CellName, peer: &CellName, records: &RecordSnapshot) -> Self {
-        let declared = |cell| records.get(&OfflineSite::key(cell)).and_then(OfflineSite::of);
+        let declared =
+            |cell| records.get(&OfflineSite::key(cell)).and_then(OfflineSite::offline_or_online);
         match declared(&own).or_else(|| declared(peer)) {
             Some((site, declared)) => Self::OtherEnd { site, via: declared.via, own },
             None => Self::NotOffline(peer.clone()),

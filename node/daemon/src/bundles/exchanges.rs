@@ -81,7 +81,7 @@ impl Exchanges {
         let files = self.loader.artifacts().list().into_iter();
         let named_files = files.filter(|file| exchange.names(Tag::of(file))).collect();
         let last = exchange.last().map(|trip| LastBundle {
-            packed: trip.packed.0,
+            packed: trip.packed.min(trip.taken).0,
             taken: trip.taken.0,
             signer: trip.signer,
             contents: CargoCount::sum(trip.items.clone()),

@@ -88,8 +88,9 @@ impl Cargo for MessageCargo {
             let (view, route) = (self.state.view()?, &turn.route);
             let subscriptions = self.messenger()?.subscriptions();
             let others = view.others().filter(|node| {
-                let is_connected =
-                    !route.is_at_site && !subscriptions.offline_sites().contains_key(&node.cell);
+                let is_connected = !route.is_at_site
+                    && node.cell != route.site
+                    && !subscriptions.offline_sites().contains_key(&node.cell);
                 let may_have_any = node.is_reachable() || !node.backlog.is_empty();
                 node.status != NodeStatus::Left
                     && (node.cell == *route.near() || (is_connected && may_have_any))

@@ -12,10 +12,11 @@ use wattle_contracts::bundle::{CargoKind, Index, RecordBatch, Tag};
 use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::secret::seal_bundle_key;
 use wattle_contracts::wire;
-use wattle_mesh_core::bundles::{EARLIEST_TIME, Exchange, Lacking, Route, files_of, record_tags};
+use wattle_mesh_core::bundles::{Exchange, Lacking, Route, files_of, record_tags};
 use wattle_mesh_net::{RecordSnapshot, WallClock};
 use wattle_node_api::{CargoCount, PackReport, PackRequest};
 use wattle_node_bundle::{BundleKey, BundleWriter, Encoding, PackEvent};
+use wattle_node_local::timestamp::rfc3339;
 
 use super::cargo::{Cargo, Source, Turn};
 use super::files::FileError;
@@ -31,6 +32,8 @@ const RECORD_SECTION_BYTES: usize = 128;
 /// Maximum number and length in bytes of the omissions that an index lists.
 const MAX_OMISSIONS: usize = 8;
 const MAX_OMISSION_BYTES: usize = 160;
+/// Maximum length of the reason why the answered bundle was not taken, in bytes.
+const MAX_REFUSAL_BYTES: usize = 400;
 
 /// A bundle in progress.
 struct Packer<'a> {
@@ -52,14 +55,21 @@ impl Bundles {
         out: &Sender<PackEvent>,
     ) -> Result<PackReport, BundleError> {
         let _busy = self.begin_work()?;
-        self.finish_committed()?;
-        let (mesh, now) = (self.mesh()?, WallClock::default().now());
-        if now < EARLIEST_TIME {
-            return Err(BundleError::ClockUnset(now));
+        // A full disk must not keep this side from sending what it has.
+        let mut troubles = Vec::new();
+        match self.finish_committed() {
+            Err(why @ (BundleError::Disk(_) | BundleError::Records(_))) => {
+                troubles
+                    .push(format!("an interrupted bundle is still not taken completely: {why}"));
+            }
+            finished => finished?,
         }
+
+        let (mesh, now) = (self.mesh()?, WallClock::default().now());
         let (route, to) = (self.route_to(&request.to)?, request.to.clone());
         self.wait(self.until_introduced(route.near()))??;
         let mut exchange = self.wait(self.newest_exchange(&to))?;
+        let packed = exchange.date(&route, now).ok_or(BundleError::ClockUnset(now))?;
         if request.from_nothing {
             exchange.forget_inventory();
         }
@@ -68,7 +78,21 @@ impl Bundles {
         let mut tags = record_tags(&route, records.iter(), records.all_lost());
         tags.extend(&gathered.files);
         let (sequence, seen, inventory) = exchange.pack(now, tags, gathered.away_nodes());
-        self.wait(self.share_exchange(&to, &exchange))??;
+        if let Err(why) = self.wait(self.share_exchange(&to, &exchange))? {
+            troubles.push(format!("the next bundles may be larger than they need to be: {why}"));
+        }
+
+        let mut omitted = Vec::new();
+        if let Some(why) = &request.not_taken {
+            let why = shortened(why, MAX_REFUSAL_BYTES);
+            omitted.push(format!(
+                "the outcome of the last bundle from {to}, which it did not take: {why}"
+            ));
+        }
+        if packed != now {
+            omitted.push(format!("the time of packing, since its clock says {}", rfc3339(now.0)));
+            troubles.push(BundleError::ClockUnset(now).to_string());
+        }
 
         let (key, context) =
             (BundleKey::generate()?, Index::key_context(mesh.mesh_id(), route.near(), &to));
@@ -79,14 +103,14 @@ impl Bundles {
             to: to.clone(),
             sequence,
             seen,
-            packed: now,
+            packed,
             certificate: mesh.watch_certificate().borrow().clone(),
             signer_name: mesh.view().node(self.state.id()).and_then(|node| node.name.clone()),
             is_one_way: request.one_way_seconds.is_some(),
             is_clear: request.clear,
             keys: keys.collect::<Result<_, _>>()?,
             sections: Vec::new(),
-            omitted: Vec::new(),
+            omitted,
         };
         let signer = self.keys.first().ok_or(BundleError::NotRunning)?;
         let fixed = index.sign(signer)?.len() + (MAX_OMISSIONS + 1) * (MAX_OMISSION_BYTES + 1);
@@ -101,7 +125,7 @@ impl Bundles {
             contents,
             left_out,
             failures,
-            warnings: away.chain(self.certificate_warnings(&route)).collect(),
+            warnings: away.chain(troubles).chain(self.certificate_warnings(&route)).collect(),
         };
         let writer = BundleWriter::new(key, request.part_size.min(Index::MAX_PART), room);
         let mut packer =
@@ -128,10 +152,7 @@ impl Bundles {
         }
         let too_large = report.left_out.iter().map(|what| format!("{what} (--max-size)"));
         let omitted = report.failures.iter().cloned().chain(too_large).take(MAX_OMISSIONS);
-        let shortened = |text: String| {
-            text.get(..text.floor_char_boundary(MAX_OMISSION_BYTES)).map(String::from)
-        };
-        index.omitted = omitted.filter_map(shortened).collect();
+        index.omitted.extend(omitted.map(|text| shortened(&text, MAX_OMISSION_BYTES).to_owned()));
         let file = index.sign(signer)?;
         report.bytes = index.size() + file.len() as u64;
         report.contents = CargoCount::sum(index.sections.iter().map(|one| (one.kind, one.items)));
@@ -354,4 +375,9 @@ impl Packer<'_> {
             .into_iter()
             .try_for_each(|event| self.bundles.send(self.out, event))
     }
+}
+
+/// The start of `text`, of at most `bytes`.
+fn shortened(text: &str, bytes: usize) -> &str {
+    text.get(..text.floor_char_boundary(bytes)).unwrap_or_default()
 }

@@ -73,6 +73,8 @@ impl SecretCargo {
                 let best = holders
                     .filter_map(|node| view.node(node))
                     .filter(|node| node.cell == *turn.route.near() || node.is_reachable())
+                    // During a port call, the other side can be reached too, but packs nothing for this one.
+                    .filter(|node| (node.cell == turn.route.site) == turn.route.is_at_site)
                     .max_by_key(|node| {
                         (node.is_self, node.is_reachable(), chosen.contains(&node.id))
                     });

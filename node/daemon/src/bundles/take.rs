@@ -180,6 +180,11 @@ impl Bundles {
         }
         self.state.wake_scheduler();
         self.take_records(records, &mut tally)?;
+        if review.is_from_future {
+            let (now, from) = (WallClock::default().now(), index.from.clone());
+            let why = BundleError::Clocks { now, packed: index.packed, from };
+            tally.failures.push(format!("its newest records wait, since {why}"));
+        }
         tally
             .warnings
             .extend(review.dropped.iter().map(|key| format!("a revocation has dropped {key}")));

@@ -16,7 +16,7 @@ impl Deployer {
         let own_leaf = view.node(mesh.node_id()).filter(|_| view.is_partial).map(|me| &me.cell);
         let (mut known, mut hubs) = (KnownCells::default(), BTreeSet::new());
         // An offline site stays a leaf, whatever runs there.
-        for node in view.nodes.values().filter(|node| !view.is_offline(node)) {
+        for node in view.nodes.values().filter(|node| !view.is_across_gap(node)) {
             if view.leaves.contains(&node.cell) || own_leaf == Some(&node.cell) {
                 known.leaves.entry(&node.cell).or_default().push((node.id, &node.about.labels));
             } else {

@@ -1,19 +1,19 @@
 //! Declares cells as offline sites, and as connected again.
 
 use wattle_contracts::id::{CellName, ComponentId};
-use wattle_contracts::record::{App, OfflineSite, RecordBody, ReplicationMode};
-use wattle_contracts::wire::RELEASE_0_3;
+use wattle_contracts::record::{App, OfflineSite, RecordBody, ReplicationMode, SiteLine};
+use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::routing::carries;
-use wattle_mesh_net::View;
+use wattle_mesh_net::{JoinTarget, Mesh, View};
 use wattle_node_base::change_error::ChangeError;
 
 use super::versions::members_behind;
 use super::{Deployer, Signer};
 
 impl Deployer {
-    /// Declares `cell` offline, or changes its settings. It need not exist yet.
+    /// Declares `cell` offline or online, or changes its settings. It need not exist yet.
     pub(crate) async fn put_offline_site(
         &self,
         signer: &Signer,
@@ -25,6 +25,9 @@ impl Deployer {
         let desired = self.refresher.fresh_desired_state();
         let checked = desired.offline_sites().check(cell, site);
         checked.map_err(|why| ChangeError::Invalid(why.to_string()))?;
+        for address in &site.addresses {
+            address.parse::<JoinTarget>().map_err(|why| ChangeError::Invalid(why.to_string()))?;
+        }
         let view = mesh.view();
         if !view.nodes.values().any(|node| node.cell == site.via) {
             return Err(ChangeError::Unknown(format!(
@@ -43,7 +46,32 @@ impl Deployer {
                 node.short()
             )));
         }
+
+        let older =
+            if site.line.is_never() { None } else { older_node(mesh, [cell, &site.via]).await };
+        if let Some(node) = older.as_ref().filter(|_| site.line == SiteLine::Sometimes) {
+            return Err(ChangeError::Unknown(format!(
+                "--dial needs Wattle 0.4 at {cell} and at {}, and the node {node} is not known to \
+                 have it, so nothing was changed: upgrade it first (wattle mesh upgrade), or revoke \
+                 it if it is gone for good",
+                site.via
+            )));
+        }
+
         self.change(signer, OfflineSite::key(cell), site.to_body()).await?;
+        if site.is_online() {
+            return Ok(vec![match older {
+                None => format!(
+                    "if the site has no contact, a stick tells it to dial: wattle bundle pack STICK --for {cell}"
+                ),
+                Some(node) => format!(
+                    "the node {node} is not known to have Wattle 0.4, so a stick may not tell the \
+                     site. If only the site can dial: wattle bundle offline {cell}, upgrade it by \
+                     stick, and repeat this"
+                ),
+            }]);
+        }
+
         let sites: OfflineSites = [(cell.clone(), site.clone())].into_iter().collect();
         let apps = desired.apps().filter_map(|app| desired.unlocalized(&app.name));
         let mut notes = self.offline_warnings(&sites, apps);
@@ -67,13 +95,14 @@ impl Deployer {
         apps.into_iter().flat_map(|app| sites.warnings(app, &nodes)).collect()
     }
 
-    /// Ends the declaration, so that `cell` is dialled again.
+    /// Ends the declaration, so that `cell` is dialled again, and exchanges no more bundles.
     pub(crate) async fn remove_offline_site(
         &self,
         signer: &Signer,
         cell: &CellName,
     ) -> Result<Vec<String>, ChangeError> {
-        if !self.refresher.fresh_desired_state().offline_sites().contains(cell) {
+        let desired = self.refresher.fresh_desired_state();
+        if desired.offline_sites().offline_or_online(cell).is_none() {
             let why = format!("{cell} is not an offline site; see: wattle bundle status");
             return Err(ChangeError::NotThere(why));
         }
@@ -84,6 +113,16 @@ impl Deployer {
                 .into(),
         ])
     }
+}
+
+/// The name of a member of one of `cells` that is not known to run Wattle 0.4.
+async fn older_node(mesh: &Mesh, cells: [&CellName; 2]) -> Option<String> {
+    let behind = members_behind(mesh, RELEASE_0_4).await;
+    let roster = mesh.roster();
+    behind.into_iter().find_map(|node| {
+        let member = roster.member(node).filter(|member| cells.contains(&&member.site()))?;
+        Some(member.name.clone().unwrap_or_else(|| node.short()))
+    })
 }
 
 /// The stores that all sites share, and that have their home or a replica in `cell` although `on` selects others too.

@@ -22,8 +22,9 @@ impl ProviderHost {
             // An offline site does without a tiebreaker in the office.
             let wants_tiebreaker =
                 spec.replication.as_ref()?.tiebreaker.as_ref().is_some_and(|on| {
-                    let is_able =
-                        |node: &NodeView| carries(&node.about.labels, on) && !view.is_offline(node);
+                    let is_able = |node: &NodeView| {
+                        carries(&node.about.labels, on) && !view.is_across_gap(node)
+                    };
                     desired.own_offline_site().is_none() || view.nodes.values().any(is_able)
                 });
             if one.status.is_tiebreaker || !one.instance.is_used_by(desired.labels()) {

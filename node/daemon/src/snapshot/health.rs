@@ -59,7 +59,7 @@ impl MeshSnapshot<'_> {
         let mut all = self.exchanges.iter();
         let exchange =
             all.find(|one| cell.is_some_and(|cell| [&one.site, &one.via].contains(&cell)));
-        site.last_contact = exchange.and_then(|one| Some(UnixMillis(one.last.as_ref()?.packed)));
+        site.last_contact = exchange.and_then(OfflineSiteInfo::last_word).map(UnixMillis);
         let overdue = exchange.and_then(|one| one.overdue(WallClock::default().now().0));
         let delivered = exchange.and_then(OfflineSiteInfo::delivered);
         site.findings.extend(overdue.map(|text| HealthFinding::new(FindingLevel::Warning, text)));

@@ -83,11 +83,11 @@ impl StoreAdmin {
         let (view, wall, mut out) = (mesh.view(), WallClock::default().now(), Vec::new());
         let known =
             view.others().map(|node| Candidate { node: node.id, labels: &node.about.labels });
-        let peers =
-            view.others().filter(|node| node.connected).map(|node| (node.id, !node.from_summary));
+        let peers = view.others().filter(|node| node.connected && !view.is_across_gap(node));
+        let peers = peers.map(|node| (node.id, !node.from_summary));
         let (known, peers): (Vec<_>, Vec<_>) = (known.collect(), peers.collect());
         let is_only_member =
-            view.others().all(|node| view.is_offline(node)) && self.state.is_only_member();
+            view.others().all(|node| view.is_across_gap(node)) && self.state.is_only_member();
         let inputs = ElectionInputs {
             desired: &desired,
             known: &known,

@@ -16,7 +16,7 @@ use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::KnownNode;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::stores::{Candidates, earlier_declarations};
-use wattle_mesh_net::{NodeStatus, NodeView};
+use wattle_mesh_net::{NodeStatus, NodeView, View};
 use wattle_node_api::{DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, ReplicaSet, StoresQuery};
 
 use self::judge::Judge;
@@ -41,6 +41,8 @@ pub(super) struct Group<'a> {
     instance: StoreInstance,
     spec: &'a ProviderSpec,
     nodes: Vec<&'a NodeView>,
+    /// Those that an air gap separates from all its replicas. They get none, even during a port call.
+    beyond_gap: BTreeSet<NodeId>,
 }
 
 impl Group<'_> {
@@ -50,12 +52,20 @@ impl Group<'_> {
         nodes.filter(|node| node.runs.components.contains_key(&self.instance.store))
     }
 
+    fn nodes_beyond_gap(&self, view: &View) -> BTreeSet<NodeId> {
+        let sides: BTreeSet<bool> =
+            self.announcers().map(|node| view.is_across_gap(node)).collect();
+        let is_beyond =
+            |node: &&&NodeView| !sides.is_empty() && !sides.contains(&view.is_across_gap(node));
+        self.nodes.iter().filter(is_beyond).map(|node| node.id).collect()
+    }
+
     /// Its nodes, and these `others`.
     fn candidates<'c>(&'c self, others: &[&'c NodeView]) -> Candidates<'c> {
         let known = |node: &'c NodeView| KnownNode {
             id: node.id,
             labels: &node.about.labels,
-            is_alive: node.status == NodeStatus::Alive,
+            is_alive: node.status == NodeStatus::Alive && !self.beyond_gap.contains(&node.id),
         };
         let nodes: &[&'c NodeView] = &self.nodes;
         let nodes = nodes.iter().chain(others).copied().map(known);
@@ -107,9 +117,10 @@ impl StoreAdmin {
         // Replicas across an air gap are neither missing nor behind: bundles bring their changes.
         for group in &mut groups {
             let merges = group.spec.replication_mode() == Some(ReplicationMode::EachSide);
-            if merges && !group.nodes.iter().all(|node| view.is_offline(node)) {
-                group.nodes.retain(|node| !view.is_offline(node));
+            if merges && !group.nodes.iter().all(|node| view.is_across_gap(node)) {
+                group.nodes.retain(|node| !view.is_across_gap(node));
             }
+            group.beyond_gap = group.nodes_beyond_gap(&view);
         }
         let described: Vec<_> = groups.iter().map(|group| self.describe(group)).collect();
         let described: Vec<_> = stream::iter(described).buffered(MAX_ASKED).collect().await;
@@ -178,7 +189,7 @@ impl StoreAdmin {
         }
         let group = |(instance, mut nodes): (_, Vec<_>)| {
             nodes.extend(&everywhere);
-            Group { instance, spec, nodes }
+            Group { instance, spec, nodes, beyond_gap: BTreeSet::new() }
         };
         sites.into_iter().map(group).collect()
     }
@@ -332,8 +343,12 @@ impl StoreAdmin {
         let view = mesh.view();
         let leader = view.node(set.leader.filter(|_| !set.settled)?)?;
 
-        let group =
-            Group { instance: instance.clone(), spec, nodes: view.nodes.values().collect() };
+        let group = Group {
+            instance: instance.clone(),
+            spec,
+            nodes: view.nodes.values().collect(),
+            beyond_gap: BTreeSet::new(),
+        };
         let has_replica = |node: NodeId| set.members.iter().any(|one| one.node == node);
         let earlier = || {
             let records = mesh.records();
@@ -352,7 +367,7 @@ impl StoreAdmin {
 
     /// The reason why no replica of a store is known. Until it has had one, it depends on its home.
     fn why_unfounded(&self, judge: &Judge<'_>, set: &ReplicaSet) -> String {
-        let Group { instance, spec, nodes } = judge.group;
+        let Group { instance, spec, nodes, .. } = judge.group;
         let epochs = self.providers.replicas().epochs();
         let recorded = epochs.of(instance, self.state.desired().deletions()).current();
         if recorded.is_some() && set.mode == ReplicationMode::Majority {

@@ -20,7 +20,7 @@ pub struct Plan {
     pub layout: Option<Layout>,
     /// The labels of the nodes that may have a replica.
     pub on: LabelSelector,
-    /// Those of them on this side of any air gap, which may exchange data with it.
+    /// Those of them that may exchange data with it: across an air gap, only during a port call.
     pub eligible: BTreeSet<NodeId>,
     /// Whether a node has the data with which this cell exchanges bundles.
     pub(super) has_holder_across_gap: bool,
@@ -51,9 +51,9 @@ impl Plan {
                 && !rights.is_revoked(node.id)
                 && mesh.present(node.id) == node.id
         };
-        // Each side of an air gap has its own replicas, and bundles are their only link.
+        // Each side of an air gap has its own replicas.
         let (far, near): (Vec<&NodeView>, Vec<_>) =
-            view.nodes.values().filter(is_eligible).partition(|node| view.is_offline(node));
+            view.nodes.values().filter(is_eligible).partition(|node| view.is_across_gap(node));
         let (records, own) = (mesh.records(), view.node(me));
         // A node that is away still announces a store that was deleted meanwhile. One that is here soon stops.
         let deleted = deleted_before(instance, desired, |key| records.get(key));
@@ -76,16 +76,19 @@ impl Plan {
                         Route::between(&own.cell, &node.cell, |key| records.get(key)).is_some()
                     })
             });
-        let eligible = near.into_iter().map(|node| Eligible {
-            node: node.id,
-            labels: &node.about.labels,
-            cell: &node.cell,
-            is_leaf: view.leaves.contains(&node.cell)
-                || (view.is_partial && view.node(me).is_some_and(|own| own.cell == node.cell)),
-            is_alive: node.is_self || node.status == NodeStatus::Alive,
-            serves: serves(node),
+        let reached = far.into_iter().filter(|node| !view.is_offline(node)).collect();
+        let [eligible, reached] = [near, reached].map(|nodes: Vec<&NodeView>| {
+            let described = nodes.into_iter().map(|node| Eligible {
+                node: node.id,
+                labels: &node.about.labels,
+                cell: &node.cell,
+                is_leaf: view.leaves.contains(&node.cell)
+                    || (view.is_partial && view.node(me).is_some_and(|own| own.cell == node.cell)),
+                is_alive: node.is_self || node.status == NodeStatus::Alive,
+                serves: serves(node),
+            });
+            described.collect::<Vec<_>>()
         });
-        let eligible: Vec<_> = eligible.collect();
         let replication =
             spec.replication.as_ref().filter(|_| eligible.iter().any(|one| one.node == me));
         let elected = homes.holders().filter(|(held, _)| *held == instance).map(|(_, home)| home);
@@ -99,11 +102,12 @@ impl Plan {
         Self {
             live_holders: live_holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
             holders: holders.take(MAX_WITNESSES).map(|one| one.node).collect(),
-            layout: replication.map(|it| Layout::new(&instance.store, it, me, &eligible)),
+            layout: replication
+                .map(|it| Layout::with_port_call(&instance.store, it, me, &eligible, &reached)),
             on: spec.on.clone(),
             has_holder_across_gap,
             witnesses: witnesses.filter(|node| *node != me).collect(),
-            eligible: eligible.iter().map(|one| one.node).collect(),
+            eligible: eligible.iter().chain(&reached).map(|one| one.node).collect(),
             former_homes,
             is_damaged,
         }

@@ -71,6 +71,7 @@ fn differs(before: &View, after: &View) -> bool {
                 && one.runs.components.keys().eq(other.runs.components.keys())
     };
     before.nodes.len() != after.nodes.len()
+        || before.across_gap != after.across_gap
         || !before.nodes.values().zip(after.nodes.values()).all(is_same)
 }
 
@@ -142,7 +143,8 @@ impl ReplicaHost {
             .map(|node| KnownNode {
                 id: mesh.first(node.id),
                 labels: &node.about.labels,
-                is_alive: is_alive(node),
+                // A replica across an air gap would be lost to its group at the end of each port call.
+                is_alive: is_alive(node) && !view.is_across_gap(node),
             })
             .collect();
         for group in &groups {

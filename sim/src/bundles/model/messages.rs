@@ -113,11 +113,10 @@ impl Queues {
     }
 }
 
-/// One node's view of its end.
+/// The nodes that one node reaches: those of its end, and during a port call those of the other too.
 struct View {
     me: NodeId,
     up: Vec<NodeId>,
-    end: usize,
 }
 
 impl View {
@@ -132,8 +131,8 @@ impl Reach for View {
     }
 
     fn serving(&self, group: &Group) -> Vec<NodeId> {
-        let first = MEMBERS[self.end][0].id;
-        Vec::from_iter((*group == group_at(self.end) && self.connected(first)).then_some(first))
+        let first = MEMBERS[end_of(group)][0].id;
+        Vec::from_iter(self.connected(first).then_some(first))
     }
 
     fn vacated(&self, _: &GroupSite) -> Option<OutboxTime> {
@@ -149,10 +148,15 @@ fn group_at(end: usize) -> Group {
     format!("shop/{}", MEMBERS[end][0].cell).parse().unwrap()
 }
 
+fn end_of(group: &Group) -> usize {
+    usize::from(*group == group_at(1))
+}
+
 impl Run {
     fn view(&self, at: At) -> View {
-        let up = self.up(at.0).into_iter().map(|at| self.node(at).member.id);
-        View { me: self.node(at).member.id, up: up.collect(), end: at.0 }
+        let ends = (0..2).filter(|end| *end == at.0 || self.is_in_port);
+        let up = ends.flat_map(|end| self.up(end)).map(|at| self.node(at).member.id);
+        View { me: self.node(at).member.id, up: up.collect() }
     }
 
     pub(super) fn publish(&mut self, at: At) {
@@ -173,7 +177,7 @@ impl Run {
         self.note(|| format!("{at:?} publishes message {number} as {sequence}"));
     }
 
-    /// Delivers what a node holds for the subscriber at its end. If `is_lossy`, some replies are lost.
+    /// Delivers what a node holds for the subscribers that it reaches. If `is_lossy`, some replies are lost.
     pub(super) fn deliver_messages(&mut self, at: At, is_lossy: bool) {
         loop {
             let (view, node, mut actions) = (self.view(at), &mut self.ends[at.0][at.1], Vec::new());
@@ -208,7 +212,8 @@ impl Run {
                     if self.mutant == Some(Mutant::DeliveredUnderOwnId) {
                         delivery.first = None;
                     }
-                    let mut outcome = SendOutcome::Answered(self.handle(at.0, delivery));
+                    let mut outcome =
+                        SendOutcome::Answered(self.handle(end_of(&sending.group), delivery));
                     if is_lossy && self.rng.random_bool(0.2) {
                         (outcome, is_answered) = (SendOutcome::Lost("timeout".into()), false);
                     }

@@ -89,7 +89,7 @@ impl Run {
         self.note(|| format!("{at:?} writes to the store"));
     }
 
-    /// Lets one node of an end pull from another.
+    /// Lets one node pull from another.
     pub(super) fn pull(&mut self, from: At, to: At) {
         let (theirs, mut room) = (vector_of(&self.node(to).disk.store), usize::MAX);
         let id = self.rng.random();

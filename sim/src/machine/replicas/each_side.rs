@@ -159,7 +159,7 @@ impl Machine {
                 (node, labels, cell.unwrap_or_default())
             })
             .collect();
-        // Each side of an air gap has its own replicas, and bundles are their only link.
+        // Each side of an air gap has its own replicas.
         let offline = self.desired.offline_sites();
         let (far, nodes): (Vec<_>, Vec<_>) =
             nodes.into_iter().partition(|(_, _, cell)| offline.separates(&self.cell, cell));
@@ -167,19 +167,25 @@ impl Machine {
             announcers.contains(node)
                 && Route::between(&self.cell, cell, |key| self.record_of(key)).is_some()
         });
-        let eligible = nodes.iter().map(|(node, labels, cell)| Eligible {
-            node: *node,
-            labels,
-            cell,
-            is_leaf: self.node.cell_plan().leaves.contains(cell),
-            is_alive: self.node.status(*node) == Some(NodeStatus::Alive),
-            serves: announcers.contains(node)
-                || (*node == self.me && self.serves_store(&instance.store)),
+        let reached: Vec<_> =
+            far.into_iter().filter(|(node, ..)| !self.node.is_out_of_port(*node)).collect();
+        let [eligible, reached] = [&nodes, &reached].map(|nodes| {
+            let described = nodes.iter().map(|(node, labels, cell)| Eligible {
+                node: *node,
+                labels,
+                cell,
+                is_leaf: self.node.cell_plan().leaves.contains(cell),
+                is_alive: self.node.status(*node) == Some(NodeStatus::Alive),
+                serves: announcers.contains(node)
+                    || (*node == self.me && self.serves_store(&instance.store)),
+            });
+            described.collect::<Vec<_>>()
         });
-        let (eligible, replication) = (eligible.collect::<Vec<_>>(), spec.replication.as_ref()?);
+        let replication = spec.replication.as_ref()?;
         let is_eligible = eligible.iter().any(|one| one.node == self.me);
-        let layout =
-            is_eligible.then(|| Layout::new(&instance.store, replication, self.me, &eligible))?;
+        let layout = is_eligible.then(|| {
+            Layout::with_port_call(&instance.store, replication, self.me, &eligible, &reached)
+        })?;
         Some(Layout { has_holder: layout.has_holder || has_holder_across_gap, ..layout })
     }
 }

@@ -278,7 +278,8 @@ impl Machine {
         let known = self.node.everybody().map(|id| KnownNode {
             id,
             labels: self.node.labels(id),
-            is_alive: self.node.status(id) == Some(NodeStatus::Alive),
+            is_alive: self.node.status(id) == Some(NodeStatus::Alive)
+                && !self.node.is_across_gap(id),
         });
         let members = own.into_iter().flat_map(|own| &own.members);
         let members: Vec<NodeId> = members.map(|one| one.member.node).collect();

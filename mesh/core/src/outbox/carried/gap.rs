@@ -1,10 +1,11 @@
 //! Decides whether an air gap lies between a node and a group's subscriber.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use wattle_contracts::id::{CellName, LabelCondition as _, Labels};
 use wattle_contracts::message::Group;
+use wattle_contracts::record::OfflineSite;
 
 use crate::outbox::MessageRouter;
 
@@ -27,7 +28,17 @@ impl MessageRouter<'_> {
     /// The gap to the subscriber of `group`, if no member on this node's side may run it. Reachability does not count, so
     /// an outage sends no message abroad.
     pub fn gap(&self, group: &Group) -> Option<Gap> {
-        let offline = self.subscriptions.offline_sites();
+        self.gap_among(self.subscriptions.offline_sites(), group)
+    }
+
+    /// Whether the messages of `group` need the line of the online `site`, so that a bundle can stand in for it.
+    pub fn needs_line_of(&self, site: &CellName, group: &Group) -> bool {
+        self.subscriptions.online_sites().get(site).is_some_and(|declared| {
+            self.gap_among(&[(site.clone(), declared.clone())].into(), group).is_some()
+        })
+    }
+
+    fn gap_among(&self, offline: &BTreeMap<CellName, OfflineSite>, group: &Group) -> Option<Gap> {
         // A per-site subscriber gets the messages of its former shared queue at this node's site.
         let is_local = || group.site.is_none() && self.subscriptions.site_rule(group).is_some();
         if offline.is_empty() || is_local() {

@@ -75,10 +75,23 @@ impl Outbox {
     ) -> Packing {
         self.find_gaps(reach, actions);
         let gaps = self.carried.gaps.iter().filter(|(_, gap)| gap.site == *request.site);
-        let keys: Vec<QueueKey> = gaps.map(|(key, _)| key.clone()).collect();
+        let mut keys: Vec<QueueKey> = gaps.map(|(key, _)| key.clone()).collect();
         if let Some(window) = request.one_way {
             keys.iter().for_each(|key| self.age_out(key, time, window, actions));
         }
+
+        // The messages for or from an online site wait for its line as well, and never age out.
+        for (key, queue) in &self.queues {
+            if key.origin.is_none()
+                && queue.len() > 0
+                && reach.needs_line_of(request.site, &key.group)
+            {
+                // As a crossing, the queue chooses the same node for them as the other end does.
+                self.carried.update(key, actions, |_| {});
+                keys.push(key.clone());
+            }
+        }
+
         let rests = keys.into_iter().filter_map(|key| self.rest_of(key, request)).collect();
         Packing { rests, is_one_way: request.one_way.is_some(), previous: None }
     }

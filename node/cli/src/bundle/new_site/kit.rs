@@ -7,22 +7,24 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use wattle_contracts::id::{CellName, Digest, NodeId};
+use wattle_contracts::id::{CellName, Digest, NodeId, SiteName};
 use wattle_contracts::trust::Token;
 use wattle_node_bundle::Stick;
 use wattle_node_daemon::ReleaseIdentity;
 use wattle_node_local::input::read_file;
 
 use super::SetupCode;
+use crate::site::{SiteRef, quoted};
 
 const SCRIPT: &str = include_str!("setup.sh");
 const UNIT: &str = include_str!("../../up/wattle.service");
 
-/// The suffixes of a site's invitation, and of the list of the nodes that were set up with it.
+/// The suffixes of a site's invitation, of its name, and of the list of the nodes that were set up with it.
 const INVITATION: &str = "invitation";
+const NAME: &str = "name";
 const MACHINES: &str = "machines";
 
-/// Maximum size of these two files, in bytes.
+/// Maximum size of these files, in bytes.
 const MAX_FILE: usize = 1 << 20;
 
 /// Maximum size of a program, in bytes.
@@ -91,41 +93,56 @@ impl Kit {
     pub(super) fn write_invitation(
         &self,
         cell: &CellName,
+        name: &SiteName,
         token: &Token,
         code: Option<&SetupCode>,
     ) -> Result<()> {
         let text = token.to_text()? + "\n";
         let file = code.map(|code| code.encrypt(text.as_bytes())).transpose()?;
         write_file(&self.path(cell, INVITATION), file.as_deref().unwrap_or(text.as_bytes()))?;
+        write_file(&self.path(cell, NAME), format!("{name}\n").as_bytes())?;
         write_file(&self.path(cell, MACHINES), &[])
     }
 
     /// The site to set up: `wanted`, or else the only one that has an invitation here.
-    pub(in crate::bundle) fn site(&self, wanted: Option<&CellName>) -> Result<CellName> {
+    pub(in crate::bundle) fn site(&self, wanted: Option<&SiteRef>) -> Result<CellName> {
         let cell = |entry: fs::DirEntry| {
             let name = entry.file_name().to_str()?.to_ascii_lowercase();
             name.strip_suffix(INVITATION)?.strip_suffix('.')?.parse().ok()
         };
         let mut cells: Vec<CellName> =
             fs::read_dir(&self.0).into_iter().flatten().flatten().filter_map(cell).collect();
-        cells.retain(|cell| wanted.is_none_or(|wanted| wanted == cell));
+        cells.retain(|cell| match wanted {
+            None => true,
+            Some(SiteRef::Id(id)) => id == cell,
+            Some(SiteRef::Name(name)) => {
+                [self.name(cell).folded(), cell.to_string()].contains(&name.folded())
+            }
+        });
         cells.sort();
         match cells.as_slice() {
             [only] => Ok(only.clone()),
             [] => {
-                let cell = wanted.map_or("SITE", CellName::as_str);
+                let cell = wanted.map_or("SITE".into(), ToString::to_string);
                 bail!(
                     "the stick has no such invitation; at the office: wattle bundle pack STICK --new-site {cell}"
                 )
             }
             several => {
-                let names: Vec<&str> = several.iter().map(CellName::as_str).collect();
+                let named = |cell| format!("{} or cell={cell}", quoted(&self.name(cell)));
+                let names: Vec<String> = several.iter().map(named).collect();
                 bail!(
                     "the stick sets up several sites ({}): name this one with --site",
                     names.join(", ")
                 )
             }
         }
+    }
+
+    /// The name that the site `cell` had when the stick was packed.
+    pub(in crate::bundle) fn name(&self, cell: &CellName) -> SiteName {
+        let file = read_file(&self.path(cell, NAME), MAX_FILE).unwrap_or_default();
+        String::from_utf8_lossy(&file).parse().unwrap_or_else(|_| cell.into())
     }
 
     /// The invitation to `cell`. `ask` supplies the code, if it needs one.

@@ -40,6 +40,10 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
     let mesh = state.mesh()?;
     let now = WallClock::default().now();
     let certificate = |node| describe_certificate(mesh, node, now);
+    // A site that dials from sea is expected to reach nobody.
+    let is_offline = state.is_at_offline_site();
+    let failed_dials = mesh.failed_dials().into_iter().map(describe_dial);
+    let failed_dials = failed_dials.filter(|dial| !is_offline || dial.misconfigured);
     Some(NodesReply {
         mesh: mesh.mesh_id().to_string(),
         renewers: mesh.rights().renewers(now).collect(),
@@ -48,7 +52,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
         handshake_rtt_millis: mesh
             .handshake_round_trip()
             .and_then(|rtt| rtt.as_millis().try_into().ok()),
-        failed_dials: mesh.failed_dials().into_iter().map(describe_dial).collect(),
+        failed_dials: failed_dials.collect(),
         split_cells: mesh.split_cells().into_iter().map(|one| (one.cell, one.writers)).collect(),
         offline_sites: mesh.records().iter().filter_map(OfflineSite::of).collect(),
         site_names: mesh

@@ -188,7 +188,7 @@ impl Judge<'_> {
         }
         // An offline site does without a tiebreaker in the office.
         let able = self.group.candidates(&[]).eligible(true).find_map(|it| self.view.node(it.id));
-        let is_out_of_reach = able.is_some_and(|node| self.view.is_offline(node));
+        let is_out_of_reach = able.is_some_and(|node| self.group.beyond_gap.contains(&node.id));
         let wants_one = self.replication().is_some_and(|one| one.tiebreaker.is_some());
         if ties == 0 && wants_one && !is_out_of_reach {
             all.push("it has no tiebreaker".into());
