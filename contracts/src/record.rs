@@ -2,6 +2,7 @@
 //! carries a version, so any node can verify it and all nodes agree on which of two is newer.
 
 mod adapter;
+mod addressed;
 mod ancestry;
 mod app;
 mod app_version;
@@ -412,6 +413,8 @@ impl Record {
             (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_4) => {
                 wire::RELEASE_0_4
             }
+            // An earlier release would send it to every site.
+            (key, _) if key.addressee().is_some() => wire::RELEASE_0_4,
             (_, RecordBody::Open(_)) if self.app().is_some_and(App::needs_release_0_3) => {
                 wire::RELEASE_0_3
             }

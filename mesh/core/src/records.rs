@@ -9,7 +9,8 @@
 //! Two writes are concurrent if neither writer knew of the other, according to the record's
 //! [`Ancestry`](wattle_contracts::record::Ancestry). One of them is superseded ("lost"), and is
 //! kept in the history of its key: the latest [`Limits::history_per_key`] of each key,
-//! [`Limits::history`] in all. The history is replicated like the records.
+//! [`Limits::history`] in all. The history is replicated like the records. That of the records which
+//! are addressed to one site is counted apart, since other leaves don't hold it.
 //!
 //! Records spread in two ways (Demers et al., "Epidemic algorithms for replicated database
 //! maintenance", 1987):
@@ -38,8 +39,8 @@
 //! it again. In a node, [`super::replicator`] does this.
 //!
 //! Bounds: [`Limits::records`] keys of [`Limits::bytes`] in all, except that a tombstone of a known
-//! key always fits; [`Limits::history`] superseded writes of at most 64 KiB; [`MAX_HELD_BACK`]
-//! records from the future; [`MAX_WANTED`] requests in flight; no message above
+//! key always fits; [`Limits::history`] superseded writes of at most 64 KiB, and a few for each
+//! site; [`MAX_HELD_BACK`] records from the future; [`MAX_WANTED`] requests in flight; no message above
 //! [`Limits::message_bytes`], no response above [`Limits::answer_bytes`]; [`MAX_FAULTS`] invalid
 //! records from one peer before it is ignored for a minute.
 
@@ -48,6 +49,7 @@ mod batch;
 mod catch_up;
 mod disseminate;
 mod future;
+mod hand_over;
 mod import;
 mod leaf_mark;
 mod leaves;

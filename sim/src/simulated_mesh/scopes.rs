@@ -18,6 +18,9 @@ impl SimulatedMesh {
         else {
             return true;
         };
+        if let Some(site) = key.addressee() {
+            return site == own;
+        }
         let is_hub = || self.records(number).is_some_and(|set| set.is_hub(&theirs));
         !is_scoped(key) || own == theirs || is_hub()
     }

@@ -60,7 +60,7 @@ impl Route {
         if self.is_at_site { &self.declared.via } else { &self.site }
     }
 
-    /// Whether both ends need `record`. The site needs no reports of other leaves.
+    /// Whether both ends need `record`. The site gets no reports, values or secrets of other leaves.
     fn carries(&self, record: &Record) -> bool {
         leaf_of(record).is_none_or(|leaf| leaf == self.site)
     }

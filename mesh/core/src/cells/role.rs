@@ -61,6 +61,19 @@ impl CellRole {
     }
 }
 
+/// Whether `cell` has stated no role yet, in a mesh with leaves. Until it has, it gets only the records of a leaf.
+pub fn awaits_role<'a>(cell: &CellName, records: impl IntoIterator<Item = &'a Record>) -> bool {
+    let mut has_hub = false;
+    for record in records {
+        match (&record.key, &record.body) {
+            (RecordKey::Cell(stated), RecordBody::Cell(_)) if stated == cell => return false,
+            (_, RecordBody::Cell(summary)) => has_hub |= CellRole::of(summary) == CellRole::Hub,
+            _ => {}
+        }
+    }
+    has_hub
+}
+
 /// The most demanding kind of work that may run in a cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CellWork {

@@ -47,7 +47,8 @@ impl Records {
                 }
                 self.settle_ambiguous(moment, &known, record, out)
             }
-            None if self.is_foreign(&record) => Ok(Vec::new()),
+            // A record that is addressed to another site may be the only copy, on its way to a hub.
+            None if self.is_foreign(&record) && record.key.addressee().is_none() => Ok(Vec::new()),
             _ => {
                 let id = set::current_id(&record.key).map_err(RecordError::from)?;
                 let news = self.accept(moment, record, out)?;
@@ -169,8 +170,9 @@ impl Records {
         if size > set::MAX_LOST_BYTES {
             return Err(RecordRefusal::LostTooLarge { key, size });
         }
-        let is_full = self.set.lost_len() >= self.limits.history;
-        if is_full && self.set.oldest_lost().is_some_and(|oldest| version < oldest) {
+        let total = key.addressee().map_or(self.limits.history, |_| set::MAX_LOST_OF_SITE);
+        let full = self.set.lost_beside(&key).filter(|group| group.len() >= total);
+        if full.and_then(|group| group.first()).is_some_and(|(oldest, _)| version < *oldest) {
             return Ok(Vec::new());
         }
         let id = set::lost_id(&key, version).map_err(RecordError::from)?;
@@ -178,7 +180,7 @@ impl Records {
             return Ok(Vec::new());
         }
         self.wanted.remove(&id);
-        let gone = self.set.trim_lost(&key, self.limits.history_per_key, self.limits.history);
+        let gone = self.set.trim_lost(&key, self.limits.history_per_key, total);
         if gone.contains(&(key.clone(), version)) {
             return Ok(Vec::new());
         }

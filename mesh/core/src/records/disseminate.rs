@@ -11,6 +11,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::Record;
 
 use super::batch::batches;
+use super::hand_over::Pushed;
 use super::ranges::{Element, Kind};
 use super::{
     BULK_UPDATE_THRESHOLD, EAGER_SYNC_PEERS, FRESH_BYTES, Output, RUMOUR_BATCH_DELAY, RUMOUR_BYTES,
@@ -50,6 +51,7 @@ impl Records {
             self.changed = now;
         }
         self.offer_to_leaves(now, news, out);
+        self.offer_to_addressees(news, out);
         self.offer_to_metered(news, from, out);
         let (summaries, news): (Vec<ElementId>, Vec<ElementId>) =
             news.iter().copied().partition(|id| self.is_summary(id));
@@ -144,6 +146,7 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         let elements = ids.into_iter().filter_map(|id| self.set.ranges.get(&id));
+        let elements = elements.filter(|element| self.may_send(to, &element.record.key));
         // Records that grant rights go first, or those that need them would be refused until the next round.
         let mut elements: Vec<&Element> = elements.collect();
         elements.sort_by_key(|element| Rights::rank(&element.record.key));
@@ -177,6 +180,7 @@ impl Records {
             let known = current.iter().filter(holds).filter_map(|r| set::current_id(&r.key).ok());
             self.rumours.is_known(known.collect::<Vec<_>>());
         }
+        let addressed = Pushed::addressed(&current, &lost);
         for record in current {
             match self.take(moment, record, &mut newer_here, out) {
                 Ok(taken) => news.extend(taken),
@@ -195,6 +199,9 @@ impl Records {
         newer_here.sort();
         newer_here.dedup();
         self.send(from, newer_here, out);
+        self.send_receipts(from, addressed, out);
+        // As a rumour, a record that is being handed over would return to the nodes that have dropped it.
+        news.retain(|id| self.set.ranges.get(id).is_none_or(|new| !self.is_misplaced(&new.record)));
         self.spread(moment.0, &news, Some(from), rng, out);
     }
 

@@ -25,7 +25,8 @@ pub fn is_scoped(key: &RecordKey) -> bool {
     }
 }
 
-/// The leaf that `record` was written in; `None` if every node holds it.
+/// The only leaf that holds `record`: the one that a report was written in, or the site to which an operator's record is
+/// addressed. `None` if every node holds it.
 pub fn leaf_of(record: &Record) -> Option<CellName> {
     match (&record.key, &record.body) {
         (RecordKey::Cell(cell), RecordBody::Cell(summary)) => {
@@ -34,7 +35,7 @@ pub fn leaf_of(record: &Record) -> Option<CellName> {
         (key, RecordBody::Open(open)) if is_scoped(key) => {
             std::str::from_utf8(split(&open.bytes)?.0).ok()?.parse().ok()
         }
-        _ => None,
+        (key, _) => key.addressee(),
     }
 }
 

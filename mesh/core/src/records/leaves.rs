@@ -1,15 +1,15 @@
 //! The replication of records between hubs and leaves.
 //!
-//! A leaf holds the common records and its own reports ([`super::leaf_mark`]). Two nodes compare the smaller of their
-//! scopes. They read both from the summaries of their cells, which lie within that scope, so a disagreement ends with
-//! the comparison that it causes.
+//! A leaf holds the common records, its own reports ([`super::leaf_mark`]), and the operators' records that are
+//! [addressed](RecordKey::addressee) to it. Two nodes compare the smaller of their scopes. They read both from the
+//! summaries of their cells, which lie within that scope, so a disagreement ends with the comparison that it causes.
 //!
 //! A hub has hundreds of *leaf peers*, which don't talk to each other. It offers each new common record to all of
 //! them, and answers their comparisons without keeping any state. It starts none, except with a new peer.
 //!
 //! When a cell changes its role, its nodes sign their reports again with the right mark. A leaf accepts a report of
 //! another leaf only if that replaces a record which it holds, and drops it once its neighbours have had the time to
-//! learn of it.
+//! learn of it. It drops a record that is addressed to another site only when a hub has it ([`super::hand_over`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,6 +19,7 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{Hlc, OfflineSite, Record, RecordBody, RecordKey, Summary};
 
+use super::hand_over::HandOver;
 use super::leaf_mark::{is_scoped, leaf_of, set_mark};
 use super::scopes::{self, RecordScope};
 use super::set::{Report, current_id};
@@ -50,6 +51,7 @@ pub(super) struct LeafState {
     next_check: Time,
     /// The time since which this node has held reports outside its scope.
     foreign_since: Option<Time>,
+    pub(super) hand_over: HandOver,
 }
 
 impl LeafState {
@@ -92,7 +94,7 @@ impl Records {
         self.set.compared_mut().root()
     }
 
-    /// Whether `record` is the report of another leaf, which this node need not hold.
+    /// Whether `record` belongs to another leaf, which this node need not hold.
     pub fn is_foreign(&self, record: &Record) -> bool {
         let own = &self.leaves.cell;
         record.version.writer != self.me
@@ -104,8 +106,18 @@ impl Records {
     pub(super) fn scope_with(&self, peer: NodeId) -> RecordScope {
         match (self.scope_of(&self.leaves.cell), self.leaves.cells.get(&peer)) {
             (RecordScope::All, Some(theirs)) => self.scope_of(theirs),
+            // The only cell of a mesh has no summary, and holds the records of the sites that are planned.
+            (_, None) if self.own_role().is_none() => RecordScope::All,
             (own, _) => own,
         }
+    }
+
+    /// Whether `peer` may get the records of `key`: it is not in a leaf other than their addressee.
+    pub(super) fn may_send(&self, peer: NodeId, key: &RecordKey) -> bool {
+        let cells = key.addressee().zip(self.leaves.cells.get(&peer));
+        cells.is_none_or(|(site, theirs)| {
+            site == *theirs || self.scope_of(theirs) == RecordScope::All
+        })
     }
 
     /// Whether `peer` holds fewer records than this node.
@@ -142,6 +154,26 @@ impl Records {
             offers.filter_map(|id| Some((id, common(&id)?.record.version.at))).collect();
         for to in state.peers.iter().filter(|_| !lines.is_empty()) {
             out.push(Output::Send { to: *to, message: RecordMessage::Have(lines.clone()) });
+        }
+    }
+
+    /// Offers each addressed record among `news` to the leaf peers at its site, and to no other.
+    pub(super) fn offer_to_addressees(&self, news: &[ElementId], out: &mut Vec<Output>) {
+        let mut by_site: BTreeMap<CellName, Vec<ElementId>> = BTreeMap::new();
+        for id in news.iter().take(MAX_OFFERED) {
+            if let Some(site) = self.set.ranges.get(id).and_then(|new| new.record.key.addressee()) {
+                by_site.entry(site).or_default().push(*id);
+            }
+        }
+        if by_site.is_empty() {
+            return;
+        }
+
+        for (peer, cell) in &self.leaves.cells {
+            if let Some(ids) = by_site.get(cell).filter(|_| self.leaves.peers.contains(peer)) {
+                let message = RecordMessage::Have(self.lines_of(ids));
+                out.push(Output::Send { to: *peer, message });
+            }
         }
     }
 
@@ -195,6 +227,9 @@ impl Records {
         self.leaves.next_check = now.plus(SYNC_INTERVAL);
         let Some(role) = self.own_role() else { return Vec::new() };
         self.drop_foreign(now, out);
+        if role == CellRole::Leaf {
+            self.hand_over(now, out);
+        }
         self.offer_own_summary(role, out);
         let cell = &self.leaves.cell;
         let (wanted, wrong) = if role.is_leaf() { (Some(cell), None) } else { (None, Some(cell)) };
@@ -232,8 +267,9 @@ impl Records {
 
     fn drop_foreign(&mut self, now: Time, out: &mut Vec<Output>) {
         let is_leaf = self.own_role() == Some(CellRole::Leaf);
-        let others = self.set.scopes.reports_outside(&self.leaves.cell).take_while(|_| is_leaf);
-        let foreign = others.map(|one| &one.record).filter(|record| self.is_foreign(record));
+        let others = self.set.scopes.outside(&self.leaves.cell).take_while(|_| is_leaf);
+        let reports = others.map(|(_, one)| &one.record).filter(|one| is_scoped(&one.key));
+        let foreign = reports.filter(|record| self.is_foreign(record));
         let foreign: Vec<RecordKey> = foreign.map(|record| record.key.clone()).collect();
         let since = self.leaves.foreign_since.take().unwrap_or(now);
         if now.since(since) < FOREIGN_REPORT_LIFETIME {

@@ -33,6 +33,7 @@ impl Records {
     /// Handles a newly connected remote peer with which records are exchanged.
     /// [`Records::peer_down`] removes it.
     pub fn remote_peer_up(&mut self, now: Time, peer: NodeId, out: &mut Vec<Output>) {
+        self.leaves.hand_over.restart();
         if self.is_leaf_peer(peer) {
             // Otherwise the peer starts.
             if self.leaves.peers.insert(peer) && self.me < peer {
@@ -113,6 +114,7 @@ impl Records {
         mut lines: Vec<(ElementId, Hlc)>,
         out: &mut Vec<Output>,
     ) {
+        self.take_receipts(from, &mut lines, out);
         lines.retain(|(id, at)| match self.set.ranges.get(id) {
             Some(ours) => ours.record.version.at < *at,
             None => true,

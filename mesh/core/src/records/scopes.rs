@@ -1,4 +1,4 @@
-//! An index of the leaves' reports, and the hashes of the part of the records that one leaf holds.
+//! An index of the records that belong to one leaf, and the hashes of the part of the records that one leaf holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::cells::role::CellRole;
 pub enum RecordScope {
     /// All records.
     All,
-    /// The records that every node holds, and the reports of this leaf.
+    /// The records that every node holds, and those that belong to this leaf.
     Leaf(CellName),
     /// The records that every node holds.
     Common,
@@ -23,14 +23,14 @@ pub enum RecordScope {
 
 #[derive(Debug, Default)]
 pub(super) struct Scopes {
-    /// The current reports of each leaf.
-    reports: BTreeMap<CellName, BTreeMap<ElementId, Element>>,
+    /// The records of each leaf: its current reports, and all that is addressed to it.
+    by_leaf: BTreeMap<CellName, BTreeMap<ElementId, Element>>,
     /// The cells whose summaries state that they hold all records.
     complete: BTreeSet<CellName>,
     /// Those of them that state that the mesh may have leaves.
     hubs: BTreeSet<CellName>,
-    /// The common records, and the reports of the leaf that was compared last. One tree serves all leaves: a switch
-    /// costs the hashes on the paths of a few reports, and not one for each record.
+    /// The common records, and those of the leaf that was compared last. One tree serves all leaves: a switch
+    /// costs the hashes on the paths of a few records, and not one for each record.
     narrow: Option<(Ranges, Option<CellName>)>,
     is_narrow_in_use: bool,
     /// A counter that grows whenever the scope of a node may have changed.
@@ -55,7 +55,7 @@ impl Scopes {
             tree.insert(id, element.clone());
         }
         if let Some(leaf) = leaf {
-            self.reports.entry(leaf).or_default().insert(id, element.clone());
+            self.by_leaf.entry(leaf).or_default().insert(id, element.clone());
         }
         self.changes += u64::from(before != (self.has_leaves(), self.complete.len()));
     }
@@ -65,7 +65,7 @@ impl Scopes {
         self.forget(id, element);
         self.changes += 1;
         // It is rebuilt if it is needed again. On a leaf, it is not.
-        if self.reports.len() <= 1 {
+        if self.by_leaf.len() <= 1 {
             (self.narrow, self.is_narrow_in_use) = (None, false);
         }
     }
@@ -79,10 +79,10 @@ impl Scopes {
             tree.remove(id);
         }
         let Some(leaf) = leaf(element) else { return };
-        let Some(reports) = self.reports.get_mut(&leaf) else { return };
-        reports.remove(id);
-        if reports.is_empty() {
-            self.reports.remove(&leaf);
+        let Some(elements) = self.by_leaf.get_mut(&leaf) else { return };
+        elements.remove(id);
+        if elements.is_empty() {
+            self.by_leaf.remove(&leaf);
         }
     }
 
@@ -97,13 +97,13 @@ impl Scopes {
 
     /// Whether the mesh may have leaves. If not, all scopes are equal.
     pub(super) fn has_leaves(&self) -> bool {
-        !self.reports.is_empty() || !self.hubs.is_empty()
+        !self.by_leaf.is_empty() || !self.hubs.is_empty()
     }
 
-    /// The reports of all leaves but `cell`.
-    pub(super) fn reports_outside(&self, cell: &CellName) -> impl Iterator<Item = &Element> {
-        let others = self.reports.iter().filter(move |(leaf, _)| *leaf != cell);
-        others.flat_map(|(_, reports)| reports.values())
+    /// The records of all leaves but `cell`.
+    pub(super) fn outside(&self, cell: &CellName) -> impl Iterator<Item = (&ElementId, &Element)> {
+        let others = self.by_leaf.iter().filter(move |(leaf, _)| *leaf != cell);
+        others.flat_map(|(_, elements)| elements)
     }
 
     pub(super) fn changes(&self) -> u64 {
@@ -117,7 +117,7 @@ impl Scopes {
             RecordScope::All | RecordScope::Common => None,
         };
         self.is_narrow_in_use =
-            *scope != RecordScope::All && self.reports.keys().any(|leaf| Some(leaf) != wanted);
+            *scope != RecordScope::All && self.by_leaf.keys().any(|leaf| Some(leaf) != wanted);
         if !self.is_narrow_in_use {
             return;
         }
@@ -131,11 +131,11 @@ impl Scopes {
         if shown.as_ref() == wanted {
             return;
         }
-        let reports = |cell: Option<&CellName>| cell.and_then(|cell| self.reports.get(cell));
-        for (id, _) in reports(shown.as_ref()).into_iter().flatten() {
+        let of_leaf = |cell: Option<&CellName>| cell.and_then(|cell| self.by_leaf.get(cell));
+        for (id, _) in of_leaf(shown.as_ref()).into_iter().flatten() {
             tree.remove(id);
         }
-        for (id, element) in reports(wanted).into_iter().flatten() {
+        for (id, element) in of_leaf(wanted).into_iter().flatten() {
             tree.insert(*id, element.clone());
         }
         *shown = wanted.cloned();
@@ -151,9 +151,12 @@ impl Scopes {
     }
 }
 
-/// The leaf that an element belongs to. The history is common to all nodes, which trim it alike.
+/// The leaf that an element belongs to. The history of reports is common to all nodes, which trim it alike.
 pub(super) fn leaf(element: &Element) -> Option<CellName> {
-    leaf_of(&element.record).filter(|_| element.kind == Kind::Current)
+    match element.kind {
+        Kind::Current => leaf_of(&element.record),
+        Kind::Lost => element.record.key.addressee(),
+    }
 }
 
 /// The cell and the role of a summary which states that its nodes hold all records.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use wattle_contracts::control::ElementId;
-use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_contracts::record::{OtherKey, Record, RecordKey, Right, Version};
 use wattle_contracts::wire::{self, WireError};
 
@@ -17,12 +17,16 @@ pub(super) const MAX_SUMMARIES: usize = 8;
 /// Maximum size of a superseded write that is kept, in bytes.
 pub(super) const MAX_LOST_BYTES: usize = 64 * 1024;
 
+/// Maximum number of superseded writes among the records that are addressed to one site.
+pub(super) const MAX_LOST_OF_SITE: usize = 16;
+
 #[derive(Debug, Default)]
 pub(super) struct Set {
     records: BTreeMap<RecordKey, Held>,
     lost: BTreeMap<(RecordKey, Version), Arc<Record>>,
-    /// The superseded writes, oldest first.
-    lost_by_age: BTreeSet<(Version, RecordKey)>,
+    /// The superseded writes by their addressee, oldest first. Each group is trimmed by itself: a node holds all of a
+    /// group or none of it, so its holders keep the same writes.
+    lost_by_age: BTreeMap<Option<CellName>, BTreeSet<(Version, RecordKey)>>,
     /// The members' reports, by writer and kind, oldest first.
     reports: BTreeMap<(NodeId, Report), BTreeSet<(Version, RecordKey)>>,
     pub(super) ranges: Ranges,
@@ -188,13 +192,13 @@ impl Set {
             return Ok(false);
         }
         self.insert_element(lost_id(&of.0, of.1)?, element(Kind::Lost, record.clone())?);
-        self.lost_by_age.insert((of.1, of.0.clone()));
+        self.lost_by_age.entry(of.0.addressee()).or_default().insert((of.1, of.0.clone()));
         self.lost.insert(of, record);
         Ok(true)
     }
 
-    /// Evicts excess superseded writes: the oldest of `key` beyond `per_key`, and the oldest of all
-    /// beyond `total`. The result does not depend on the order of arrival, so nodes that received
+    /// Evicts excess superseded writes: the oldest of `key` beyond `per_key`, and the oldest of its
+    /// group beyond `total`. The result does not depend on the order of arrival, so nodes that received
     /// the same writes keep the same ones.
     pub(super) fn trim_lost(
         &mut self,
@@ -207,8 +211,8 @@ impl Set {
         let mut gone: Vec<(RecordKey, Version)> =
             versions.into_iter().take(surplus).map(|version| (key.clone(), version)).collect();
         gone.retain(|of| self.remove_lost(of));
-        while self.lost.len() > total
-            && let Some((version, key)) = self.lost_by_age.first().cloned()
+        while let Some(group) = self.lost_beside(key).filter(|group| group.len() > total)
+            && let Some((version, key)) = group.first().cloned()
         {
             self.remove_lost(&(key.clone(), version));
             gone.push((key, version));
@@ -220,7 +224,13 @@ impl Set {
         if let Ok(id) = lost_id(&of.0, of.1) {
             self.remove_element(&id);
         }
-        self.lost_by_age.remove(&(of.1, of.0.clone()));
+        let addressee = of.0.addressee();
+        if let Some(group) = self.lost_by_age.get_mut(&addressee) {
+            group.remove(&(of.1, of.0.clone()));
+            if group.is_empty() {
+                self.lost_by_age.remove(&addressee);
+            }
+        }
         self.lost.remove(of).is_some()
     }
 
@@ -256,13 +266,9 @@ impl Set {
         self.lost.contains_key(&(key.clone(), version))
     }
 
-    /// The version of the oldest superseded write that is kept.
-    pub(super) fn oldest_lost(&self) -> Option<Version> {
-        self.lost_by_age.first().map(|(version, _)| *version)
-    }
-
-    pub(super) fn lost_len(&self) -> usize {
-        self.lost.len()
+    /// The superseded writes that are trimmed together with those of `key`, oldest first.
+    pub(super) fn lost_beside(&self, key: &RecordKey) -> Option<&BTreeSet<(Version, RecordKey)>> {
+        self.lost_by_age.get(&key.addressee())
     }
 
     pub(super) fn len(&self) -> usize {

@@ -1,3 +1,4 @@
+mod addressed;
 mod bounds;
 mod cells;
 mod clocks;

@@ -2,7 +2,7 @@
 
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::RecordError;
-use wattle_contracts::wire::RELEASE_0_3;
+use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 
 /// Why records could not be read from or written to the disk.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -37,7 +37,11 @@ pub enum PutError {
 
 /// The first release that reads this wire version.
 fn release(version: &u16) -> &'static str {
-    if *version < RELEASE_0_3 { "0.2" } else { "0.3" }
+    match *version {
+        ..RELEASE_0_3 => "0.2",
+        RELEASE_0_3..RELEASE_0_4 => "0.3",
+        RELEASE_0_4.. => "0.4",
+    }
 }
 
 /// Lists as many nodes as fit on a line.

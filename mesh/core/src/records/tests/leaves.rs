@@ -9,17 +9,17 @@ use super::*;
 use crate::cells::role::CellRole;
 
 /// The cell of each node: an office with one node, and three shops with two each.
-const CELLS: [&str; 7] = ["hq", "a", "a", "b", "b", "c", "c"];
+pub(super) const CELLS: [&str; 7] = ["hq", "a", "a", "b", "b", "c", "c"];
 
-fn signer(at: usize) -> SigningKey {
+pub(super) fn signer(at: usize) -> SigningKey {
     key(u8::try_from(at).unwrap() + 1)
 }
 
-fn id(at: usize) -> NodeId {
+pub(super) fn id(at: usize) -> NodeId {
     NodeId::from_bytes(signer(at).public())
 }
 
-fn cell(at: usize) -> CellName {
+pub(super) fn cell(at: usize) -> CellName {
     CELLS[at].parse().unwrap()
 }
 
@@ -32,17 +32,29 @@ fn payload(text: &str) -> Open {
 }
 
 /// Nodes that are connected within their cells, and to the office.
-struct Chain {
-    nodes: Vec<Records>,
+pub(super) struct Chain {
+    pub(super) nodes: Vec<Records>,
     ids: Vec<NodeId>,
-    now: Time,
-    rng: SmallRng,
+    pub(super) now: Time,
+    pub(super) rng: SmallRng,
     /// The number of messages that were not roots.
-    differences: usize,
+    pub(super) differences: usize,
+    /// The nodes that have received such a message.
+    pub(super) disturbed: BTreeSet<usize>,
+    /// The nodes whose messages are lost, in both directions.
+    pub(super) cut_off: BTreeSet<usize>,
 }
 
 impl Chain {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
+        let mut chain = Self::without_summaries();
+        chain.state(0, CellRole::Hub);
+        [1, 3, 5].into_iter().for_each(|at| chain.state(at, CellRole::Leaf));
+        chain.run(10);
+        chain
+    }
+
+    pub(super) fn without_summaries() -> Self {
         let ids: Vec<NodeId> = (0..CELLS.len()).map(id).collect();
         let node = |at: usize| {
             let mut records = Records::load(ids[at], Limits::default(), [], &mut Vec::new());
@@ -58,18 +70,22 @@ impl Chain {
             records
         };
         let nodes = (0..CELLS.len()).map(node).collect();
-        let mut chain = Self { nodes, ids, now: Time::ZERO, rng: rng(), differences: 0 };
-        chain.state(0, CellRole::Hub);
-        [1, 3, 5].into_iter().for_each(|at| chain.state(at, CellRole::Leaf));
-        chain.run(10);
-        chain
+        Self {
+            nodes,
+            ids,
+            now: Time::ZERO,
+            rng: rng(),
+            differences: 0,
+            disturbed: BTreeSet::new(),
+            cut_off: BTreeSet::new(),
+        }
     }
 
-    fn wall(&self) -> UnixMillis {
+    pub(super) fn wall(&self) -> UnixMillis {
         WALL.plus(self.now.elapsed())
     }
 
-    fn write(&mut self, at: usize, key: RecordKey, body: RecordBody, is_lost: bool) {
+    pub(super) fn write(&mut self, at: usize, key: RecordKey, body: RecordBody, is_lost: bool) {
         let (wall, mut out) = (self.wall(), Vec::new());
         let record = self.nodes[at].sign(wall, &signer(at), key, body).unwrap();
         self.nodes[at].put(self.now, wall, record, &mut self.rng, &mut out).unwrap();
@@ -78,7 +94,7 @@ impl Chain {
         }
     }
 
-    fn state(&mut self, at: usize, role: CellRole) {
+    pub(super) fn state(&mut self, at: usize, role: CellRole) {
         let (labels, serves) = (Default::default(), Default::default());
         let member = CellMember { node: self.ids[at], addresses: vec![], labels, serves };
         let mut summary = Summary { members: vec![member] };
@@ -91,22 +107,28 @@ impl Chain {
         self.write(at, report_key(kind, at, number), body, is_lost);
     }
 
-    fn deliver(&mut self, from: usize, out: Vec<Output>) {
+    pub(super) fn deliver(&mut self, from: usize, out: Vec<Output>) {
         let mut wire: VecDeque<_> = out.into_iter().map(|output| (from, output)).collect();
         for step in 0.. {
             assert!(step < 10_000, "the nodes never fall silent");
             let Some((from, output)) = wire.pop_front() else { return };
             assert!(!matches!(output, Output::Refused { .. }), "{output:?}");
             let Output::Send { to, message } = output else { continue };
-            self.differences += usize::from(!matches!(message, RecordMessage::Root(_)));
             let to = self.ids.iter().position(|id| *id == to).unwrap();
+            if self.cut_off.contains(&from) || self.cut_off.contains(&to) {
+                continue;
+            }
+            if !matches!(message, RecordMessage::Root(_)) {
+                self.differences += 1;
+                self.disturbed.insert(to);
+            }
             let (wall, mut out) = (self.wall(), Vec::new());
             self.nodes[to].handle(self.now, wall, self.ids[from], message, &mut self.rng, &mut out);
             wire.extend(out.into_iter().map(|output| (to, output)));
         }
     }
 
-    fn run(&mut self, seconds: u64) {
+    pub(super) fn run(&mut self, seconds: u64) {
         let signers: Vec<SigningKey> = (0..CELLS.len()).map(signer).collect();
         for _ in 0..2 * seconds {
             self.now = self.now.plus(SYNC_INTERVAL / 2);
@@ -122,7 +144,7 @@ impl Chain {
         }
     }
 
-    fn holders(&self, key: &RecordKey) -> Vec<usize> {
+    pub(super) fn holders(&self, key: &RecordKey) -> Vec<usize> {
         (0..CELLS.len()).filter(|at| self.nodes[*at].get(key).is_some()).collect()
     }
 }
