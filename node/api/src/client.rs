@@ -21,7 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::{Record, RecordKey};
+use wattle_contracts::record::Record;
 use wattle_node_local::data_dir;
 
 use self::transport::RequestBody;
@@ -313,21 +313,26 @@ impl Client {
             let DraftsReply { drafts, reply, takes_batches, replaced, preconditions } =
                 serde_json::from_slice(bytes).map_err(ClientError::broken)?;
             let replaced: Vec<Record> = replaced.iter().filter_map(|one| one.read().ok()).collect();
-            let mut is_batch = takes_batches && drafts.len() > 1;
+            let is_single = drafts.len() == 1;
+            let mut is_batch = takes_batches;
             let mut records = Vec::new();
             for draft in drafts {
-                let draft = draft.read().map_err(ClientError::broken)?;
+                let draft: Draft = draft.read().map_err(ClientError::broken)?;
+                let follows = draft.causal_context.previous.as_ref().map(|(version, _)| *version);
                 let record = sign_draft(draft, &key, asked, &replaced)
                     .map_err(|error| unsigned(error.to_string()))?;
-                is_batch &= matches!(record.key, RecordKey::Config(_));
-                records.push(Base64Wire::of(&record).map_err(ClientError::broken)?);
+                // Only a batch states the versions that it replaces, which the values of a site need.
+                let gains = !is_single || record.key.addressee().is_some();
+                is_batch &= gains && BatchRequest::accepts(&record.key);
+                records.push((Base64Wire::of(&record).map_err(ClientError::broken)?, follows));
             }
             if is_batch {
-                for records in in_batches(records, Base64Wire::size) {
-                    self.submit("/v1/records/batch", &BatchRequest { records }).await?;
+                for batch in in_batches(records, |(record, _)| record.size()) {
+                    let (records, replaces) = batch.into_iter().unzip();
+                    self.submit("/v1/records/batch", &BatchRequest { records, replaces }).await?;
                 }
             } else {
-                for record in records {
+                for (record, _) in records {
                     let request = RecordRequest { record, preconditions: preconditions.clone() };
                     self.submit("/v1/records", &request).await?;
                 }

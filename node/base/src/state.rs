@@ -8,10 +8,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{LabelSelector, Labels, NodeId};
+use wattle_contracts::id::{CellName, LabelSelector, Labels, NodeId};
 use wattle_contracts::record::OfflineSite;
 use wattle_contracts::wire;
 use wattle_contracts::wire::reasons::Reason;
+use wattle_mesh_core::cells::role::awaits_role;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::Candidate as Home;
 use wattle_mesh_core::routing::carries;
@@ -165,6 +166,19 @@ impl NodeState {
         let Some(mesh) = self.mesh() else { return false };
         let (members, records) = (mesh.members(WallClock::default().now()), mesh.records());
         self.published().is_only_member(self.now(), members, |key| records.get(key))
+    }
+
+    /// The id of this node's site.
+    pub fn cell(&self) -> CellName {
+        let id = |labels: &Labels| labels.get(CellName::LABEL)?.parse().ok();
+        self.with_labels(id).unwrap_or_default()
+    }
+
+    /// Whether this node holds the records that are addressed to other sites.
+    pub fn holds_all_sites(&self) -> bool {
+        self.mesh().is_some_and(|mesh| {
+            !mesh.view().is_partial && !awaits_role(&self.cell(), mesh.records().iter())
+        })
     }
 
     /// Whether this node's cell is declared offline.

@@ -6,7 +6,7 @@ use http::Method;
 use wattle_contracts::id::AppName;
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey};
 use wattle_node_api::signing::Asked;
-use wattle_node_api::{ApplyReply, AppsReply, Client, SecretsReply};
+use wattle_node_api::{ApplyReply, AppsReply, Client, SecretInfo, SecretsReply};
 
 use super::output::{notes, print, print_json};
 use super::{NodeArgs, secret};
@@ -25,7 +25,8 @@ pub(super) struct Rm {
 impl Rm {
     pub(super) async fn run(self) -> Result<()> {
         let (client, app) = (self.node.client()?, &self.app);
-        let secrets = secrets_of(&client, app).await?;
+        let known: SecretsReply = client.get("/v1/secrets").await?;
+        let secrets = secrets_of(&known, app)?;
         let deletes_secrets = self.secrets && !secrets.is_empty();
         let mut reply = if deletes_secrets && !is_declared(&client, app).await? {
             ApplyReply { app: app.clone(), notes: Vec::new() }
@@ -33,7 +34,7 @@ impl Rm {
             let asked = Asked::record(RecordKey::App(app.clone()), RecordBody::Tombstone);
             client.declare(Method::DELETE, &format!("/v1/apps/{app}"), &(), &asked).await?
         };
-        let names = secrets.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let names = listed(&secrets);
         if deletes_secrets {
             for about in &secrets {
                 secret::change(&self.node, about, None).await?;
@@ -44,6 +45,11 @@ impl Rm {
                 "its secrets stay, and the next app of this name gets them: {names}; to delete them: wattle app rm {app} --secrets"
             ));
         }
+        if self.secrets && known.partial {
+            reply.notes.push(format!(
+                "this node lacks the secrets of other sites; to delete those, run at the office: wattle app rm {app} --secrets"
+            ));
+        }
         if self.node.json {
             return print_json(&reply);
         }
@@ -52,11 +58,24 @@ impl Rm {
 }
 
 /// The secrets that were put for components of `app`.
-async fn secrets_of(client: &Client, app: &AppName) -> Result<Vec<ConfigKey>> {
-    let reply: SecretsReply = client.get("/v1/secrets").await?;
-    let all = reply.secrets.into_iter();
+fn secrets_of(known: &SecretsReply, app: &AppName) -> Result<Vec<ConfigKey>> {
+    let all = known.secrets.iter();
     let own = all.filter(|info| info.component.app == *app && info.from_node.is_none());
-    own.map(|info| Ok(ConfigKey { name: info.name.parse()?, component: info.component })).collect()
+    let key = |info: &SecretInfo| {
+        let shared = ConfigKey { name: info.name.parse()?, component: info.component.clone() };
+        secret::at_site(shared, info.site.as_ref())
+    };
+    own.map(key).collect()
+}
+
+/// The names of the shared secrets, and the number of those that belong to a site.
+fn listed(secrets: &[ConfigKey]) -> String {
+    let shared = secrets.iter().filter(|about| about.site().is_none());
+    let mut names: Vec<String> = shared.map(ToString::to_string).collect();
+    if secrets.len() > names.len() {
+        names.push(format!("{} of single sites", secrets.len() - names.len()));
+    }
+    names.join(", ")
 }
 
 async fn is_declared(client: &Client, app: &AppName) -> Result<bool> {

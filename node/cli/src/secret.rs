@@ -1,13 +1,14 @@
 //! `wattle secret`.
 
+use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Read as _};
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use wattle_contracts::id::{ComponentId, ConfigName, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, ConfigName, NodeId};
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, Secret};
 use wattle_contracts::secret;
 use wattle_node_api::signing::Asked;
@@ -16,6 +17,7 @@ use zeroize::Zeroizing;
 
 use super::NodeArgs;
 use super::output::{changed, print, print_json, rfc3339, table};
+use super::site::{SiteArgs, fetch_roster};
 
 #[derive(Subcommand)]
 pub(super) enum SecretVerb {
@@ -26,6 +28,8 @@ pub(super) enum SecretVerb {
     ///
     /// The component need not be declared yet: the secret is then sealed to the node that receives this command,
     /// which hands it over later.
+    ///
+    /// With --site, only that site gets it, and reads it instead of a shared secret with the same name.
     ///
     /// Setting it again replaces the value. The component gets the new one at its next read, without a restart.
     Put(Put),
@@ -47,6 +51,8 @@ pub(super) struct Put {
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
+    site: SiteArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
@@ -59,11 +65,15 @@ pub(super) struct Rm {
     #[arg(value_name = "NAME")]
     name: ConfigName,
     #[command(flatten)]
+    site: SiteArgs,
+    #[command(flatten)]
     node: NodeArgs,
 }
 
 #[derive(Args)]
 pub(super) struct Ls {
+    #[command(flatten)]
+    site: SiteArgs,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -72,8 +82,8 @@ impl SecretVerb {
     pub(super) async fn run(self) -> Result<()> {
         match self {
             Self::Put(verb) => verb.run().await,
-            Self::Rm(Rm { component, name, node }) => {
-                let about = ConfigKey { component, name };
+            Self::Rm(Rm { component, name, site, node }) => {
+                let about = at_site(ConfigKey { component, name }, site.cell()?.as_ref())?;
                 let reply = change(&node, &about, None).await?;
                 changed(&reply, "removed secret", node.json)
             }
@@ -84,8 +94,8 @@ impl SecretVerb {
 
 impl Put {
     async fn run(self) -> Result<()> {
-        let Self { component, name, file, node } = self;
-        let about = ConfigKey { component, name };
+        let Self { component, name, file, site, node } = self;
+        let about = at_site(ConfigKey { component, name }, site.cell()?.as_ref())?;
         let value = match file {
             Some(path) => Zeroizing::new(
                 wattle_node_local::input::read_file(&path, Secret::MAX_VALUE)
@@ -93,7 +103,10 @@ impl Put {
             ),
             None => from_input(&about)?,
         };
-        let path = format!("/v1/secrets/{}", about.component);
+        let path = match about.site() {
+            Some(_) => path_of(&about),
+            None => format!("/v1/secrets/{}", about.component),
+        };
         let client = node.client()?;
         let SecretNodes { nodes } = client.get(&path).await?;
         let sealed = secret::seal(&about, &value, &nodes)
@@ -110,6 +123,23 @@ impl Put {
             print(&format!("sealed to {}\n", listed(&nodes, &names)))
         }
     }
+}
+
+/// The secret that takes the place of `shared` at `site`, or `shared` itself without a site.
+pub(super) fn at_site(shared: ConfigKey, site: Option<&CellName>) -> Result<ConfigKey> {
+    ensure!(
+        shared.site().is_none(),
+        "names such as `{}` are reserved for the secrets of a site: name it as {}",
+        shared.name,
+        shared.as_arguments()
+    );
+    let Some(site) = site else { return Ok(shared) };
+    shared.at_site(site).context("the name is too long for the secret of a site")
+}
+
+fn path_of(about: &ConfigKey) -> String {
+    let name = utf8_percent_encode(about.name.as_str(), NON_ALPHANUMERIC);
+    format!("/v1/secrets/{}/{name}", about.component)
 }
 
 /// A warning about bytes that an editor may have added to a password. A secret may be any bytes, so none are removed.
@@ -158,8 +188,7 @@ pub(super) async fn change(
     about: &ConfigKey,
     secret: Option<Secret>,
 ) -> Result<ChangeReply> {
-    let name = utf8_percent_encode(about.name.as_str(), NON_ALPHANUMERIC);
-    let path = format!("/v1/secrets/{}/{name}", about.component);
+    let path = path_of(about);
     let body = match &secret {
         Some(secret) => RecordBody::Secret(Box::new(secret.clone())),
         None => RecordBody::Tombstone,
@@ -172,7 +201,16 @@ pub(super) async fn change(
 impl Ls {
     async fn run(self) -> Result<()> {
         let client = self.node.client()?;
-        let reply: SecretsReply = client.get("/v1/secrets").await?;
+        let mut reply: SecretsReply = client.get("/v1/secrets").await?;
+        if let Some(site) = self.site.cell()? {
+            let roster = fetch_roster(&client).await?;
+            ensure!(
+                roster.site(&site).is_none_or(|site| site.values.is_some()),
+                "this node has the secrets of its own site only: run the command at a central \
+                 site, such as the office"
+            );
+            keep_in_force(&mut reply.secrets, &site);
+        }
         if self.node.json {
             return print_json(&reply);
         }
@@ -182,8 +220,35 @@ impl Ls {
         let names = Names::known_to(&client).await?;
         let rows: Vec<_> = reply.secrets.iter().map(|info| row(info, &names)).collect();
         let header = ["COMPONENT", "NAME", "SEALED TO", "HANDED OVER TO", "THROUGH", "AT"];
-        print(&table(header, &rows))
+        // Scripts depend on the released columns, so the site comes last, and only if there is one.
+        if reply.secrets.iter().all(|info| info.site.is_none()) {
+            return print(&table(header, &rows));
+        }
+
+        let sites = fetch_roster(&client).await?.names();
+        let site_of = |info: &SecretInfo| match &info.site {
+            Some(id) => sites.name(id).map_or_else(|| id.to_string(), ToString::to_string),
+            None => "-".into(),
+        };
+        let rows = rows.into_iter().zip(&reply.secrets);
+        let rows: Vec<_> = rows.map(|(row, info)| with_last(row, site_of(info))).collect();
+        print(&table(with_last(header, "SITE"), &rows))
     }
+}
+
+/// Keeps the secrets that components read at `site`: its own, and the shared ones that those don't replace.
+fn keep_in_force(secrets: &mut Vec<SecretInfo>, site: &CellName) {
+    let name_of = |info: &SecretInfo| (info.component.clone(), info.name.clone());
+    let own = secrets.iter().filter(|info| info.site.as_ref() == Some(site));
+    let own: BTreeSet<_> = own.map(name_of).collect();
+    secrets.retain(|info| match &info.site {
+        Some(of) => of == site,
+        None => !own.contains(&name_of(info)),
+    });
+}
+
+fn with_last<T>([component, name, sealed, handed, writer, at]: [T; 6], last: T) -> [T; 7] {
+    [component, name, sealed, handed, writer, at, last]
 }
 
 /// The names of these nodes, or only their number if there are many. `--json` lists all.

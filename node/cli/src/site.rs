@@ -2,11 +2,16 @@
 
 mod add;
 mod args;
+mod export;
 pub(crate) mod flag;
+mod import;
 mod ls;
 mod rename;
 mod roster;
+mod set;
+mod sheet;
 mod show;
+mod values;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -20,8 +25,19 @@ pub(crate) use self::roster::{SiteRef, fetch_roster, quoted, record_name};
 pub(super) enum SiteVerb {
     /// List all sites, with their machines.
     Ls(ls::Ls),
-    /// Show a site and each of its machines, also those that are off.
+    /// Show a site, its values and each of its machines, also those that are off.
     Show(show::Show),
+    /// Set values of a site, which apps read with `{ from_site = "NAME" }`.
+    Set(set::Set),
+    /// Remove values of a site, so that the apps' defaults apply.
+    Unset(set::Unset),
+    /// Add sites and set their values from a CSV file. It shows the difference first.
+    ///
+    /// An empty cell removes the value. Sites and values that the file does not name stay as they are. If any row is
+    /// refused, nothing is changed.
+    Import(import::Import),
+    /// Print the open sites and their values as CSV, which `wattle site import` reads.
+    Export(export::Export),
     /// Add a site, and print the invitation for its machines.
     Add(add::Add),
     /// Give a site another name. Its id, data and machines stay as they are.
@@ -33,6 +49,10 @@ impl SiteVerb {
         match self {
             Self::Ls(verb) => verb.run().await,
             Self::Show(verb) => verb.run().await,
+            Self::Set(verb) => verb.run().await,
+            Self::Unset(verb) => verb.run().await,
+            Self::Import(verb) => verb.run().await,
+            Self::Export(verb) => verb.run().await,
             Self::Add(verb) => verb.run().await,
             Self::Rename(verb) => verb.run().await,
         }

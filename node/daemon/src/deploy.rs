@@ -1,5 +1,6 @@
 //! Declaring apps, and the links, configuration, secrets and publishers beside them.
 
+mod addressed;
 mod apply;
 mod downgrade;
 mod elected_stores;
@@ -16,6 +17,7 @@ mod release_gate;
 mod replicated_stores;
 mod secrets;
 mod signer;
+mod site_values;
 mod sites;
 mod store_deletion;
 mod store_move;

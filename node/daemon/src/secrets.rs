@@ -9,16 +9,19 @@
 //!
 //! The secret of a per-site component is also sealed to a few nodes that all sites reach ([`sites`]).
 //!
+//! A secret may also belong to one site ([`addressed`]).
+//!
 //! Across an air gap, bundles carry the re-sealed keys ([`carried`]).
 //!
 //! A secret that the app declares as a node value is read from the node, unless a secret that was put overrides it.
 
+mod addressed;
 mod carried;
 mod keys;
 mod reseal;
 mod sites;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tokio::task::spawn_blocking;
@@ -37,6 +40,7 @@ use wattle_node_local::timestamp::rfc3339;
 use wattle_node_storage::audit::Audit;
 use zeroize::Zeroizing;
 
+pub(crate) use self::addressed::{bound_site, unbound_members};
 pub(crate) use self::carried::CarriedKeys;
 pub(crate) use self::keys::Secrets;
 pub(crate) use self::sites::fetch_site_secrets;
@@ -140,8 +144,8 @@ impl SecretService {
         name: &str,
     ) -> Result<Option<Vec<u8>>, SecretReadError> {
         let Ok(name) = name.parse::<ConfigName>() else { return Ok(None) };
-        let about = ConfigKey { component: source.clone(), name };
         let records = self.state.mesh_started().map_err(SecretReadError::NotStarted)?.records();
+        let Some(about) = self.in_force(&records, source, name) else { return Ok(None) };
         let outcome = match secret_in(&records, &about) {
             Some((secret, version)) => match self.keys.open(&about, secret) {
                 Err(SecretError::NotForUs) => {
@@ -187,18 +191,29 @@ impl SecretService {
         read.await.map_err(|error| format!("can't read the values of this node: {error}"))?
     }
 
-    /// The version of the secret `name` of `source`, if it exists.
+    /// The version of the secret that `source` reads as `name` on this node, if it exists.
     pub(crate) fn secret_version(&self, source: &ComponentId, name: &str) -> Option<Version> {
-        let about = ConfigKey { component: source.clone(), name: name.parse().ok()? };
-        secret_in(&self.state.mesh()?.records(), &about).map(|(_, version)| version)
+        let records = self.state.mesh()?.records();
+        let about = self.in_force(&records, source, name.parse().ok()?)?;
+        secret_in(&records, &about).map(|(_, version)| version)
     }
 
-    /// All secrets of `source`, each with its version.
+    /// All secrets that `source` reads on this node, each with its version.
     pub(crate) fn secret_versions(&self, source: &ComponentId) -> BTreeMap<String, Version> {
+        let names: BTreeSet<ConfigName> =
+            self.secrets_put_for(source).iter().map(ConfigKey::read_as).collect();
+        let with_version = |name: ConfigName| {
+            Some((name.to_string(), self.secret_version(source, name.as_str())?))
+        };
+        names.into_iter().filter_map(with_version).collect()
+    }
+
+    /// The secrets of `source` that this node holds, whichever site they are for.
+    pub(crate) fn secrets_put_for(&self, source: &ComponentId) -> Vec<ConfigKey> {
         let records = self.state.mesh().map(Mesh::records).unwrap_or_default();
         let of_source = records.iter().filter_map(|record| match (&record.key, &record.body) {
             (RecordKey::Secret(about), RecordBody::Secret(_)) if about.component == *source => {
-                Some((about.name.to_string(), record.version))
+                Some(about.clone())
             }
             _ => None,
         });
@@ -229,6 +244,7 @@ impl SecretService {
     pub(crate) fn earlier_secrets(&self, app: &App) -> Notes {
         let (desired, records) =
             (self.state.desired(), self.state.mesh().map(Mesh::records).unwrap_or_default());
+        let mut noted = BTreeSet::new();
         let notes = records.iter().filter_map(|record| {
             let (RecordKey::Secret(about), RecordBody::Secret(secret)) = (&record.key, &record.body)
             else {
@@ -238,13 +254,24 @@ impl SecretService {
             if id.app != app.name || desired.target(id).is_ok() {
                 return None;
             }
+            // One note stands for the secrets of all sites that have the same name.
+            let is_of_site = about.site().is_some();
+            if is_of_site && !noted.insert((id.clone(), about.read_as())) {
+                return None;
+            }
             let Some(owner) = Target::of(app, &id.name) else {
-                let name = &about.name;
+                let arguments = about.as_arguments();
                 return Some(format!(
                     "nothing reads the secret `{about}`, since `{id}` is not declared; to remove it: wattle secret rm \
-                     {id} {name}"
+                     {arguments}"
                 ));
             };
+            if is_of_site {
+                let name = about.read_as();
+                return Some(format!(
+                    "`{id}` gets the secret `{name}` of each site that has its own; see: wattle secret ls"
+                ));
+            }
             let (name, at) = (&about.name, rfc3339(record.version.at.written().0));
             let mut note = format!("`{id}` gets the secret `{name}` that was put at {at}");
             if !self.members_for(&owner).ok()?.into_iter().all(|node| secret.is_for(node)) {

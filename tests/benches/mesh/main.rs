@@ -45,6 +45,7 @@ mod replicas;
 mod report;
 mod sale;
 mod same_node;
+mod sites;
 mod soak;
 mod sql;
 mod statistics;
@@ -138,6 +139,9 @@ async fn measure(options: &Options) -> Result<()> {
     }
     if options.wants("declared") {
         declared::measure(options, &mut report).await?;
+    }
+    if options.wants("sites") {
+        sites::measure(options, &mut report).await?;
     }
     if options.wants("telemetry") {
         telemetry::measure(options, &mut report).await?;

@@ -161,6 +161,17 @@ impl Site {
         self.folder.path().join(guest).with_extension("wasm")
     }
 
+    /// Makes a new key an admin through `node`, and returns its file.
+    pub(crate) fn add_admin(&self, node: &Node) -> Result<PathBuf> {
+        let file = self.folder.path().join("admin.key");
+        let mut new = Command::new(&self.wattle);
+        let public = run(new.args(["access", "operator", "new", "--out"]).arg(&file))?;
+
+        let words = ["access", "operator", "add", public.trim(), "--name", "ops", "--admin"];
+        run(self.command(node, &words).arg("--key").arg(self.folder.path().join("mesh.key")))?;
+        Ok(file)
+    }
+
     /// Gives a provider its password.
     pub(crate) fn put_password(&self, node: &Node, provider: &str, password: &str) -> Result<()> {
         let path = self.folder.path().join("password");

@@ -102,6 +102,7 @@ mod secrets;
 mod shared_code;
 mod shop;
 mod site_health;
+mod site_records;
 mod site_stores;
 mod site_updates;
 mod sockets;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{
-    ComponentId, ContractId, LinkName, NodeId, NodeValueName, PublisherKey,
+    CellName, ComponentId, ContractId, LinkName, NodeId, NodeValueName, PublisherKey,
 };
 use wattle_contracts::record::{LinkOptions, Publisher, Secret};
 
@@ -28,8 +28,11 @@ pub struct SecretNodes {
 /// The declared secrets.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SecretsReply {
-    /// One entry per component and name.
+    /// One entry per component, name and site.
     pub secrets: Vec<SecretInfo>,
+    /// Whether the responding node is in a leaf, and so lacks the secrets of other sites.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
 }
 
 /// One secret, without its value.
@@ -39,6 +42,9 @@ pub struct SecretInfo {
     pub component: ComponentId,
     /// The name under which it is read.
     pub name: String,
+    /// The id of the site that it belongs to, unless all sites share it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site: Option<CellName>,
     /// The node through which it was put.
     pub writer: NodeId,
     /// The time, in milliseconds since the Unix epoch.

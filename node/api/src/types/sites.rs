@@ -1,7 +1,11 @@
 //! The roster of sites and members, and changes to it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{CellName, Labels, NodeId, SiteName};
+use wattle_contracts::id::{CellName, ConfigName, Labels, NodeId, SiteName};
+use wattle_contracts::record::{SiteValues, Version};
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::roster::SiteNames;
 
 use crate::MemberStatus;
@@ -46,6 +50,9 @@ pub struct RosterSiteInfo {
     /// Whether it exchanges bundles.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub offline: bool,
+    /// Its values, unless the responding node is in another leaf.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub values: Option<BTreeMap<ConfigName, String>>,
     /// Its members, reachable or not.
     pub members: Vec<MemberInfo>,
 }
@@ -72,6 +79,12 @@ pub struct MemberInfo {
 pub struct SiteChanges {
     /// The changes, at most one for each site.
     pub sites: Vec<SiteChange>,
+    /// Whether to accept values that no app declares.
+    #[serde(default)]
+    pub allow_unknown: bool,
+    /// Whether to refuse a site that lacks a required value, even if it lacked it before.
+    #[serde(default)]
+    pub is_complete: bool,
 }
 
 /// A change to one site.
@@ -85,4 +98,59 @@ pub struct SiteChange {
     /// Its new name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<SiteName>,
+    /// Its new values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub values: Option<ValuesChange>,
+}
+
+/// A replacement of all values of a site.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ValuesChange {
+    /// The version of the record that the client has read, if there was one. The node refuses to replace another.
+    pub replaces: Option<Version>,
+    /// The values.
+    pub values: BTreeMap<ConfigName, String>,
+    /// The time of the change. The client states it, since it must know the exact record that it signs.
+    pub at: UnixMillis,
+}
+
+impl ValuesChange {
+    /// The record that follows `current`.
+    pub fn record_after(&self, current: Option<&SiteValues>) -> SiteValues {
+        SiteValues::changed(current, self.values.clone(), self.at)
+    }
+}
+
+/// The records with the values of sites, for a client that changes them.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SiteValuesReply {
+    /// The names of the values that apps declare.
+    pub declared: BTreeSet<ConfigName>,
+    /// The records that the responding node holds, by the site's id.
+    pub sites: BTreeMap<CellName, StoredValues>,
+}
+
+/// The current record with the values of one site.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct StoredValues {
+    /// Its version.
+    pub version: Version,
+    /// Its contents.
+    pub record: SiteValues,
+}
+
+/// The result of checking [`SiteChanges`] without making them.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SiteCheckReply {
+    /// The values that would be refused.
+    pub problems: Vec<SiteProblem>,
+}
+
+/// A reason to refuse the values of a site.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct SiteProblem {
+    /// The id of the site.
+    pub id: CellName,
+    /// The reason, which names the site.
+    pub why: String,
 }

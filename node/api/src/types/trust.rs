@@ -2,7 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AuthorityKey, MeshId, NodeId};
-use wattle_contracts::record::{CausalContext, RecordBody, RecordKey};
+use wattle_contracts::record::{
+    CausalContext, RecordBody, RecordKey, Site, SiteRecord as _, SiteValues, Version,
+};
 use wattle_mesh_core::declare::Preconditions;
 
 use crate::Base64Wire;
@@ -37,11 +39,23 @@ pub struct DraftsReply {
     pub preconditions: Option<Preconditions>,
 }
 
-/// Signed configuration values that are written to disk together.
+/// Signed records that are written to disk together.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BatchRequest {
     /// The encoded records.
     pub records: Vec<Base64Wire>,
+    /// For each record, the version that its draft followed. The node refuses the values of a site if it holds another.
+    #[serde(default)]
+    pub replaces: Vec<Option<Version>>,
+}
+
+impl BatchRequest {
+    /// Whether a batch may have a record of `key`: a configuration value, or the name or values of a site.
+    pub fn accepts(key: &RecordKey) -> bool {
+        matches!(key, RecordKey::Config(_))
+            || Site::site_of(key).is_some()
+            || SiteValues::site_of(key).is_some()
+    }
 }
 
 /// A signed record.

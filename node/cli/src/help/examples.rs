@@ -20,6 +20,10 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("invite", &["wattle invite --uses 5 --expires 7d", "wattle invite --labels role=store --qr"]),
     ("site ls", &["wattle site ls"]),
     ("site show", &["wattle site show München"]),
+    ("site set", &["wattle site set München tax=19 zone=Europe/Berlin"]),
+    ("site unset", &["wattle site unset München tax"]),
+    ("site import", &["wattle site import sites.csv"]),
+    ("site export", &["wattle site export > sites.csv"]),
     ("site add", &["wattle site add München --machines 2 --labels role=till"]),
     ("site rename", &["wattle site rename north Harbour"]),
     ("access revoke", &["wattle access revoke NODE --key mesh.key --reason stolen"]),
@@ -130,7 +134,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("app config put", &["wattle app config put shop/basket currency=EUR tax=19"]),
     ("app config rm", &["wattle app config rm shop/basket tax"]),
     ("app config ls", &["wattle app config ls"]),
-    ("secret put", &["wattle secret put shop/basket token < token.txt"]),
+    (
+        "secret put",
+        &[
+            "wattle secret put shop/basket token < token.txt",
+            "wattle secret put chain/till card-key --site München < key.txt",
+        ],
+    ),
     ("secret rm", &["wattle secret rm shop/basket token"]),
     ("secret ls", &["wattle secret ls"]),
     (

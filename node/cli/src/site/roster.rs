@@ -106,8 +106,9 @@ pub(crate) async fn record_name(
     is_new: bool,
 ) -> Result<ChangeReply, ClientError> {
     let asked = Asked::record(Site::key(id), Site { name: name.clone() }.to_body());
-    let change = SiteChange { id: id.clone(), is_new, name: Some(name.clone()) };
-    client.declare(Method::PATCH, "/v1/sites", &SiteChanges { sites: vec![change] }, &asked).await
+    let change = SiteChange { id: id.clone(), is_new, name: Some(name.clone()), values: None };
+    let changes = SiteChanges { sites: vec![change], ..SiteChanges::default() };
+    client.declare(Method::PATCH, "/v1/sites", &changes, &asked).await
 }
 
 /// The name as one word of a shell command.

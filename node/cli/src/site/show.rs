@@ -9,7 +9,7 @@ use wattle_node_api::{MemberInfo, RosterSiteInfo};
 use super::ls::PARTIAL;
 use super::roster::{SiteRef, fetch_roster, member_name, quoted};
 use crate::NodeArgs;
-use crate::output::{labels, print, print_json, rfc3339, table};
+use crate::output::{labels, print, print_json, rfc3339, shown, table};
 
 #[derive(Args)]
 pub(crate) struct Show {
@@ -39,6 +39,12 @@ fn describe(site: &RosterSiteInfo) -> String {
     let since = site.closed_at.map(|at| format!(" since {}", rfc3339(at))).unwrap_or_default();
     let bundles = if site.offline { ", exchanges bundles" } else { "" };
     let mut text = format!("{} (id {}): {}{since}{bundles}\n", site.name, site.id, site.state);
+
+    let values = site.values.iter().flatten();
+    let values: Vec<_> = values.map(|(name, value)| [name.to_string(), shown(value)]).collect();
+    if !values.is_empty() {
+        let _ = write!(text, "\n{}", table(["NAME", "VALUE"], &values));
+    }
 
     if !site.members.is_empty() {
         let mut rows: Vec<[String; 5]> = site.members.iter().map(row).collect();

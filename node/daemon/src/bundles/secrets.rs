@@ -19,7 +19,7 @@ use wattle_node_base::state::NodeState;
 
 use super::cargo::{Cargo, Frame, Frames, Source, Taken, Turn, Work};
 use super::protocol::internal;
-use crate::secrets::{SecretService, reader};
+use crate::secrets::{SecretService, bound_site, reader};
 
 /// Maximum number of keys in a frame.
 const KEYS_PER_FRAME: usize = 1000;
@@ -39,19 +39,27 @@ struct Sealed<'a> {
     tag: Tag,
 }
 
+/// A member or an open invitation at the other end.
+struct Recipient {
+    labels: Labels,
+    /// The site to which a signed label binds it.
+    bound_site: Option<CellName>,
+}
+
 impl SecretCargo {
-    /// The secrets that `recipient` may have by its `labels`, and can't open.
+    /// The secrets that `recipient` may have by its labels, and can't open.
     fn lacking<'r>(
         &self,
         mesh: &Mesh,
         turn: &Turn,
         records: &'r RecordSnapshot,
-        (recipient, labels): (NodeId, &Labels),
+        (recipient, Recipient { labels, bound_site }): (NodeId, &Recipient),
     ) -> Vec<Sealed<'r>> {
         let desired = self.refresher.fresh_desired_state();
         let held = held_tags(&turn.known.theirs).remove(&recipient).unwrap_or_default();
         let is_lacking = |one: &Sealed<'_>| {
             reader(&desired, &one.about.component).is_ok_and(|reader| reader.may_run_on(labels))
+                && one.about.site().is_none_or(|site| Some(site) == *bound_site)
                 && !held.contains(&one.tag)
                 && one.secret.keys.iter().all(|key| mesh.present(key.node) != recipient)
         };
@@ -62,9 +70,9 @@ impl SecretCargo {
         let mesh = self.state.mesh_started()?;
         let (records, view, carried) = (mesh.records(), mesh.view(), held_tags(&turn.known.ours));
         let mut sources = Vec::new();
-        for (recipient, labels) in recipients(mesh, turn) {
+        for (recipient, known) in recipients(mesh, turn) {
             let mut chosen = BTreeSet::new();
-            for one in self.lacking(mesh, turn, &records, (recipient, &labels)) {
+            for one in self.lacking(mesh, turn, &records, (recipient, &known)) {
                 let carriers = carried.iter().filter(|(_, tags)| tags.contains(&one.tag));
                 let holders = one.secret.keys.iter().map(|key| mesh.present(key.node));
                 let holders = holders.chain(carriers.map(|(node, _)| *node));
@@ -89,16 +97,16 @@ impl SecretCargo {
 
     fn seal_for(&self, turn: &Turn, name: &str) -> Result<Vec<ResealedKey>, CallError> {
         let (mesh, recipient) = (self.state.mesh_started()?, name.parse().map_err(internal)?);
-        let labels = recipients(mesh, turn).remove(&recipient);
-        let labels =
-            labels.ok_or_else(|| internal(format!("it does not know the node {name} yet")))?;
+        let known = recipients(mesh, turn).remove(&recipient);
+        let known =
+            known.ok_or_else(|| internal(format!("it does not know the node {name} yet")))?;
         let records = mesh.records();
         let seal = |Sealed { about, secret, version, .. }: Sealed<'_>| {
             let key = self.secrets.hand_over(about, secret, version, recipient).ok()?.keys.pop()?;
             Some(ResealedKey { about: about.clone(), version, key })
         };
         Ok(self
-            .lacking(mesh, turn, &records, (recipient, &labels))
+            .lacking(mesh, turn, &records, (recipient, &known))
             .into_iter()
             .filter_map(seal)
             .collect())
@@ -179,13 +187,14 @@ fn held_tags(holdings: &[Holding]) -> BTreeMap<NodeId, BTreeSet<Tag>> {
 }
 
 /// The members and open invitations at the other end, with their labels by this node's own records.
-fn recipients(mesh: &Mesh, turn: &Turn) -> BTreeMap<NodeId, Labels> {
+fn recipients(mesh: &Mesh, turn: &Turn) -> BTreeMap<NodeId, Recipient> {
     let (route, view, records, rights) = (&turn.route, mesh.view(), mesh.records(), mesh.rights());
     let listed = match records.get(&RecordKey::Cell(route.peer().clone())).map(|one| &one.body) {
         Some(RecordBody::Cell(summary)) => summary.members.as_slice(),
         _ => &[],
     };
-    let labels = |node: NodeId| {
+    let roster = mesh.roster();
+    let describe = |node: NodeId| {
         let joined = &rights.admitted(rights.first(node))?.first_certificate;
         let reported = view.node(node).map(|known| &known.about.labels);
         let reported =
@@ -194,14 +203,17 @@ fn recipients(mesh: &Mesh, turn: &Turn) -> BTreeMap<NodeId, Labels> {
         let mut labels: Labels = reported.cloned().unwrap_or_else(of_cell);
         labels
             .extend(joined.invitation.iter().flat_map(|invitation| invitation.body.labels.clone()));
-        Some((node, labels))
+        Some((node, Recipient { labels, bound_site: bound_site(&roster, node) }))
     };
     let members = turn.known.recipients.iter().copied().filter(|node| !rights.is_revoked(*node));
-    let mut all: BTreeMap<NodeId, Labels> = members.filter_map(labels).collect();
+    let mut all: BTreeMap<NodeId, Recipient> = members.filter_map(describe).collect();
     if !route.is_at_site {
         let open =
             open_invitations(&route.site, &route.declared, &rights, WallClock::default().now());
-        all.extend(open.into_iter().map(|one| (one.recipient(), one.labels.clone())));
+        all.extend(open.into_iter().map(|one| {
+            let bound_site = one.labels.get(CellName::LABEL).and_then(|id| id.parse().ok());
+            (one.recipient(), Recipient { labels: one.labels.clone(), bound_site })
+        }));
     }
     all
 }

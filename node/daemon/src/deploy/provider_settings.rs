@@ -20,7 +20,7 @@ pub(crate) enum SettingError {
     Unread { secret: ConfigKey, backend: String, settings: String },
     #[error("nothing reads the secret `{0}`: an embedded provider has no settings or secrets")]
     Embedded(ConfigKey),
-    #[error("{0}; remove it: wattle secret rm {provider} {name}", provider = .1.component, name = .1.name)]
+    #[error("{0}; remove it: wattle secret rm {arguments}", arguments = .1.as_arguments())]
     PutEarlier(Box<Self>, ConfigKey),
     #[error(
         "the setting `{name}` of the backend `{backend}` needs Wattle 0.3 on all nodes, and these are not known to run \
@@ -44,7 +44,7 @@ impl Deployer {
         let mut refusal = None;
         for kind in self.declared_kinds(&secret.component) {
             match check_is_read(&kind, secret) {
-                Ok(()) => return self.check_members_know(&kind, secret.name.as_str()).await,
+                Ok(()) => return self.check_members_know(&kind, secret.read_as().as_str()).await,
                 Err(error) => refusal = Some(error),
             }
         }
@@ -58,11 +58,13 @@ impl Deployer {
         kind: &ProviderKind,
     ) -> Result<Notes, SettingError> {
         let mut notes = Notes::new();
-        let secrets = self.secrets.secret_versions(provider).into_keys();
-        for name in secrets.filter_map(|name| name.parse().ok()) {
-            let secret = ConfigKey { component: provider.clone(), name };
+        let mut secrets = self.secrets.secrets_put_for(provider);
+        // The secrets of all sites that have the same name are read alike.
+        secrets.sort_by_cached_key(ConfigKey::read_as);
+        secrets.dedup_by_key(|secret| secret.read_as());
+        for secret in secrets {
             let Err(unread) = check_is_read(kind, &secret) else {
-                self.check_members_know(kind, secret.name.as_str()).await?;
+                self.check_members_know(kind, secret.read_as().as_str()).await?;
                 continue;
             };
             let declared = self.declared_kinds(provider);
@@ -148,7 +150,7 @@ fn check_is_read(kind: &ProviderKind, secret: &ConfigKey) -> Result<(), SettingE
     };
     // A process gets all its secrets, and the settings of a backend that this build lacks are unknown.
     let Some(kind) = kind_named(backend) else { return Ok(()) };
-    if kind.settings().any(|name| name == secret.name.as_str()) {
+    if kind.settings().any(|name| name == secret.read_as().as_str()) {
         return Ok(());
     }
     let (backend, settings) = (backend.name.clone(), backends::listed(kind.settings()));

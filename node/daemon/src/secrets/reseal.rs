@@ -18,7 +18,7 @@ use wattle_mesh_net::Reply;
 use wattle_node_base::rpc::{self, Protocol};
 use zeroize::Zeroizing;
 
-use super::{SecretService, secret_in, sites};
+use super::{SecretService, bound_site, secret_in, sites};
 
 /// Timeout of a re-seal request to one node.
 const SECRET_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -169,6 +169,14 @@ impl SecretService {
                 about.component
             );
             return Err(refused(message));
+        }
+        if let Some(site) = about.site()
+            && bound_site(&self.state.mesh_started()?.roster(), from).as_ref() != Some(&site)
+        {
+            return Err(refused(format!(
+                "node {from} may not have `{about}`: no invitation or admin has bound it to that \
+                 site; if it belongs there: wattle site confirm cell={site}"
+            )));
         }
         let sealed = self.hand_over(&about, secret, version, from).or_else(|error| {
             // This node may have taken a bundle with a key that only the caller can open.

@@ -4,6 +4,7 @@
 //! secret is also sealed to, and that all sites reach. It does so as soon as it joins, and records the key that it
 //! gets, since it may be cut off when its component first reads the secret or when it restarts.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +21,10 @@ use wattle_mesh_net::{Mesh, NodeView};
 use wattle_node_base::pace::Pace;
 use wattle_node_base::refresh::StateRefresher;
 
-use super::{SecretService, owner};
+use super::{SecretService, bound_site, owner};
 
 /// Maximum number of custodians of a secret, besides the node through which it is put.
-const CUSTODIANS: usize = 2;
+pub(super) const CUSTODIANS: usize = 2;
 
 /// Interval between attempts to get a missing secret.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -80,7 +81,8 @@ impl SecretService {
         offices.iter().flat_map(members).filter(|node| !chosen.contains(node)).collect()
     }
 
-    /// The secrets that this node may need and can't open: those that are per site, and all at an offline site.
+    /// The secrets that this node may need and can't open: its site's own, those that are per site, and all at an
+    /// offline site.
     fn site_secrets(
         &self,
         mesh: &Mesh,
@@ -93,10 +95,15 @@ impl SecretService {
             }
             _ => None,
         });
+        let bound = LazyCell::new(|| bound_site(&mesh.roster(), self.state.id()));
         let needed = secrets.filter(|(about, secret, version)| {
             let owner = owner(desired, &about.component);
             owner.is_ok_and(|owner| {
-                (is_offline || owner.per().is_some()) && owner.may_run_on(desired.labels())
+                let is_fetched_early = match about.site() {
+                    Some(site) => *bound == Some(site),
+                    None => is_offline || owner.per().is_some(),
+                };
+                is_fetched_early && owner.may_run_on(desired.labels())
             }) && !secret.is_for(self.state.id())
                 && self.keys.open(about, secret) == Err(SecretError::NotForUs)
                 && self.open_carried(about, secret, *version).is_err()

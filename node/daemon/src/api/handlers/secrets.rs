@@ -1,14 +1,15 @@
 //! Secrets: `/v1/secrets`. Values arrive sealed, and are never returned.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, put};
+use axum::routing::get;
 use axum::{Extension, Json, Router};
-use wattle_contracts::id::{ComponentId, IdError};
+use wattle_contracts::id::{ComponentId, IdError, NodeId};
 use wattle_contracts::record::{ConfigKey, ProviderKind, Record, RecordBody, RecordKey};
 use wattle_node_api::{ChangeReply, SecretInfo, SecretNodes, SecretRequest, SecretsReply};
 use wattle_node_base::refresh::StateRefresher;
@@ -17,13 +18,13 @@ use wattle_node_base::state::NodeState;
 use super::links::change_failure;
 use super::{Shared, failure};
 use crate::deploy::{Deployer, Signer};
-use crate::secrets::SecretService;
+use crate::secrets::{SecretService, bound_site, secret_in};
 
 pub(super) fn routes() -> Router<Shared> {
     Router::new()
         .route("/v1/secrets", get(list))
         .route("/v1/secrets/{app}/{component}", get(nodes))
-        .route("/v1/secrets/{app}/{component}/{*name}", put(change))
+        .route("/v1/secrets/{app}/{component}/{*name}", get(nodes_of_one).put(change))
 }
 
 async fn list(
@@ -33,28 +34,41 @@ async fn list(
 ) -> Json<SecretsReply> {
     let records = state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
     let desired = refresher.fresh_desired_state();
+    let roster = state.mesh().map(|mesh| mesh.roster()).unwrap_or_default();
+    // A component may have a secret for each of a thousand sites.
+    let mut eligible: BTreeMap<ComponentId, Vec<_>> = BTreeMap::new();
     let info = |record: &Record| {
         let (RecordKey::Secret(about), RecordBody::Secret(secret)) = (&record.key, &record.body)
         else {
             return None;
         };
-        let may = secrets.may_have(&desired, &about.component).unwrap_or_default();
+        let site = about.site();
+        let may = eligible.entry(about.component.clone()).or_insert_with(|| {
+            let nodes = secrets.may_have(&desired, &about.component).unwrap_or_default();
+            nodes.into_iter().map(|node| (node, bound_site(&roster, node))).collect()
+        });
+        let may = may.iter().filter(|(_, bound)| site.is_none() || *bound == site);
+        let not_sealed_to: Vec<NodeId> =
+            may.map(|(node, _)| *node).filter(|node| !secret.is_for(*node)).collect();
         Some(SecretInfo {
             component: about.component.clone(),
-            name: about.name.to_string(),
+            name: about.read_as().to_string(),
+            site,
             writer: record.version.writer,
             at: record.version.at.written().0,
             sealed_to: secret.keys.iter().map(|key| key.node).collect(),
-            not_sealed_to: may.into_iter().filter(|node| !secret.is_for(*node)).collect(),
+            not_sealed_to,
             from_node: None,
         })
     };
     let mut all: Vec<SecretInfo> = records.iter().filter_map(info).collect();
-    let of_nodes = of_nodes(&state).into_iter();
-    all.extend(
-        of_nodes.filter(|info| secrets.secret_version(&info.component, &info.name).is_none()),
-    );
-    Json(SecretsReply { secrets: all })
+    let is_overridden = |info: &SecretInfo| {
+        let about =
+            info.name.parse().map(|name| ConfigKey { component: info.component.clone(), name });
+        about.is_ok_and(|about| secret_in(&records, &about).is_some())
+    };
+    all.extend(of_nodes(&state).into_iter().filter(|info| !is_overridden(info)));
+    Json(SecretsReply { secrets: all, partial: !state.holds_all_sites() })
 }
 
 /// The secrets that apps declare as node values.
@@ -72,6 +86,7 @@ fn of_nodes(state: &NodeState) -> Vec<SecretInfo> {
             all.extend(secrets.iter().map(|(name, of)| SecretInfo {
                 component: ComponentId::new(app.name.clone(), local.clone()),
                 name: name.to_string(),
+                site: None,
                 writer: version.writer,
                 at: version.at.written().0,
                 sealed_to: Vec::new(),
@@ -95,6 +110,21 @@ async fn nodes(
             Err(error) => change_failure(&error),
         },
         Err(error) => failure(StatusCode::BAD_REQUEST, error),
+    }
+}
+
+/// The nodes to which one secret must be sealed. They depend on its name if that names a site.
+async fn nodes_of_one(
+    State(deployer): State<Arc<Deployer>>,
+    Path((app, component, name)): Path<(String, String, String)>,
+) -> Response {
+    let about: ConfigKey = match format!("{app}/{component}/{name}").parse() {
+        Ok(about) => about,
+        Err(error) => return failure(StatusCode::BAD_REQUEST, error),
+    };
+    match deployer.nodes_of_secret(&about) {
+        Ok(nodes) => Json(SecretNodes { nodes }).into_response(),
+        Err(error) => change_failure(&error),
     }
 }
 

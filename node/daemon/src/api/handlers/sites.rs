@@ -7,12 +7,15 @@ use axum::extract::State;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::record::{SiteRecord as _, SiteValues};
 use wattle_mesh_core::roster::{RosterMember, SiteState};
 use wattle_mesh_net::View;
-use wattle_node_api::{ChangeReply, MemberInfo, RosterSiteInfo, SiteChanges, SitesReply};
+use wattle_node_api::{
+    ChangeReply, MemberInfo, RosterSiteInfo, SiteChanges, SiteCheckReply, SitesReply,
+};
 use wattle_node_base::state::NodeState;
 
 use super::describe::member_status;
@@ -22,7 +25,10 @@ use crate::deploy::{Deployer, Signer};
 
 /// The routes of the roster.
 pub(super) fn routes() -> Router<Shared> {
-    Router::new().route("/v1/sites", get(list).patch(change))
+    Router::new()
+        .route("/v1/sites", get(list).patch(change))
+        .route("/v1/sites/values", get(values))
+        .route("/v1/sites/check", post(check))
 }
 
 async fn list(State(state): State<Arc<NodeState>>) -> Response {
@@ -38,6 +44,14 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
         members.entry(member.site()).or_default().push(describe_member(&view, node, member));
     }
 
+    let records = mesh.records();
+    let holds_all = state.holds_all_sites();
+    let own = state.cell();
+    let values_of = |id: &CellName| {
+        let stored = records.get(&SiteValues::key(id)).and_then(SiteValues::of);
+        stored.map(|(_, stored)| stored.values).unwrap_or_default()
+    };
+
     let sites = roster.sites().map(|(id, site)| {
         let (state, closed_at) = match site.state {
             SiteState::Planned => ("planned", None),
@@ -50,6 +64,7 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
             state: state.into(),
             closed_at,
             offline: desired.offline_sites().contains(id),
+            values: (holds_all || *id == own).then(|| values_of(id)),
             members: members.remove(id).unwrap_or_default(),
         }
     });
@@ -67,6 +82,27 @@ fn describe_member(view: &View, node: NodeId, member: &RosterMember) -> MemberIn
         last_contact: seen.and_then(|seen| seen.last_contact).map(|at| at.0),
         labels: member.bound.clone(),
         claimed: member.claimed.clone(),
+    }
+}
+
+async fn values(State(deployer): State<Arc<Deployer>>) -> Response {
+    match deployer.stored_values() {
+        Ok(reply) => Json(reply).into_response(),
+        Err(error) => change_failure(&error),
+    }
+}
+
+async fn check(
+    State(deployer): State<Arc<Deployer>>,
+    request: Result<Json<SiteChanges>, JsonRejection>,
+) -> Response {
+    let changes = match request {
+        Ok(Json(changes)) => changes,
+        Err(error) => return failure(error.status(), error.body_text()),
+    };
+    match deployer.check_sites(&changes).await {
+        Ok(problems) => Json(SiteCheckReply { problems }).into_response(),
+        Err(error) => change_failure(&error),
     }
 }
 

@@ -12,8 +12,9 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use http_body_util::BodyExt as _;
 use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
-use wattle_contracts::record::{Record, RecordBody, RecordKey, Revoked};
+use wattle_contracts::record::{Record, RecordBody, RecordKey, Revoked, Site, SiteRecord as _};
 use wattle_contracts::trust::NodeCertificate;
+use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_net::{Mesh, RecordSnapshot, WallClock};
 use wattle_node_api::{
@@ -24,6 +25,7 @@ use wattle_node_api::{
 };
 use wattle_node_base::state::NodeState;
 
+use super::links::change_failure;
 use super::{Shared, apply_failure, failure};
 use crate::api::caller::Caller;
 use crate::deploy::{ApplyError, Deployer, Drafts, Signer};
@@ -111,29 +113,30 @@ async fn take(
     }
 }
 
-/// Accepts a batch of configuration values that an operator has signed.
+/// Accepts a batch of records that an operator has signed.
 async fn take_batch(
     State(deployer): State<Arc<Deployer>>,
     request: Result<Json<BatchRequest>, JsonRejection>,
 ) -> Response {
-    let read: Result<Vec<Record>, _> = match request {
-        Ok(Json(request)) => request.records.iter().map(Base64Wire::read).collect(),
+    let request = match request {
+        Ok(Json(request)) => request,
         Err(error) => return failure(error.status(), error.body_text()),
     };
+    let read: Result<Vec<Record>, _> = request.records.iter().map(Base64Wire::read).collect();
     let records = match read {
         Ok(records) => records,
         Err(error) => return failure(StatusCode::BAD_REQUEST, error),
     };
     // Apps can't be batched: they are declared under a lock, and their previous version is kept.
-    if let Some(other) = records.iter().find(|record| !matches!(record.key, RecordKey::Config(_))) {
+    if let Some(other) = records.iter().find(|record| !BatchRequest::accepts(&record.key)) {
         let why = format!("{} is not a configuration value: send it to /v1/records", other.key);
         return failure(StatusCode::BAD_REQUEST, why);
     }
     let taken: Vec<_> =
         records.iter().map(|record| RecordReply { key: record.key.to_string() }).collect();
-    match deployer.take_all(records).await {
+    match deployer.take_batch(records, &request.replaces).await {
         Ok(()) => Json(taken).into_response(),
-        Err(error) => apply_failure(&error),
+        Err(error) => change_failure(&error),
     }
 }
 
@@ -185,6 +188,11 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
     let Some(mesh) = state.mesh() else { return starting() };
     let (records, mut former) = (mesh.records(), Vec::new());
     let prints = match (of.as_str(), of.parse::<Revoked>()) {
+        (_, revoked) if lacks_addressed(&state, mesh, revoked.as_ref().ok()) => {
+            let why = "this node lacks the values and secrets of other sites, which this change \
+                       would invalidate: run this command at a central site, such as the office";
+            return failure(StatusCode::CONFLICT, why);
+        }
         ("charter", _) => of_declarations(mesh, &records),
         ("authority", _) => of_authority(mesh, &records),
         (_, Ok(Revoked::Node(node))) if is_in_other_leaf(mesh, node) => {
@@ -216,6 +224,26 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
         Ok(prints) => Json(FingerprintsReply { prints, former }).into_response(),
         Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, error),
     }
+}
+
+/// Whether this node may lack records that are addressed to other sites, and whose signer is about to lose its rights.
+/// Without `revoked`, those are all nodes or the authority.
+fn lacks_addressed(state: &NodeState, mesh: &Mesh, revoked: Option<&Revoked>) -> bool {
+    let may_have_signed = match revoked {
+        Some(Revoked::Node(node)) => {
+            let view = mesh.view();
+            let node = view.node(mesh.present(*node));
+            node.is_some_and(|node| node.cell != state.cell())
+        }
+        Some(Revoked::Operator(_) | Revoked::Admin(_)) | None => true,
+        Some(Revoked::Renewer(_) | Revoked::Invitation(_) | Revoked::Publisher(_)) => false,
+    };
+    // A leaf can't see whether such records exist, only that the mesh uses the features that come with them.
+    let may_exist = || {
+        mesh.needs() >= RELEASE_0_4
+            || mesh.records().iter().any(|record| Site::site_of(&record.key).is_some())
+    };
+    may_have_signed && !state.holds_all_sites() && may_exist()
 }
 
 /// Whether this node is in a leaf, and does not see the member `node`.

@@ -1,0 +1,74 @@
+//! Reads the values of sites from a node, and requests changes to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, ensure};
+use http::Method;
+use wattle_contracts::id::{CellName, ConfigName};
+use wattle_contracts::record::{Site, SiteRecord as _, SiteValues};
+use wattle_node_api::signing::Asked;
+use wattle_node_api::{
+    ChangeReply, Client, ClientError, RosterSiteInfo, SiteChanges, SiteValuesReply, ValuesChange,
+};
+use wattle_node_local::timestamp;
+
+/// The values that a node holds, as the base of a change.
+pub(super) struct KnownValues(pub(super) SiteValuesReply);
+
+impl KnownValues {
+    pub(super) async fn fetch(client: &Client) -> Result<Self, ClientError> {
+        client.get("/v1/sites/values").await.map(Self)
+    }
+
+    /// The values of the site `id`.
+    pub(super) fn of(&self, id: &CellName) -> BTreeMap<ConfigName, String> {
+        self.0.sites.get(id).map(|stored| stored.record.values.clone()).unwrap_or_default()
+    }
+
+    /// The names of the values that an app declares or a site has.
+    pub(super) fn names(&self) -> BTreeSet<&ConfigName> {
+        let set = self.0.sites.values().flat_map(|stored| stored.record.values.keys());
+        self.0.declared.iter().chain(set).collect()
+    }
+
+    /// The change that gives the site `id` these `values`, unless another change comes first.
+    pub(super) fn change(
+        &self,
+        id: &CellName,
+        values: BTreeMap<ConfigName, String>,
+    ) -> ValuesChange {
+        let replaces = self.0.sites.get(id).map(|stored| stored.version);
+        ValuesChange { replaces, values, at: timestamp::now() }
+    }
+
+    /// Requests `changes`. An operator's key signs only the records that follow from them.
+    pub(super) async fn submit(
+        &self,
+        client: &Client,
+        changes: &SiteChanges,
+    ) -> Result<ChangeReply, ClientError> {
+        let mut records = Vec::new();
+        for change in &changes.sites {
+            let id = &change.id;
+            if let Some(name) = &change.name {
+                records.push((Site::key(id), Site { name: name.clone() }.to_body()));
+            }
+            if let Some(values) = &change.values {
+                let current = self.0.sites.get(id).map(|stored| &stored.record);
+                records.push((SiteValues::key(id), values.record_after(current).to_body()));
+            }
+        }
+        client.declare(Method::PATCH, "/v1/sites", changes, &Asked::records(records)).await
+    }
+}
+
+/// Refuses a site whose values the connected node lacks.
+pub(super) fn check_is_held(site: &RosterSiteInfo) -> Result<()> {
+    ensure!(
+        site.values.is_some(),
+        "this node has the values of its own site only, and not those of `{}`: run the command at a \
+         central site, such as the office",
+        site.name
+    );
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! The secrets that belong to one site.
+//!
+//! Such a secret has the site in its [name](ConfigKey::at_site), and takes the place of the shared secret there. Any node
+//! can claim a label, so it is sealed and handed over only to the nodes that the roster binds to the site. It is also
+//! sealed to custodians at the office, which hand it over to the site's later machines.
+
+use wattle_contracts::call::CallError;
+use wattle_contracts::id::{CellName, ComponentId, ConfigName, NodeId};
+use wattle_contracts::record::{ConfigKey, OfflineSite, RecordKey, Secret};
+use wattle_mesh_core::bundles::recipients;
+use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::roster::{Roster, RosterMember};
+use wattle_mesh_net::{Mesh, RecordSnapshot};
+
+use super::sites::CUSTODIANS;
+use super::{SecretService, owner, reader, secret_in};
+
+/// The site to which a signed label binds `node`.
+pub(crate) fn bound_site(roster: &Roster, node: NodeId) -> Option<CellName> {
+    roster.member(node)?.bound.get(CellName::LABEL)?.parse().ok()
+}
+
+/// Whether `member` has the labels that `owner` requires.
+fn may_run(owner: &Target<'_>, member: &RosterMember) -> bool {
+    let mut labels = member.claimed.clone();
+    labels.extend(member.bound.clone());
+    owner.may_run_on(&labels)
+}
+
+impl SecretService {
+    /// The secret that `component` reads as `name` on this node: its site's own, or else the shared one. `None` if the
+    /// name is that of a site's secret, which no component may ask for.
+    pub(super) fn in_force(
+        &self,
+        records: &RecordSnapshot,
+        component: &ComponentId,
+        name: ConfigName,
+    ) -> Option<ConfigKey> {
+        let shared = ConfigKey { component: component.clone(), name };
+        if shared.site().is_some() {
+            return None;
+        }
+
+        let own = shared.at_site(&self.state.cell()).ok();
+        Some(own.filter(|own| secret_in(records, own).is_some()).unwrap_or(shared))
+    }
+
+    /// The nodes to which a secret of `component` for `site` is sealed, also if they are off now.
+    pub(crate) fn nodes_for_site(
+        &self,
+        desired: &DesiredState,
+        component: &ComponentId,
+        site: &CellName,
+    ) -> Result<Vec<NodeId>, CallError> {
+        let mesh = self.state.mesh_started()?;
+        let roster = mesh.roster();
+        // The labels of a component that is not declared yet are unknown, so its nodes fetch the secret later.
+        let is_declared = owner(desired, component).is_ok();
+        let reader = is_declared.then(|| reader(desired, component)).transpose()?;
+
+        let mut nodes = vec![self.state.id()];
+        nodes.extend(self.custodians(mesh, &roster, reader.as_ref(), site));
+        let readers = roster.members().filter(|(node, member)| {
+            reader.as_ref().is_some_and(|reader| may_run(reader, member))
+                && bound_site(&roster, *node).as_ref() == Some(site)
+        });
+        nodes.extend(readers.map(|(node, _)| node));
+
+        nodes.truncate(Secret::MAX_NODES);
+        nodes.sort();
+        nodes.dedup();
+        Ok(nodes)
+    }
+
+    /// The custodians besides this node: its neighbours, or the nodes of a hub if this node is at `site` itself. The
+    /// office of an offline site has custodians in any case, since it packs the site's bundles.
+    fn custodians(
+        &self,
+        mesh: &Mesh,
+        roster: &Roster,
+        reader: Option<&Target<'_>>,
+        site: &CellName,
+    ) -> Vec<NodeId> {
+        let (view, records, rights) = (mesh.view(), mesh.records(), mesh.rights());
+        // Before a mesh has leaves, other shops are hubs too.
+        let is_office = |cell: &&CellName| {
+            let mut members = roster.members().filter(|(_, member)| member.site() == **cell);
+            reader.is_some_and(|reader| !members.any(|(_, member)| may_run(reader, member)))
+                && !view.leaves.contains(*cell)
+        };
+        let own = self.state.cell();
+        let office = if own == *site {
+            view.alive().map(|node| &node.cell).filter(|cell| *cell != site).find(is_office)
+        } else {
+            Some(&own)
+        };
+        let others = view.alive().filter(|node| !node.is_self && Some(&node.cell) == office);
+        let mut custodians: Vec<NodeId> = others.take(CUSTODIANS).map(|node| node.id).collect();
+
+        let declared = records.get(&OfflineSite::key(site)).and_then(OfflineSite::of);
+        if let Some((_, OfflineSite { via, .. })) = declared.filter(|(_, it)| it.via != own) {
+            let summary = records.get(&RecordKey::Cell(via.clone()));
+            custodians.extend(recipients(&via, summary, [], &rights).into_iter().take(CUSTODIANS));
+        }
+        custodians
+    }
+}
+
+/// The members of `site` that could run `owner`, but whose label `cell` is only claimed.
+pub(crate) fn unbound_members<'a>(
+    roster: &'a Roster,
+    owner: Option<&Target<'_>>,
+    site: &CellName,
+) -> Vec<(NodeId, &'a RosterMember)> {
+    let unbound = roster.members().filter(|(node, member)| {
+        member.site() == *site
+            && bound_site(roster, *node).is_none()
+            && owner.is_none_or(|owner| may_run(owner, member))
+    });
+    unbound.collect()
+}
