@@ -98,7 +98,10 @@ pub use timer::{CatchUp, DuringPartition, TimerSpec};
 pub use timer_runs::{TimerRun, TimerRuns};
 pub use update::{Update, UpdatePolicy};
 pub use update_verdicts::{UpdateFailure, UpdateVerdict, UpdateVerdicts};
-pub use upgrade::{ReleaseFile, ReleaseVersion, Upgrade, UpgradeReport, UpgradeState};
+pub use upgrade::{
+    ReleaseFile, ReleaseVersion, Upgrade, UpgradeOutcome, UpgradePlace, UpgradeReport,
+    UpgradeState, WindowWaiver,
+};
 pub use window::{Window, WindowOverrides, WindowWait};
 
 use open_app::ReadApp;

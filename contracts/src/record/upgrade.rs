@@ -6,12 +6,14 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right};
+use super::{Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, Window};
 use crate::id::{CellName, Digest, LocalName, NodeId, PublisherKey};
 
-/// The names of the two kinds of records.
+/// The names of the kinds of records.
 const KIND: &str = "upgrade";
+const WAIVER_KIND: &str = "upgrade-window-waiver";
 const REPORT_KIND: &str = "upgrade-report";
+const OUTCOME_KIND: &str = "upgrade-outcome";
 
 /// The release that nodes are to run. It gives code execution on them, so only admins and the authority may write it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +32,24 @@ pub struct Upgrade {
     pub healthy_seconds: u32,
     /// The time from its start within which it must have proven itself, in seconds.
     pub deadline_seconds: u32,
+    /// The sites that must have proven the release before any other begins.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub pilots: BTreeSet<CellName>,
+    /// The hours in which nodes may switch; `None` for any time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub window: Option<Window>,
+}
+
+/// An admin's permission to switch outside the window.
+///
+/// It is a record of its own, because a changed [`Upgrade`] is a new upgrade, which no earlier rollback stops.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WindowWaiver {
+    /// The upgrade that it applies to.
+    pub upgrade: Hlc,
+    /// The sites that it is for; empty for all.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub cells: BTreeSet<CellName>,
 }
 
 /// The signed program of a release.
@@ -65,6 +85,36 @@ pub struct UpgradeReport {
     /// The node's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// Its place in the order, until it has switched. Version 0.3 states none, and goes strictly by node id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<UpgradePlace>,
+}
+
+/// The place of a node in the order in which nodes switch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpgradePlace {
+    /// Whether it votes in the stores of other sites, and so goes before them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_central: bool,
+    /// The number of its request for a turn; `None` while it stands aside.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ticket: Option<u64>,
+    /// The nodes that it lets go first, each with its ticket.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub yields_to: Vec<(NodeId, u64)>,
+}
+
+/// A hub's statement of the results that every site needs. The reports of a leaf reach only the hubs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UpgradeOutcome {
+    /// The upgrade that it is about.
+    pub upgrade: Hlc,
+    /// Whether all pilots have proven the release.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_piloted: bool,
+    /// A node that has rolled the upgrade back, with its report.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<(NodeId, UpgradeReport)>,
 }
 
 /// The state of a node in an upgrade.
@@ -96,13 +146,7 @@ impl Upgrade {
 
     /// The key of the mesh's one record of this kind.
     pub fn key() -> RecordKey {
-        let (kind, name) = (LocalName::fixed(KIND), "wattle".into());
-        RecordKey::Other(Box::new(OtherKey {
-            kind,
-            right: Right::Admin,
-            kept: Kept::History,
-            name,
-        }))
+        admin_key(KIND)
     }
 
     /// Whether `key` is that key.
@@ -137,16 +181,33 @@ impl Upgrade {
     }
 }
 
+impl WindowWaiver {
+    /// The key of the mesh's one record of this kind.
+    pub fn key() -> RecordKey {
+        admin_key(WAIVER_KIND)
+    }
+
+    /// The body of its record.
+    pub fn to_body(&self) -> RecordBody {
+        RecordBody::Open(Box::new(Open::new(LocalName::fixed(WAIVER_KIND), self)))
+    }
+
+    /// The waiver that `record` states, if any.
+    pub fn of(record: &Record) -> Option<Self> {
+        let RecordBody::Open(open) = &record.body else { return None };
+        (record.key == Self::key()).then(|| serde_json::from_slice(&open.bytes).ok())?
+    }
+
+    /// Whether it lets the nodes of `cell` switch to the upgrade `id`.
+    pub fn covers(&self, id: Hlc, cell: &CellName) -> bool {
+        self.upgrade == id && (self.cells.is_empty() || self.cells.contains(cell))
+    }
+}
+
 impl UpgradeReport {
     /// The key of the report of `node`.
     pub fn key(node: NodeId) -> RecordKey {
-        let (kind, name) = (LocalName::fixed(REPORT_KIND), node.to_string());
-        RecordKey::Other(Box::new(OtherKey {
-            kind,
-            right: Right::Member,
-            kept: Kept::Latest,
-            name,
-        }))
+        member_key(REPORT_KIND, node)
     }
 
     /// The body of its record.
@@ -157,6 +218,23 @@ impl UpgradeReport {
     /// Parses the writer's report from a record, if it is of this kind.
     pub fn of(record: &Record) -> Option<Self> {
         super::update_verdicts::own_report(record, REPORT_KIND)
+    }
+}
+
+impl UpgradeOutcome {
+    /// The key of the statement of `node`.
+    pub fn key(node: NodeId) -> RecordKey {
+        member_key(OUTCOME_KIND, node)
+    }
+
+    /// The body of its record.
+    pub fn to_body(&self) -> RecordBody {
+        RecordBody::Open(Box::new(Open::new(LocalName::fixed(OUTCOME_KIND), self)))
+    }
+
+    /// Parses the writer's statement from a record, if it is of this kind.
+    pub fn of(record: &Record) -> Option<Self> {
+        super::update_verdicts::own_report(record, OUTCOME_KIND)
     }
 }
 
@@ -215,6 +293,24 @@ impl fmt::Display for ReleaseVersion {
     }
 }
 
+fn admin_key(kind: &'static str) -> RecordKey {
+    RecordKey::Other(Box::new(OtherKey {
+        kind: LocalName::fixed(kind),
+        right: Right::Admin,
+        kept: Kept::History,
+        name: "wattle".into(),
+    }))
+}
+
+fn member_key(kind: &'static str, node: NodeId) -> RecordKey {
+    RecordKey::Other(Box::new(OtherKey {
+        kind: LocalName::fixed(kind),
+        right: Right::Member,
+        kept: Kept::Latest,
+        name: node.to_string(),
+    }))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -236,5 +332,24 @@ mod tests {
         assert_eq!(Upgrade::of(&sign("other/upgrade/mesh/history/wattle")), None);
         let later: UpgradeState = serde_json::from_str("\"paused\"").unwrap();
         assert_eq!(later, UpgradeState::Waiting);
+        assert_eq!(serde_json::to_string(&upgrade).unwrap(), json);
+    }
+
+    #[test]
+    fn only_an_admin_waives_the_window_and_only_that_of_one_upgrade() {
+        let id = Hlc { millis: 7, counter: 0 };
+        let north: CellName = "north".parse().unwrap();
+        let waiver = WindowWaiver { upgrade: id, cells: [north.clone()].into() };
+        let read = |key: &str| {
+            let signer = SigningKey::from_seed([6; 32]).unwrap();
+            let record = Record::sign(&signer, key.parse().unwrap(), id, waiver.to_body());
+            WindowWaiver::of(&record.unwrap())
+        };
+        assert_eq!(read("other/upgrade-window-waiver/admin/history/wattle"), Some(waiver.clone()));
+        assert_eq!(read("other/upgrade-window-waiver/mesh/history/wattle"), None);
+
+        assert!(waiver.covers(id, &north));
+        assert!(!waiver.covers(id, &"south".parse().unwrap()));
+        assert!(!waiver.covers(Hlc { millis: 8, counter: 0 }, &north));
     }
 }

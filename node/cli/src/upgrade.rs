@@ -1,6 +1,8 @@
 //! `wattle mesh upgrade`.
 
+mod describe;
 mod progress;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,20 +12,24 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use wattle_contracts::artifact;
 use wattle_contracts::id::{CellName, Digest};
-use wattle_contracts::record::{RecordBody, ReleaseFile, ReleaseVersion, Upgrade};
-use wattle_node_api::{ArtifactReply, Client, TransferInfo, UpgradeReply};
+use wattle_contracts::record::{RecordBody, ReleaseFile, ReleaseVersion, Upgrade, WindowWaiver};
+use wattle_node_api::{ArtifactReply, Client, ClientError, TransferInfo, UpgradeReply};
 use wattle_node_daemon::ReleaseIdentity;
 
-pub(crate) use self::progress::{notice, settle};
+pub(crate) use self::describe::notice;
+pub(crate) use self::progress::settle;
+use self::progress::{Postponed, follow};
+use self::window::WindowArgs;
 use super::operator::{Signer, put};
 use super::output::{notes, print, print_json};
+use super::site::{SiteRef, fetch_roster, quoted};
 use super::status::section;
 use super::units::{SECONDS, duration};
 use super::{NodeArgs, sign, transfers};
 
 const PATH: &str = "/v1/upgrade";
 
-/// Upgrade Wattle itself on all nodes, one by one.
+/// Upgrade Wattle itself on all nodes, site by site.
 ///
 /// Each node fetches the signed program, waits for its turn, finishes its calls and starts the new program. If that
 /// fails, the node rolls back and the others stay as they are. Offline sites follow with their next bundle. This needs
@@ -34,11 +40,22 @@ pub(super) struct UpgradeArgs {
     #[command(subcommand)]
     verb: Option<UpgradeVerb>,
     /// The `wattle` program of the release, signed with `wattle component sign`: one file for each processor.
-    #[arg(value_name = "FILE", required = true)]
+    #[arg(value_name = "FILE", required_unless_present = "now")]
     files: Vec<PathBuf>,
     /// Upgrade only this site. Repeatable.
+    #[arg(long = "site", value_name = "NAME")]
+    sites: Vec<SiteRef>,
+    /// Like --site, by the site's id.
     #[arg(long = "cell", value_name = "SITE")]
     cells: Vec<CellName>,
+    /// Upgrade this site first. The others begin once the release has proven itself there. Repeatable.
+    #[arg(long = "pilot", value_name = "NAME")]
+    pilots: Vec<SiteRef>,
+    #[command(flatten)]
+    window: WindowArgs,
+    /// Instead of a file: let the declared upgrade switch outside its window, everywhere or at the sites of --site.
+    #[arg(long, conflicts_with_all = ["files", "pilots", "window", "force", "healthy_after", "deadline"])]
+    now: bool,
     /// Also replace a later version, or another build of the same one.
     #[arg(long)]
     force: bool,
@@ -48,7 +65,8 @@ pub(super) struct UpgradeArgs {
     /// The time from its start after which a node rolls back a program that has not proven itself.
     #[arg(long, value_name = "SECONDS", default_value = "300", value_parser = duration(SECONDS, 2..=86_400))]
     deadline: Duration,
-    /// The time without any progress after which this command gives up. The upgrade continues.
+    /// The time without any progress after which this command gives up, not counting the wait for a window. The upgrade
+    /// continues.
     #[arg(long, value_name = "SECONDS", default_value = "600", value_parser = duration(SECONDS, 1..=86_400))]
     timeout: Duration,
     /// Return once the upgrade is declared.
@@ -94,6 +112,7 @@ struct Cancel {
 impl UpgradeArgs {
     pub(super) async fn run(mut self) -> Result<()> {
         match self.verb.take() {
+            None if self.now => self.waive_window().await,
             None => self.declare().await,
             Some(UpgradeVerb::Status(UpgradeStatus { node })) => {
                 let client = node.client()?;
@@ -104,7 +123,7 @@ impl UpgradeArgs {
                 }
                 let names = upgrade.nodes.iter().filter_map(|it| Some((it.node, it.name.clone()?)));
                 let lines = transfers::lines(&transfers, &names.collect());
-                print(&(progress::overview(&upgrade) + &section("transfers", lines)))
+                print(&(describe::overview(&upgrade) + &section("transfers", lines)))
             }
             Some(UpgradeVerb::Cancel(verb)) => verb.run().await,
         }
@@ -122,12 +141,18 @@ impl UpgradeArgs {
         let mut upgrade = Upgrade {
             version,
             programs: BTreeMap::new(),
-            cells: self.cells.iter().cloned().collect(),
+            cells: self.selected_sites(&client).await?,
             is_forced: self.force,
             healthy_seconds,
             deadline_seconds,
+            pilots: BTreeSet::new(),
+            window: self.window.window()?,
         };
+        if !self.pilots.is_empty() || upgrade.window.is_some() {
+            upgrade.pilots = self.find_pilots(&client, &upgrade).await?;
+        }
         check(&upgrade, &client.get(PATH).await?)?;
+
         for (processor, (path, file)) in files {
             let file = upload(&client, file).await;
             let file = file.with_context(|| format!("can't upload {}", path.display()))?;
@@ -135,21 +160,92 @@ impl UpgradeArgs {
         }
         put(&client, &key, Upgrade::key(), upgrade.to_body()).await?;
 
-        let (mut reply, mut outcome) = (client.get(PATH).await?, Ok(()));
-        if !self.no_wait {
-            (reply, outcome) = progress::follow(&client, reply, self.timeout).await;
+        self.await_outcome(&client, &format!("declared Wattle {}", upgrade.version)).await
+    }
+
+    /// Lets the declared upgrade switch outside its window.
+    async fn waive_window(self) -> Result<()> {
+        let client = self.node.client()?;
+        let key = self.signer.read(&self.node)?;
+        let sites = self.selected_sites(&client).await?;
+
+        let waiver = window::waiver(&client.get(PATH).await?, sites)?;
+        put(&client, &key, WindowWaiver::key(), waiver.to_body()).await?;
+
+        self.await_outcome(&client, "the upgrade no longer waits for its window").await
+    }
+
+    /// Follows the upgrade and prints its result, or else only the change that was `made`.
+    async fn await_outcome(&self, client: &Client, made: &str) -> Result<()> {
+        let mut reply = client.get(PATH).await?;
+        if !self.node.json {
+            eprint!("{}", notes(describe::missing_zones(&reply).as_slice()));
         }
+
+        let mut outcome = Ok(());
+        if !self.no_wait {
+            // After a waiver for some sites, the others wait as the operator wants them to.
+            let postponed = if self.now { Postponed::Skip } else { Postponed::Await };
+            (reply, outcome) = follow(client, reply, self.timeout, postponed).await;
+        }
+
         if self.node.json {
             print_json(&reply)?;
         } else if self.no_wait {
-            print(&format!(
-                "declared Wattle {}; see: wattle mesh upgrade status\n",
-                upgrade.version
-            ))?;
+            print(&format!("{made}; see: wattle mesh upgrade status\n"))?;
         } else if outcome.is_ok() {
-            print(&(progress::summary(&reply) + &notes(&progress::absentees(&reply))))?;
+            print(&(describe::summary(&reply) + &notes(&describe::absentees(&reply))))?;
         }
         outcome
+    }
+
+    /// The ids of the sites that `--site` and `--cell` name.
+    async fn selected_sites(&self, client: &Client) -> Result<BTreeSet<CellName>> {
+        let mut cells: BTreeSet<CellName> = self.cells.iter().cloned().collect();
+        if self.sites.is_empty() {
+            return Ok(cells);
+        }
+
+        let roster = match fetch_roster(client).await {
+            Err(ClientError::TooOld { .. }) => None,
+            roster => Some(roster?),
+        };
+        for site in &self.sites {
+            cells.insert(match (&roster, site) {
+                (Some(roster), _) => site.find_open(roster)?.id.clone(),
+                // An older node knows only ids.
+                (None, SiteRef::Id(id)) => id.clone(),
+                (None, SiteRef::Name(name)) => name.as_str().parse()?,
+            });
+        }
+        Ok(cells)
+    }
+
+    /// The ids of the pilots. Fails on an older node, which would accept pilots and a window, and ignore them.
+    async fn find_pilots(&self, client: &Client, upgrade: &Upgrade) -> Result<BTreeSet<CellName>> {
+        let roster = match fetch_roster(client).await {
+            Err(ClientError::TooOld { version }) => bail!(
+                "--pilot and --window need Wattle 0.4, but this node runs {version}, so nothing was changed: upgrade \
+                 without these flags (--site selects sites)"
+            ),
+            roster => roster?,
+        };
+
+        let mut pilots = BTreeSet::new();
+        for pilot in &self.pilots {
+            let site = pilot.find_open(&roster)?;
+            let name = quoted(&site.name);
+            ensure!(
+                !site.members.is_empty(),
+                "the site {name} has no machine, so it can't be the pilot: name another"
+            );
+            ensure!(
+                upgrade.covers(&site.id),
+                "the pilot {name} is not among the sites to upgrade: add --site {name}"
+            );
+            pilots.insert(site.id.clone());
+        }
+        Ok(pilots)
     }
 }
 
@@ -203,7 +299,10 @@ fn check(upgrade: &Upgrade, now: &UpgradeReply) -> Result<()> {
     let cells = now.nodes.iter().map(|node| &node.cell).chain(&now.offline_sites);
     let cells: BTreeSet<&CellName> = cells.collect();
     if let Some(cell) = upgrade.cells.iter().find(|cell| !now.partial && !cells.contains(cell)) {
-        bail!("this node knows no site `{cell}`; see: wattle node ls");
+        bail!(
+            "this node knows no machine of the site `{}`; see: wattle node ls",
+            describe::site(now, cell)
+        );
     }
     let covered = now.nodes.iter().filter(|node| upgrade.covers(&node.cell));
     match covered.map(|node| node.version.as_ref()).min().flatten() {

@@ -24,6 +24,7 @@ mod store_move;
 mod stores;
 mod unserved;
 mod update;
+mod upgrade_gate;
 mod versions;
 mod write;
 

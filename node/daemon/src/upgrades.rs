@@ -5,18 +5,27 @@ mod describe;
 mod facts;
 mod folder;
 mod identity;
+mod outcome;
+mod trial;
 
+use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use tokio::time::sleep;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 use wattle_contracts::artifact;
 use wattle_contracts::id::{CellName, ComponentId, Digest, NodeId};
-use wattle_contracts::record::{Hlc, ReleaseFile, Revoked, Upgrade, UpgradeReport, UpgradeState};
-use wattle_mesh_core::upgrade::{Proof, Release, Standing, Trial, Turn, Turns};
-use wattle_mesh_net::{Mesh, RecordSnapshot};
+use wattle_contracts::record::{
+    Hlc, ReleaseFile, Revoked, SiteRecord as _, SiteValues, Upgrade, UpgradePlace, UpgradeReport,
+    UpgradeState, WindowWaiver,
+};
+use wattle_mesh_core::upgrade::{
+    Attempts, ContactWatch, Delay, Release, Standing, Surroundings, Trial, Turn, Turns,
+};
+use wattle_mesh_net::{Mesh, RecordSnapshot, WallClock};
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_local::data_dir::DataDirLock;
@@ -31,6 +40,12 @@ use crate::providers::ProviderHost;
 
 /// Interval between two checks, while the node waits for its turn or is on trial.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Interval between two checks while no record changes, and the node may wait for days.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Maximum time for which the first report waits for a program that only has to be unpacked.
+const UNPACK_TIME: Duration = Duration::from_secs(10);
 
 /// Delay before a failed fetch or report is repeated.
 const RETRY_DELAY: Duration = Duration::from_secs(3);
@@ -51,6 +66,9 @@ pub(crate) struct Upgrader {
     pub(crate) own: OwnProgram,
 }
 
+/// The program of a release, or the reason why it is not on the disk yet.
+type Obtained = Result<Release, String>;
+
 /// The declared upgrade, with its id.
 pub(crate) fn declared(records: &RecordSnapshot) -> Option<(Hlc, Upgrade)> {
     let record = records.get(&Upgrade::key())?;
@@ -62,18 +80,39 @@ fn report_of(records: &RecordSnapshot, node: NodeId) -> Option<UpgradeReport> {
     UpgradeReport::of(records.get(&UpgradeReport::key(node))?)
 }
 
+/// The last permission to switch outside a window.
+fn waiver_of(records: &RecordSnapshot) -> Option<WindowWaiver> {
+    WindowWaiver::of(records.get(&WindowWaiver::key())?)
+}
+
+/// The time zone of the site `cell`, if it has one.
+fn zone_of(records: &RecordSnapshot, cell: &CellName) -> Option<String> {
+    let (_, site) = SiteValues::of(records.get(&SiteValues::key(cell))?)?;
+    site.values
+        .into_iter()
+        .find_map(|(name, zone)| (name.as_str() == SiteValues::ZONE).then_some(zone))
+}
+
 impl Upgrader {
     /// Runs until the node stops, or is to switch. Returns the trial to begin once it has drained.
     pub(crate) async fn run(mut self) -> Option<(OwnProgram, Trial)> {
-        let stopping = self.state.stopping().clone();
-        let trial = stopping.run_until_cancelled(self.follow()).await?;
+        let state = self.state.clone();
+        let mesh = self.mesh.clone();
+        let upgrade = async {
+            if let Some(trial) = self.own.programs.trial().cloned() {
+                self.prove(&trial).await?;
+            }
+            state.stopping().run_until_cancelled(self.follow()).await
+        };
+
+        let trial = tokio::select! {
+            trial = upgrade => trial?,
+            never = outcome::keep_stated(&state, &mesh) => match never {},
+        };
         Some((self.own, trial))
     }
 
     async fn follow(&mut self) -> Trial {
-        if let Some(trial) = self.own.programs.trial().cloned() {
-            self.prove(&trial).await;
-        }
         self.own.remove_unused();
         let (mut records, key) = (self.mesh.watch_records(), Upgrade::key());
         loop {
@@ -95,34 +134,8 @@ impl Upgrader {
         }
     }
 
-    /// Waits until the running program has been healthy for long enough. The launcher enforces the deadline.
-    async fn prove(&mut self, trial: &Trial) {
-        self.report(trial.upgrade, UpgradeState::OnTrial, None).await;
-        let mut proof = Proof::default();
-        loop {
-            let obstacle = self.obstacle(&trial.baseline).await;
-            let is_proven = proof.observe(self.state.now(), trial, obstacle.is_none());
-            let saved = self.own.change(|programs| match &obstacle {
-                Some(obstacle) => programs.note_obstacle(obstacle),
-                None if is_proven => programs.prove(),
-                None => {}
-            });
-            match saved {
-                Ok(()) if is_proven => break,
-                Ok(()) => {}
-                Err(error) => tracing::warn!("can't save the state of the trial: {error:#}"),
-            }
-            sleep(CHECK_INTERVAL).await;
-        }
-        tracing::info!(version = %trial.release.version, "the new program has proven itself");
-        if let Err(error) = self.lock.end_trial() {
-            tracing::warn!("can't record the formats of the data folder: {error:#}");
-        }
-        self.mesh.say_reads(self.own.reads()).await;
-    }
-
     /// Does this node's part in `upgrade`. Returns the trial once it is the node's turn.
-    async fn take_part(&self, upgrade: Option<(Hlc, Upgrade)>) -> Option<Trial> {
+    async fn take_part(&mut self, upgrade: Option<(Hlc, Upgrade)>) -> Option<Trial> {
         let Some((id, upgrade)) = upgrade.filter(|(_, upgrade)| upgrade.covers(&self.cell()))
         else {
             // The last report may still claim a turn.
@@ -132,6 +145,14 @@ impl Upgrader {
             self.report(id, state, why).await;
             return None;
         };
+
+        let mut attempts = self.own.folder.attempts(id);
+        let mut watch =
+            attempts.as_ref().map(|it| it.watch(self.state.now(), upgrade.healthy_seconds));
+        if let (Some(attempts), Some(watch)) = (&mut attempts, &mut watch) {
+            self.judge_rollback(id, attempts, watch).await;
+        }
+
         let file = match self.own.programs.standing(&self.own.node, id, &upgrade) {
             Standing::Due(file) => file,
             Standing::Final(state, why) => {
@@ -139,23 +160,19 @@ impl Upgrader {
                 return None;
             }
         };
-        let release = self.obtain(id, &upgrade, file).await;
-        let mut turns = Turns::new(self.state.id());
-        loop {
-            if self.mesh.rights().revoked(&Revoked::Publisher(file.publisher)) {
-                let why = format!("the program's publisher {} was revoked", file.publisher);
-                self.report(id, UpgradeState::Unable, Some(why)).await;
-                return None;
-            }
-            match turns.next(self.state.now(), id, &upgrade, &self.surroundings(id, &upgrade)) {
-                Turn::Wait(why) => {
-                    self.report(id, UpgradeState::Waiting, Some(why.to_string())).await;
-                }
-                Turn::Claim => self.report(id, UpgradeState::Switching, None).await,
-                Turn::Switch => break,
-            }
-            sleep(CHECK_INTERVAL).await;
+        if let Some(why) = attempts.as_ref().and_then(|it| it.exhaustion(&upgrade)) {
+            self.report(id, UpgradeState::Unable, Some(why)).await;
+            return None;
         }
+
+        // Peers need this node's answers also while it downloads.
+        let (progress, obtained) = watch::channel(Err("it is fetching the program".to_owned()));
+        let release = tokio::select! {
+            release = self.await_turn(id, &upgrade, file, obtained, watch) => release?,
+            never = self.obtain(&upgrade, file, &progress) => match never {},
+        };
+
+        self.own.folder.save_attempts(&Attempts::begin(attempts.as_ref(), id, self.contact()));
         Some(Trial {
             upgrade: id,
             release,
@@ -168,21 +185,80 @@ impl Upgrader {
         })
     }
 
-    /// Fetches, verifies and unpacks the program, however many attempts that takes.
-    async fn obtain(&self, id: Hlc, upgrade: &Upgrade, file: ReleaseFile) -> Release {
-        self.report(id, UpgradeState::Waiting, Some("it is fetching the program".into())).await;
+    /// Reports this node's place until it is to switch. Returns the release, unless the node may not run it.
+    ///
+    /// `watch` has the contact that an earlier trial has lost.
+    async fn await_turn(
+        &self,
+        id: Hlc,
+        upgrade: &Upgrade,
+        file: ReleaseFile,
+        mut obtained: watch::Receiver<Obtained>,
+        mut watch: Option<ContactWatch>,
+    ) -> Option<Release> {
+        // If it stood aside for that moment, the nodes after it would begin.
+        if self.loader.artifacts().holds(file.digest) {
+            _ = timeout(UNPACK_TIME, obtained.changed()).await;
+        }
+
+        let mut turns = Turns::new(self.state.id(), id, upgrade, WallClock::default().now().0);
+        let mut records = self.mesh.watch_records();
+        loop {
+            if self.mesh.rights().revoked(&Revoked::Publisher(file.publisher)) {
+                let why = format!("the program's publisher {} was revoked", file.publisher);
+                self.report(id, UpgradeState::Unable, Some(why)).await;
+                return None;
+            }
+
+            records.mark_unchanged();
+            let now = self.state.now();
+            let release = obtained.borrow().clone();
+            if let Some(watch) = &mut watch {
+                watch.observe(now, self.contact());
+            }
+            let around = Surroundings {
+                missing_program: release.as_ref().err().cloned(),
+                is_cut_off: watch.is_some_and(|watch| !watch.is_steady(now)),
+                ..self.surroundings(id, upgrade)
+            };
+
+            let turn = turns.next(now, &around);
+            let (state, reason) = match &turn {
+                Turn::Wait(why) => (UpgradeState::Waiting, Some(why.to_string())),
+                Turn::Claim => (UpgradeState::Switching, pause_warning(&turns)),
+                Turn::Switch => return release.ok(),
+            };
+            self.report_at(id, state, reason, Some(turns.place().clone())).await;
+
+            sleep(CHECK_INTERVAL).await;
+            if matches!(turn, Turn::Wait(Delay::Failed | Delay::Pilots | Delay::Window)) {
+                _ = timeout(IDLE_CHECK_INTERVAL, records.changed()).await;
+            }
+        }
+    }
+
+    /// Fetches, verifies and unpacks the program, however many attempts that takes. Each result goes to `progress`.
+    async fn obtain(
+        &self,
+        upgrade: &Upgrade,
+        file: ReleaseFile,
+        progress: &watch::Sender<Obtained>,
+    ) -> Infallible {
         let failed_sources = FailedSources::default();
         loop {
             let (error, delay) = match self.fetch(file, &failed_sources).await {
                 Ok(()) => match self.unpack(upgrade, file).await {
-                    Ok(release) => return release,
+                    Ok(release) => {
+                        _ = progress.send(Ok(release));
+                        return std::future::pending().await;
+                    }
                     Err(error) => {
                         (error.context("it can't unpack the program"), UNPACK_RETRY_DELAY)
                     }
                 },
                 Err(error) => (error.context("it can't fetch the program"), RETRY_DELAY),
             };
-            self.report(id, UpgradeState::Waiting, Some(format!("{error:#}"))).await;
+            _ = progress.send(Err(format!("{error:#}")));
             sleep(delay).await;
         }
     }
@@ -216,8 +292,19 @@ impl Upgrader {
         tokio::task::spawn_blocking(unpack).await?
     }
 
-    /// Writes this node's report, unless it is unchanged. Peers rely on it, so nothing proceeds until that succeeds.
+    /// Writes the report of a node that does not wait for a turn.
     async fn report(&self, upgrade: Hlc, state: UpgradeState, reason: Option<String>) {
+        self.report_at(upgrade, state, reason, None).await;
+    }
+
+    /// Writes this node's report, unless it is unchanged. Peers rely on it, so nothing proceeds until that succeeds.
+    async fn report_at(
+        &self,
+        upgrade: Hlc,
+        state: UpgradeState,
+        reason: Option<String>,
+        place: Option<UpgradePlace>,
+    ) {
         let me = self.state.id();
         let report = UpgradeReport {
             upgrade,
@@ -227,11 +314,18 @@ impl Upgrader {
             processor: self.own.node.processor.into(),
             cell: self.cell(),
             name: self.mesh.view().node(me).and_then(|node| node.name.clone()),
+            place,
         };
-        if report_of(&self.mesh.records(), me).as_ref() == Some(&report) {
+        let last = report_of(&self.mesh.records(), me);
+        if last.as_ref() == Some(&report) {
             return;
         }
-        tracing::info!(%state, reason = report.reason.as_deref(), "upgrade of Wattle");
+
+        if last
+            .is_none_or(|it| (it.upgrade, it.state, &it.reason) != (upgrade, state, &report.reason))
+        {
+            tracing::info!(%state, reason = report.reason.as_deref(), "upgrade of Wattle");
+        }
         while let Err(error) = self.mesh.put_record(UpgradeReport::key(me), report.to_body()).await
         {
             tracing::warn!(%error, "failed to report on the upgrade; trying again");
@@ -242,4 +336,15 @@ impl Upgrader {
     fn cell(&self) -> CellName {
         self.mesh.view().node(self.state.id()).map(|node| node.cell.clone()).unwrap_or_default()
     }
+}
+
+/// The reason to report with a switch that pauses the stores of other sites.
+fn pause_warning(turns: &Turns) -> Option<String> {
+    let mut stores = turns.paused_stores();
+    let first = stores.next()?;
+    let more = match stores.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(format!("its restart pauses the store {first}{more}, where another node does not work"))
 }

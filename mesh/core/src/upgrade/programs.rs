@@ -168,6 +168,11 @@ impl Programs {
         }
     }
 
+    /// Forgets the last rollback, so that its upgrade is tried again.
+    pub fn forget_failure(&mut self) {
+        self.failure = None;
+    }
+
     /// Gives up a release that can't be started. A trial of it has failed.
     pub fn discard(&mut self, release: &Release, why: &str) {
         if self.trial.as_ref().is_some_and(|trial| trial.release == *release) {

@@ -6,7 +6,7 @@ use rand::{Rng as _, SeedableRng as _};
 use wattle_contracts::id::{CellName, Digest, NodeId, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    Hlc, OfflineSite, Record, ReleaseFile, ReleaseVersion, Upgrade, UpgradeState,
+    Hlc, OfflineSite, Record, ReleaseFile, ReleaseVersion, Upgrade, UpgradePlace, UpgradeState,
 };
 
 use super::*;
@@ -14,12 +14,12 @@ use crate::bundles::{Route, files_of};
 use crate::deployment::{StoreStatus, VoterCondition};
 use crate::time::Time;
 
-const ID: Hlc = Hlc { millis: 7, counter: 0 };
-const DEADLINE: u32 = 8;
+pub(super) const ID: Hlc = Hlc { millis: 7, counter: 0 };
+pub(super) const DEADLINE: u32 = 8;
 
 /// The second after which no more faults begin, and the last one.
 const CALM: u64 = 60;
-const END: u64 = 200;
+const END: u64 = 300;
 
 fn version(text: &str) -> ReleaseVersion {
     text.parse().unwrap()
@@ -30,7 +30,7 @@ fn release(text: &str) -> Release {
     Release { version: version(text), digest, checksum: digest }
 }
 
-fn upgrade(text: &str) -> Upgrade {
+pub(super) fn upgrade(text: &str) -> Upgrade {
     let publisher = PublisherKey::from_bytes([1; 32]);
     Upgrade {
         version: version(text),
@@ -40,6 +40,8 @@ fn upgrade(text: &str) -> Upgrade {
         is_forced: false,
         healthy_seconds: 2,
         deadline_seconds: DEADLINE,
+        pilots: [].into(),
+        window: None,
     }
 }
 
@@ -75,8 +77,11 @@ struct Machine {
     start: u64,
     process: Option<(Option<Release>, Turns, Proof)>,
     /// Its reports, each with the second at which the others get it.
-    reports: Vec<(u64, UpgradeState)>,
+    reports: Vec<(u64, Step)>,
 }
+
+/// The state and the place in a report.
+type Step = (UpgradeState, Option<UpgradePlace>);
 
 impl Machine {
     fn is_alive(&self) -> bool {
@@ -85,19 +90,21 @@ impl Machine {
 
     fn seen(&self, second: u64) -> Peer {
         let report = self.reports.iter().rfind(|(arrival, _)| *arrival <= second);
-        Peer { node: self.id, is_alive: self.is_alive(), report: report.map(|one| (ID, one.1)) }
+        Peer {
+            node: self.id,
+            is_alive: self.is_alive(),
+            is_neighbour: true,
+            report: report.map(|(_, (state, _))| (ID, *state)),
+            place: report.and_then(|(_, (_, place))| place.clone()),
+        }
     }
 
     /// Runs for one second, and returns the state to report.
-    fn step(
-        &mut self,
-        second: u64,
-        upgrade: &Upgrade,
-        around: &Surroundings,
-    ) -> Option<UpgradeState> {
+    fn step(&mut self, second: u64, upgrade: &Upgrade, around: &Surroundings) -> Option<Step> {
         let now = Time::since_start(Duration::from_secs(second.checked_sub(self.start)?));
         let (running_release, turns, proof) = self.process.get_or_insert_with(|| {
-            (self.programs.launch(&version("0.3.0"), false), Turns::new(self.id), Proof::default())
+            let turns = Turns::new(self.id, ID, upgrade, second * 1000);
+            (self.programs.launch(&version("0.3.0"), false), turns, Proof::default())
         });
         if let Some(trial) = self.programs.trial() {
             if proof.observe(now, trial, !self.is_broken) {
@@ -106,21 +113,23 @@ impl Machine {
                 self.programs.fail("it hangs");
                 (self.process, self.start) = (None, second + 1);
             }
-            return (!self.is_broken).then_some(UpgradeState::OnTrial);
+            return (!self.is_broken).then_some((UpgradeState::OnTrial, None));
         }
         let node = running(running_release.as_ref());
         if let Standing::Final(state, _) = self.programs.standing(&node, ID, upgrade) {
-            return Some(state);
+            return Some((state, None));
         }
-        match turns.next(now, ID, upgrade, around) {
-            Turn::Wait(_) => return Some(UpgradeState::Waiting),
+        let turn = turns.next(now, around);
+        let place = Some(turns.place().clone());
+        match turn {
+            Turn::Wait(_) => return Some((UpgradeState::Waiting, place)),
             Turn::Claim => {}
             Turn::Switch => {
                 self.programs.begin(trial("0.4.0"));
                 (self.process, self.start) = (None, second + 2);
             }
         }
-        Some(UpgradeState::Switching)
+        Some((UpgradeState::Switching, place))
     }
 }
 
@@ -156,11 +165,13 @@ proptest! {
             let status = StoreStatus::new(cell.iter().map(|one| {
                 (one.id, if one.is_alive() { VoterCondition::Sound } else { VoterCondition::Down })
             }));
+            let has_failed = peers.iter().any(|peer| peer.report == Some((ID, UpgradeState::RolledBack)));
             let around = Surroundings {
-                has_failed: peers.iter().any(|peer| peer.report == Some((ID, UpgradeState::RolledBack))),
-                stores: vec![("shop/orders".parse().unwrap(), status)],
+                gate: if has_failed { Gate::Failed } else { Gate::Open },
+                votes: vec![Vote { store: "shop/orders".into(), is_foreign: false, status }],
                 is_busy: second < CALM && rng.random_bool(0.1),
                 peers,
+                ..Surroundings::default()
             };
             let was_on_trial = cell[me].programs.trial().is_some();
             if let Some(state) = cell[me].step(second, &upgrade, &around)
@@ -171,7 +182,8 @@ proptest! {
             if !was_on_trial && cell[me].programs.trial().is_some() {
                 prop_assert_eq!(cell.iter().filter(|one| one.programs.trial().is_some()).count(), 1);
                 prop_assert!(cell.iter().all(|one| one.programs.failure(ID).is_none()));
-                prop_assert!(2 * working > all || (all <= 2 && working == all - 1));
+                let has_no_majority = 2 * (working + 1) <= all;
+                prop_assert!(2 * working > all || (all <= 2 && working == all - 1) || has_no_majority);
                 prop_assert!(!around.is_busy);
             }
         }
@@ -180,7 +192,7 @@ proptest! {
         prop_assert!(failures == 0 || has_power_cuts || cell.iter().any(|one| one.is_broken));
         for one in &cell {
             prop_assert!(one.is_alive() && one.programs.trial().is_none());
-            prop_assert!(failures == 1 || one.reports.last().unwrap().1 == UpgradeState::Done);
+            prop_assert!(failures == 1 || one.reports.last().unwrap().1.0 == UpgradeState::Done);
         }
     }
 }
@@ -188,23 +200,30 @@ proptest! {
 /// The step of node 1 at `second`, given what it knows of node 0.
 fn turn_at(turns: &mut Turns, second: u64, is_alive: bool, state: Option<UpgradeState>) -> Turn {
     let report = state.map(|state| (ID, state));
-    let peers = vec![Peer { node: NodeId::from_bytes([0; 32]), is_alive, report }];
+    let place = report.map(|_| UpgradePlace { ticket: Some(1), ..UpgradePlace::default() });
+    let node = NodeId::from_bytes([0; 32]);
+    let peers = vec![Peer { node, is_alive, is_neighbour: true, report, place }];
     let around = Surroundings { peers, ..Surroundings::default() };
-    turns.next(Time::since_start(Duration::from_secs(second)), ID, &upgrade("0.4.0"), &around)
+    turns.next(Time::since_start(Duration::from_secs(second)), &around)
+}
+
+fn turns_of_node_1() -> Turns {
+    Turns::new(NodeId::from_bytes([1; 32]), ID, &upgrade("0.4.0"), 0)
 }
 
 #[test]
 fn a_peer_that_disappears_before_its_claim_arrives_keeps_its_turn_for_one_trial() {
     let waiting = Some(UpgradeState::Waiting);
     for (was_alive, state) in [(true, None), (true, waiting), (false, waiting)] {
-        let mut turns = Turns::new(NodeId::from_bytes([1; 32]));
+        let mut turns = turns_of_node_1();
         if was_alive {
             assert_eq!(turn_at(&mut turns, 20, true, state), Turn::Wait(Delay::Turn));
         }
-        assert_eq!(turn_at(&mut turns, 100, was_alive, state), Turn::Wait(Delay::Turn));
+        let delay = if was_alive { Delay::Turn } else { Delay::Absent };
+        assert_eq!(turn_at(&mut turns, 100, was_alive, state), Turn::Wait(delay));
         let end = 100 + u64::from(DEADLINE) + 60;
         for second in 101..=end {
-            assert_eq!(turn_at(&mut turns, second, false, state), Turn::Wait(Delay::Turn));
+            assert_eq!(turn_at(&mut turns, second, false, state), Turn::Wait(Delay::Absent));
         }
         assert_eq!(turn_at(&mut turns, end + 1, false, state), Turn::Claim);
     }
@@ -213,10 +232,33 @@ fn a_peer_that_disappears_before_its_claim_arrives_keeps_its_turn_for_one_trial(
 #[test]
 fn a_dead_peer_that_has_finished_or_never_took_part_delays_nothing() {
     for state in [None, Some(UpgradeState::Done)] {
-        let mut turns = Turns::new(NodeId::from_bytes([1; 32]));
+        let mut turns = turns_of_node_1();
         assert_eq!(turn_at(&mut turns, 100, false, state), Turn::Claim);
         assert_eq!(turn_at(&mut turns, 102, false, state), Turn::Switch);
     }
+}
+
+#[test]
+fn a_live_peer_that_never_answers_holds_a_node_up_for_a_minute() {
+    let mut turns = turns_of_node_1();
+    for second in 100..160 {
+        assert_eq!(turn_at(&mut turns, second, true, None), Turn::Wait(Delay::Turn));
+    }
+    assert_eq!(turn_at(&mut turns, 160, true, None), Turn::Claim);
+}
+
+#[test]
+fn the_office_gets_its_turn_although_some_shop_has_always_just_lost_a_till() {
+    let mut turns = turns_of_node_1();
+    let node = |number| NodeId::from_bytes([number; 32]);
+    let goes = |second: &u64| {
+        let status = StoreStatus::of_working([(node(1), true), (node(2), true), (node(3), false)]);
+        let vote =
+            Vote { store: format!("chain/shop of {}", second / 10), is_foreign: true, status };
+        let around = Surroundings { votes: vec![vote], ..Surroundings::default() };
+        turns.next(Time::since_start(Duration::from_secs(*second)), &around) == Turn::Claim
+    };
+    assert_eq!((0..1000).find(goes), Some(5 * (u64::from(DEADLINE) + 60) + 1));
 }
 
 #[test]

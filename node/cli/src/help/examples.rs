@@ -43,7 +43,9 @@ const EXAMPLES: &[(&str, &[&str])] = &[
         "mesh upgrade",
         &[
             "wattle mesh upgrade wattle-x86_64 wattle-aarch64",
-            "wattle mesh upgrade new/wattle --cell north",
+            "wattle mesh upgrade new/wattle --site north",
+            "wattle mesh upgrade new/wattle --pilot north --window '0 2 * * *' --for 3h",
+            "wattle mesh upgrade --now",
         ],
     ),
     ("mesh upgrade status", &["wattle mesh upgrade status"]),

@@ -32,6 +32,13 @@ pub(crate) enum ReleaseError {
         "this command line can't sign the deletion of the lost store `{0}`, so nothing was changed: use that of Wattle 0.4"
     )]
     SignsNoDeletion(ComponentId),
+    /// These nodes would switch without waiting for a pilot or a window.
+    #[error(
+        "--pilot and --window need Wattle 0.4 on the upgrade's nodes and at the central sites, so nothing was changed. \
+         These nodes are not known to have it: {0}. Upgrade them without these flags (--site selects sites), or revoke \
+         those that are gone for good (wattle access revoke NODE). Only a central site knows the versions of all nodes"
+    )]
+    IgnoresOrder(String),
 }
 
 impl Deployer {

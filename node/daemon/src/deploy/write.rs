@@ -52,6 +52,7 @@ impl Deployer {
     ) -> Result<(), ApplyError> {
         if Upgrade::is_key(&record.key) {
             self.check_members("`wattle mesh upgrade` needs").await?;
+            self.check_upgrade_order(&record).await?;
         }
         // With preconditions, a deletion is part of a declaration that replaces the store.
         let deletion = StoreDeletion::of(&record.key).filter(|_| preconditions.is_none());

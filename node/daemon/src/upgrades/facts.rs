@@ -1,56 +1,77 @@
 //! Gathers the facts on which this node's turn and its trial depend.
 
-use std::collections::BTreeSet;
-
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{Hlc, Upgrade, UpgradeReport, UpgradeState};
+use wattle_contracts::id::{CellName, ComponentId};
+use wattle_contracts::record::{Hlc, Site, SiteRecord as _, StoreInstance, Upgrade};
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::desired_state::Target;
-use wattle_mesh_core::upgrade::{Baseline, Peer, Surroundings};
-use wattle_mesh_net::{NodeStatus, View};
+use wattle_mesh_core::upgrade::{Baseline, Contact, Opening, Reports, Seen, Surroundings, Vote};
+use wattle_mesh_net::{NodeStatus, NodeView, RecordSnapshot, View, WallClock};
 use wattle_node_api::{Client, Status, UpgradeReply};
 use wattle_node_stores::ProviderAccess as _;
 
-use super::{Upgrader, report_of};
+use super::{Upgrader, waiver_of, zone_of};
 
 impl Upgrader {
     /// The state of the other nodes in the upgrade `id`, and of the stores that this node shares with them.
+    ///
+    /// The caller adds what only it knows: whether the program is here, and whether the contact is steady.
     pub(super) fn surroundings(&self, id: Hlc, upgrade: &Upgrade) -> Surroundings {
-        let (view, records, rights) = (self.mesh.view(), self.mesh.records(), self.mesh.rights());
-        let (me, cell) = (self.state.id(), self.cell());
-        let is_alive =
-            |node: NodeId| view.node(node).is_some_and(|it| it.status == NodeStatus::Alive);
-        let (mut stores, mut partners) = (Vec::new(), BTreeSet::<NodeId>::new());
+        let view = self.mesh.view();
+        let records = self.mesh.records();
+        let rights = self.mesh.rights();
+        let cell = self.cell();
+
+        let closed = self.state.desired().closed_sites().clone();
+        let reports = Reports::of(records.iter(), &rights, &closed);
+        let mut seen = seen(&view);
+        seen.retain(|one| !closed.contains(one.cell) && !rights.is_revoked(one.node));
+        let votes = self.votes(&records);
+
+        let waiver = waiver_of(&records);
+        let zone = zone_of(&records, &cell);
+        let wall = WallClock::default().now();
+        Surroundings {
+            gate: reports.gate(id, upgrade, &cell),
+            opening: Opening::of(id, upgrade, waiver.as_ref(), &cell, zone.as_deref(), wall),
+            is_busy: !self.state.restart_holds().is_empty(),
+            peers: reports.peers(self.state.id(), &cell, upgrade, &seen, &votes),
+            votes,
+            ..Surroundings::default()
+        }
+    }
+
+    /// The stores in which this node's vote counts, except those of closed sites.
+    fn votes(&self, records: &RecordSnapshot) -> Vec<Vote> {
+        let desired = self.state.desired();
+        let mut votes = Vec::new();
         for replica in self.providers.replicas().statuses() {
             let status = self.providers.store_status(&replica.instance, &replica.status);
-            if status.voters().any(|node| node == me) && is_sound(&replica.status) {
-                partners.extend(status.voters());
-                stores.push((replica.instance.store, status));
+            let is_voter = status.voters().any(|node| node == self.state.id());
+            let is_closed =
+                cell_of(&replica.instance).is_some_and(|it| desired.closed_sites().contains(&it));
+            if is_voter && is_sound(&replica.status) && !is_closed {
+                votes.push(Vote {
+                    store: store_name(records, &replica.instance),
+                    is_foreign: !replica.instance.is_used_by(desired.labels()),
+                    status,
+                });
             }
         }
-        let reports =
-            records.iter().filter_map(|one| Some((one.version.writer, UpgradeReport::of(one)?)));
-        let reports: Vec<_> = reports.filter(|(node, _)| !rights.is_revoked(*node)).collect();
-        // A peer that is having its turn may be missing from the view.
-        let known = view.others().map(|node| (node.id, &node.cell));
-        let known = known.chain(reports.iter().map(|(node, report)| (*node, &report.cell)));
-        let peers = known.filter(|(node, of)| {
-            (**of == cell || partners.contains(node)) && upgrade.covers(of) && *node != me
-        });
-        let peers: BTreeSet<NodeId> = peers.map(|(node, _)| node).collect();
-        let peer = |node: NodeId| Peer {
-            node,
-            is_alive: is_alive(node),
-            report: report_of(&records, node).map(|report| (report.upgrade, report.state)),
-        };
-        Surroundings {
-            peers: peers.into_iter().filter(|node| !rights.is_revoked(*node)).map(peer).collect(),
-            has_failed: reports.iter().any(|(_, report)| {
-                report.upgrade == id && report.state == UpgradeState::RolledBack
-            }),
-            stores,
-            is_busy: !self.state.restart_holds().is_empty(),
+        votes
+    }
+
+    /// The parts of the mesh that this node reaches now.
+    pub(super) fn contact(&self) -> Contact {
+        let view = self.mesh.view();
+        let cell = self.cell();
+        let is_reached =
+            |node: &NodeView| node.status == NodeStatus::Alive && !view.is_offline(node);
+        Contact {
+            has_neighbours: view.others().any(|node| node.cell == cell && node.connected),
+            // Only the bridges of a site are connected to other sites.
+            has_line: has_peers(&view)
+                && view.others().any(|node| node.cell != cell && is_reached(node)),
         }
     }
 
@@ -105,6 +126,33 @@ impl Upgrader {
         } else {
             None
         }
+    }
+}
+
+/// The nodes of `view`, including this one.
+pub(super) fn seen(view: &View) -> Vec<Seen<'_>> {
+    let nodes = view.nodes.values().map(|node| Seen {
+        node: node.id,
+        cell: &node.cell,
+        is_alive: node.status == NodeStatus::Alive,
+    });
+    nodes.collect()
+}
+
+/// The site whose store `instance` is, if the label `cell` defines that.
+fn cell_of(instance: &StoreInstance) -> Option<CellName> {
+    instance.site.as_ref().filter(|site| site.label == CellName::LABEL)?.value.parse().ok()
+}
+
+fn store_name(records: &RecordSnapshot, instance: &StoreInstance) -> String {
+    let store = &instance.store;
+    match (cell_of(instance), &instance.site) {
+        (Some(cell), _) => match records.get(&Site::key(&cell)).and_then(Site::of) {
+            Some((_, site)) => format!("{store} of {}", site.name),
+            None => format!("{store} of {cell}"),
+        },
+        (None, Some(site)) => format!("{store} of {site}"),
+        (None, None) => store.to_string(),
     }
 }
 

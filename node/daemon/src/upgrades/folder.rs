@@ -1,4 +1,4 @@
-//! The folder `program` in a data folder: `state.json`, and `VERSION-DIGEST/wattle` for each release.
+//! The folder `program` in a data folder: `state.json`, `attempts.json`, and `VERSION-DIGEST/wattle` for each release.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -6,9 +6,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
+use serde::de::DeserializeOwned;
 use wattle_contracts::id::Digest;
+use wattle_contracts::record::Hlc;
 use wattle_contracts::wire;
-use wattle_mesh_core::upgrade::{Programs, Release, UpgradingNode};
+use wattle_mesh_core::upgrade::{Attempts, Programs, Release, UpgradingNode};
 use wattle_node_local::data_dir::{PROGRAM, make_private_folder, replace_file};
 use wattle_node_local::input::variable;
 use wattle_node_stores::backup::has_digest;
@@ -19,6 +21,9 @@ use super::own_version;
 pub(crate) const RELEASE_VARIABLE: &str = "WATTLE_LAUNCHED_RELEASE";
 
 const STATE: &str = "state.json";
+
+/// The file of the [`Attempts`]. An older launcher would drop them from the state when it saves a rollback.
+const ATTEMPTS: &str = "attempts.json";
 
 /// The releases on a node's disk. The folder does not exist before the first upgrade.
 #[derive(Debug, Clone)]
@@ -47,19 +52,20 @@ impl ProgramFolder {
 
     /// Reads the state; `None` if it is missing or damaged.
     pub(crate) fn load(&self) -> Option<Programs> {
-        let path = self.0.join(STATE);
-        let read = match fs::read(&path) {
-            Err(error)
-                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
-            {
-                return None;
-            }
-            read => read.and_then(|json| Ok(serde_json::from_slice(&json)?)),
-        };
-        let warn = |error: &std::io::Error| {
-            tracing::warn!(file = %path.display(), %error, "ignoring the state of upgrades");
-        };
-        read.inspect_err(warn).ok()
+        self.read(STATE)
+    }
+
+    /// Reads the trials of the upgrade `id`, if there were any.
+    pub(super) fn attempts(&self, id: Hlc) -> Option<Attempts> {
+        self.read::<Attempts>(ATTEMPTS).filter(|attempts| attempts.is_of(id))
+    }
+
+    /// Replaces the attempts, durably. If that fails, a rollback counts as the release's fault.
+    pub(super) fn save_attempts(&self, attempts: &Attempts) {
+        let json = serde_json::to_vec(attempts).map_err(anyhow::Error::from);
+        if let Err(error) = json.and_then(|json| replace_file(&self.0.join(ATTEMPTS), &json)) {
+            tracing::warn!("can't save the attempts of the upgrade: {error:#}");
+        }
     }
 
     /// Replaces the state, durably.
@@ -91,6 +97,22 @@ impl ProgramFolder {
             File::open(one)?.sync_all()?;
         }
         Ok(())
+    }
+
+    fn read<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        let path = self.0.join(name);
+        let read = match fs::read(&path) {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                return None;
+            }
+            read => read.and_then(|json| Ok(serde_json::from_slice(&json)?)),
+        };
+        let warn = |error: &std::io::Error| {
+            tracing::warn!(file = %path.display(), %error, "ignoring the state of upgrades");
+        };
+        read.inspect_err(warn).ok()
     }
 
     fn folder_of(&self, release: &Release) -> PathBuf {

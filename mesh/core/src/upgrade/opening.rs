@@ -1,0 +1,44 @@
+//! The maintenance window of an upgrade, at one site.
+
+use wattle_contracts::id::CellName;
+use wattle_contracts::record::{Hlc, Upgrade, WindowWaiver};
+use wattle_contracts::schedule::ScheduleError;
+use wattle_contracts::trust::UnixMillis;
+
+/// The time from which a site may switch.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Opening {
+    /// Its window is open or waived, or the upgrade has none.
+    #[default]
+    Now,
+    /// Its window opens at this time.
+    At(UnixMillis),
+    /// Its window does not open again.
+    Never,
+    /// Its window can't be computed.
+    Invalid(ScheduleError),
+}
+
+impl Opening {
+    /// The opening of the upgrade `id` at the site `cell`, whose value `zone` is its time zone.
+    pub fn of(
+        id: Hlc,
+        upgrade: &Upgrade,
+        waiver: Option<&WindowWaiver>,
+        cell: &CellName,
+        zone: Option<&str>,
+        wall: UnixMillis,
+    ) -> Self {
+        let Some(window) = &upgrade.window else { return Self::Now };
+        if waiver.is_some_and(|waiver| waiver.covers(id, cell)) {
+            return Self::Now;
+        }
+
+        match window.next_switch(zone, id.written(), wall) {
+            Ok(Some(at)) if at <= wall => Self::Now,
+            Ok(Some(at)) => Self::At(at),
+            Ok(None) => Self::Never,
+            Err(error) => Self::Invalid(error),
+        }
+    }
+}
