@@ -217,6 +217,7 @@ impl App {
     pub fn needs_release_0_4(&self) -> bool {
         !self.site.is_empty()
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_4())
+            || self.update.as_ref().is_some_and(|update| update.policy.window.is_some())
     }
 
     /// Whether the app uses anything that a node of version 0.2 would misread or ignore.

@@ -62,7 +62,7 @@ impl Window {
 pub struct WindowWait {
     /// The time since which only the window has held the node back.
     pub since: UnixMillis,
-    /// The time zone of its site, if it has one.
+    /// The time zone of its site, if it has one; empty if the app requires one, and the site has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
 }

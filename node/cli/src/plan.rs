@@ -3,20 +3,22 @@
 mod offline;
 mod placement;
 mod step_lines;
+mod windows;
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::id::{AppName, LocalName};
+use wattle_contracts::id::{AppName, Digest, LocalName, PublisherKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::record::ProviderKind;
+use wattle_contracts::record::{App, ProviderKind};
 use wattle_mesh_core::placement::Candidate;
+use wattle_node_api::from_manifest::{self, ArtifactProperties};
 use wattle_node_api::{
     AppsReply, Client, HistoryReply, MemberStatus, Names, NodesReply, UpdateState,
 };
@@ -25,6 +27,7 @@ use wattle_node_local::data_dir;
 use wattle_project::{MANIFEST, Project};
 
 use self::placement::{Step, Unplaced};
+use self::windows::SiteSwitch;
 use super::apply::{SignedApp, command_line, refused_migrations};
 use super::deploy::{self, Plan};
 use super::output::{print, print_json, rfc3339, shown};
@@ -84,6 +87,9 @@ struct Planned {
     /// Data that it would share with other apps, and parts that work differently at offline sites.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// The times at which the sites would switch, if the manifest has a maintenance window.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    switches: Vec<SiteSwitch>,
     /// The paused or stopped update that applying the same manifest would continue or retry.
     #[serde(skip_serializing_if = "Option::is_none")]
     unfinished: Option<String>,
@@ -139,7 +145,15 @@ impl PlanVerb {
         let alive = alive.map(|node| Candidate { node: node.id, labels: &node.labels });
         let alive: Vec<Candidate<'_>> = alive.collect();
         let (steps, unplaced) = placement::steps(declared.as_ref(), manifest, &plan, &alive);
-        let (offline_refusals, offline_warnings) = offline::check(manifest, &nodes);
+        let outline = without_code(manifest);
+        let (offline_refusals, offline_warnings) = offline::check(manifest, &outline, &nodes);
+        let switches = if plan.is_new {
+            Vec::new()
+        } else if plan.changes.is_empty() {
+            windows::pending(&apps, &manifest.app)
+        } else {
+            windows::switches(&client, manifest, &outline, &nodes).await?
+        };
         let mut planned = Planned {
             app: manifest.app.clone(),
             version: history.version,
@@ -154,6 +168,7 @@ impl PlanVerb {
             ]
             .concat(),
             warnings: [shared_data(&client, manifest, &apps).await?, offline_warnings].concat(),
+            switches,
             unfinished: unfinished.map(|update| update.text.clone()),
             rehearsal: None,
         };
@@ -227,6 +242,20 @@ impl PlanVerb {
     }
 }
 
+/// The app of `manifest` without its code, for questions about its placement.
+fn without_code(manifest: &Manifest) -> App {
+    let blank = || ArtifactProperties {
+        digest: Digest::of(b""),
+        publisher: PublisherKey::from_bytes([0; 32]),
+        size: 0,
+        exports: Vec::new(),
+        imports: Vec::new(),
+        adapters: Vec::new(),
+    };
+    let components = manifest.components.keys().map(|name| (name.clone(), blank()));
+    from_manifest::app(manifest, components.collect(), &BTreeMap::new())
+}
+
 /// The components that change in more than placement or replica count. These are updated node by node.
 fn changed(manifest: &Manifest, plan: &Plan) -> BTreeSet<LocalName> {
     let is_version = |setting: &String| setting != "replicas" && !setting.starts_with("on.");
@@ -298,6 +327,7 @@ fn text(planned: &Planned, history: &HistoryReply, names: &Names, command: &str)
         unplaced,
         refusals,
         warnings,
+        switches,
         unfinished,
         rehearsal: _,
     } = planned;
@@ -310,6 +340,7 @@ fn text(planned: &Planned, history: &HistoryReply, names: &Names, command: &str)
         }
     };
     section("on the nodes:", step_lines::lines(steps, names));
+    section("maintenance windows:", windows::lines(switches));
     let unplaced = unplaced.iter().map(|Unplaced { of, why }| format!("{of}: {why}"));
     section("can't be placed:", unplaced.collect());
     section("would be refused:", refusals.clone());

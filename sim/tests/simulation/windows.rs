@@ -2,6 +2,7 @@
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{SiteRecord as _, SiteValues, Window};
+use wattle_contracts::trust::UnixMillis;
 use wattle_sim::simulated_mesh::clock::BEGINNING;
 use wattle_sim::sites::{OFFICE_NODES, RetailChain, TILLS};
 
@@ -31,7 +32,11 @@ fn shops_in_three_time_zones_switch_only_within_their_windows() {
     for shop in 0..shops {
         let values = [(SiteValues::ZONE.parse().unwrap(), zone_of(shop).0.to_owned())].into();
         let key = SiteValues::key(&format!("shop-{shop}").parse().unwrap());
-        assert!(chain.mesh.edit(0, key, SiteValues { values }.to_body()));
+        assert!(chain.mesh.edit(
+            0,
+            key,
+            SiteValues::changed(None, values, UnixMillis(1)).to_body()
+        ));
     }
     chain.open_shops();
     assert!(chain.wait_until_current(120 * SECOND).is_some());

@@ -1,6 +1,7 @@
-//! Updates site by site: a pilot, `--only`, a site without contact, and a rollback at one site.
+//! Updates site by site: a pilot, `--only`, a site without contact, a rollback at one site, and maintenance windows.
 
 use std::ffi::OsStr;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use wattle_tests::http::served;
 use wattle_tests::manifest::ManifestText;
@@ -77,4 +78,51 @@ async fn each_site_proves_a_version_after_the_pilot_and_rolls_back_to_its_own() 
     assert!(status.contains("version 3, current at some sites only"), "{status}");
     let apps = south.api("/v1/apps").await;
     assert_eq!(apps["apps"][0]["health"]["sites"][0]["versions"], serde_json::json!([1]), "{apps}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_switches_only_in_its_own_window_or_when_it_is_told_to() {
+    let mesh = TestMesh::new().await;
+    let office = mesh.node("office").label("cell", "hq").start().await;
+    let till = |cell| mesh.node(cell).label("cell", cell).label("role", "till").http();
+    let [_north, mut south] = Up::start_all([till("north"), till("south")]).await;
+
+    // The window has just opened in UTC, which north uses. It opens in Honolulu ten hours later.
+    let hour = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 3600 % 24;
+    let window = format!("window = {{ cron = \"0 {hour} * * *\", for = \"3h\" }}\n");
+    let version = async |number: u32| {
+        let manifest = counter(number, "\"visits\"").and(&window);
+        manifest.write(&mesh, &format!("{number}.toml")).await
+    };
+    let first = version(1).await;
+    office.apply(&first).await.ok();
+    reaches(&office, "done done").await;
+    office.verb(["site", "set", "south", "zone=Pacific/Honolulu", "--yes"]).await.ok();
+    eventually("south has its time zone", PATIENCE, async || {
+        let sites = south.api("/v1/sites").await.to_string();
+        holds(sites.contains("Honolulu"), sites)
+    })
+    .await;
+
+    let second = version(2).await;
+    let time = format!("{hour:02}:00 Pacific/Honolulu");
+    let said = office.apply(&second).await.ok();
+    assert!(said.starts_with("declared") && said.contains(&time), "{said}");
+    reaches(&office, "done scheduled").await;
+    let status = office.verb(["status", "counter"]).await.ok();
+    assert!(status.contains(&time), "{status}");
+
+    south.kill();
+    south.restart().await;
+    served(south.http().await, "a", "/tea").await;
+    let apps = south.api("/v1/apps").await;
+    assert_eq!(apps["apps"][0]["health"]["sites"][0]["versions"], serde_json::json!([1]), "{apps}");
+    reaches(&office, "done scheduled").await;
+
+    let now = [OsStr::new("apply"), second.as_os_str(), OsStr::new("--now")];
+    assert!(office.verb(now).await.ok().starts_with("applied"));
+    reaches(&office, "done done").await;
+    assert!(office.verb(["revert", "counter"]).await.ok().contains("applied counter"));
+    let audit = office.verb(["audit", "query", "--what", "window-overridden", "--json"]).await.ok();
+    assert!(audit.contains("window-overridden"), "{audit}");
 }

@@ -90,7 +90,7 @@ impl Rollouts {
         let (mut target, mut is_own_base) = situation.target();
         let mut awaited = None;
         if let Some((window, kept)) = situation.postponement(&target, opened.as_deref()) {
-            awaited = Some((target, window, zone_of(labels, &get)));
+            awaited = Some((target, window, zone_of(app, labels, &get)));
             (target, is_own_base) = kept;
         }
         let held = situation.held.iter().map(|(_, version)| version.id.as_str());

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use wattle_contracts::id::{CellName, ComponentId, LabelCondition as _, Labels, NodeId};
+use wattle_contracts::id::{
+    CellName, ComponentId, ConfigName, LabelCondition as _, Labels, NodeId,
+};
 use wattle_contracts::record::{
     App, ComponentSpec, Hlc, Record, RecordKey, RolloutUnit, SiteRecord as _, SiteValues,
     UpdatePolicy, Window, WindowWait,
@@ -117,17 +119,25 @@ where
     })
 }
 
-/// The time zone of the site of a node with `labels`, if it has one. `get` looks up a record.
+/// The time zone that `app` has at the site of a node with `labels`. `get` looks up a record.
 pub(super) fn zone_of<'a>(
+    app: &App,
     labels: &Labels,
     get: impl Fn(&RecordKey) -> Option<&'a Record>,
 ) -> Option<String> {
     let cell = labels.get(CellName::LABEL).map_or(CellName::DEFAULT, String::as_str);
-    let (_, site) = SiteValues::of(get(&SiteValues::key(&cell.parse().ok()?))?)?;
-    site.values
-        .into_iter()
-        .find(|(name, _)| name.as_str() == SiteValues::ZONE)
-        .map(|(_, zone)| zone)
+    let record = cell.parse::<CellName>().ok().and_then(|cell| get(&SiteValues::key(&cell)));
+    let values = record.and_then(SiteValues::of).map(|(_, site)| site.values);
+    zone_among(app, &values.unwrap_or_default())
+}
+
+/// The time zone that `app` has at a site with these `values`. A required one that is missing is empty, and so opens no
+/// window: UTC could be the site's noon.
+fn zone_among(app: &App, values: &BTreeMap<ConfigName, String>) -> Option<String> {
+    let name: ConfigName = SiteValues::ZONE.parse().ok()?;
+    let declared =
+        || app.site.declared.get(&name).map(|default| default.clone().unwrap_or_default());
+    values.get(&name).cloned().or_else(declared)
 }
 
 /// The time at which a unit switches to a version for which it waits.
@@ -171,6 +181,9 @@ impl fmt::Display for NextSwitch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let zone = &self.zone;
         match self.at.and_then(|at| local_time(at, zone)) {
+            None if zone.is_empty() => f.write_str(
+                "can't switch without a time zone; set it with: wattle site set SITE zone=ZONE",
+            ),
             None => write!(f, "can't switch: the time zone `{zone}` is unknown"),
             Some(time) if self.has_missed => write!(
                 f,
@@ -194,18 +207,21 @@ pub struct PlannedSwitch {
 }
 
 /// The switches to `app` if it is declared `now` and passes every trial, earliest first; none without a window. `nodes`
-/// has the labels of all nodes, each with the time zone of its site.
+/// has the labels of all nodes, each with the values of its site.
 pub fn planned_switches(
     app: &App,
     policy: &UpdatePolicy,
-    nodes: &[(&Labels, Option<&str>)],
+    nodes: &[(Labels, &BTreeMap<ConfigName, String>)],
     now: UnixMillis,
 ) -> Vec<PlannedSwitch> {
     let (Some(window), Some(label)) = (&policy.window, per_label(app)) else { return Vec::new() };
 
     let mut units = BTreeMap::<RolloutUnit, Vec<_>>::new();
-    for (labels, zone) in nodes.iter().filter(|(labels, _)| is_host(app, labels)) {
-        units.entry(unit_of(app, label, labels)).or_default().push((*labels, *zone));
+    for (labels, values) in nodes.iter().filter(|(labels, _)| is_host(app, labels)) {
+        units
+            .entry(unit_of(app, label, labels))
+            .or_default()
+            .push((labels, zone_among(app, values)));
     }
 
     let switches = |are_pilots: bool, since: UnixMillis| -> Vec<PlannedSwitch> {
@@ -215,8 +231,7 @@ pub fn planned_switches(
             if is_pilot != are_pilots {
                 return None;
             }
-            let waits =
-                hosts.iter().map(|(_, zone)| WindowWait { since, zone: zone.map(Into::into) });
+            let waits = hosts.iter().map(|(_, zone)| WindowWait { since, zone: zone.clone() });
             let next =
                 NextSwitch::earliest(waits.map(|wait| NextSwitch::of(window, &wait, since)))?;
             Some(PlannedSwitch { unit: unit.clone(), is_pilot, next })

@@ -198,7 +198,7 @@ impl Deployer {
                 stores.groups.contains(name)
             });
         }
-        self.check_releases(&app, request).await?;
+        self.check_releases(&app, &manifest.update, request).await?;
         let links = self.links_with(&app);
         for (name, declared) in &manifest.components {
             let Some((_, found)) = loaded.get(name) else { continue };

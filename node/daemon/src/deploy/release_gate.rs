@@ -1,7 +1,7 @@
 //! Keeps the settings of newer releases from nodes and command lines that would ignore them.
 
 use wattle_contracts::id::{AppName, ComponentId, NodeId};
-use wattle_contracts::record::{App, Record, RecordKey};
+use wattle_contracts::record::{App, Record, RecordKey, UpdatePolicy};
 use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_net::RecordSnapshot;
 use wattle_node_api::ApplyRequest;
@@ -42,14 +42,15 @@ pub(crate) enum ReleaseError {
 }
 
 impl Deployer {
-    /// Checks that all members can read `app`, and that the client knows what it replaces.
+    /// Checks that all members can read `app` and its update `policy`, and that the client knows what it replaces.
     pub(super) async fn check_releases(
         &self,
         app: &App,
+        policy: &UpdatePolicy,
         request: &ApplyRequest,
     ) -> Result<(), ReleaseError> {
         let Some(mesh) = self.state.mesh() else { return Ok(()) };
-        if app.needs_release_0_4() {
+        if app.needs_release_0_4() || policy.window.is_some() {
             return self
                 .check_members_read(RELEASE_0_4, "this manifest has settings that need")
                 .await;

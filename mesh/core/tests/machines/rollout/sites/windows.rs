@@ -1,5 +1,6 @@
 //! Maintenance windows. All hours are in UTC, and the chain begins at about 14:00.
 
+use wattle_contracts::id::ConfigName;
 use wattle_contracts::record::{SiteRecord as _, SiteValues, Window};
 
 use super::*;
@@ -12,9 +13,17 @@ const SOUTH_NIGHT: u64 = 2;
 /// An hour at which no window is open.
 const NOON: u64 = 12;
 
+fn in_zone(zone: &str) -> BTreeMap<ConfigName, String> {
+    [(SiteValues::ZONE.parse().unwrap(), zone.to_owned())].into()
+}
+
 fn set_zone(mesh: &mut Chain, cell: &str, zone: &str) {
-    let values = [(SiteValues::ZONE.parse().unwrap(), zone.to_owned())].into();
-    mesh.give(cell, SiteValues::key(&cell.parse().unwrap()), SiteValues { values }.to_body());
+    let values = in_zone(zone);
+    mesh.give(
+        cell,
+        SiteValues::key(&cell.parse().unwrap()),
+        SiteValues::changed(None, values, UnixMillis(1)).to_body(),
+    );
 }
 
 /// A chain that has installed version 1 outside its windows.
@@ -122,13 +131,12 @@ fn files_that_arrive_after_the_window_wait_for_the_next_one() {
 #[test]
 fn the_others_wait_for_the_window_of_the_pilot_and_then_for_their_own() {
     let mut mesh = nightly(5, cell("east"), None);
-    let zone_of = |number: usize| match CELLS[number] {
-        "north" => Some("Asia/Tokyo"),
-        "east" => Some("America/New_York"),
-        _ => None,
-    };
-    let nodes: Vec<_> =
-        (0..7).map(|number| (&mesh.nodes[number].labels, zone_of(number))).collect();
+    let values = CELLS.map(|cell| match cell {
+        "north" => in_zone("Asia/Tokyo"),
+        "east" => in_zone("America/New_York"),
+        _ => BTreeMap::new(),
+    });
+    let nodes: Vec<_> = mesh.nodes.iter().map(|node| node.labels.clone()).zip(&values).collect();
     let planned = planned_switches(&chain(2, 2), &mesh.policy, &nodes, mesh.wall());
     let planned: Vec<_> = planned.iter().map(|one| format!("{} {}", one.unit, one.next)).collect();
     let expected = [
@@ -205,4 +213,25 @@ fn a_clock_that_is_behind_the_declaration_opens_no_window() {
     [3, 4].into_iter().for_each(|till| mesh.nodes[till].clock_lag = 0);
     mesh.run(30);
     assert_eq!(mesh.versions(), [2; 7]);
+}
+
+#[test]
+fn a_site_without_a_time_zone_uses_the_default_or_waits_for_a_required_one() {
+    let with_zone = |version, default: Option<&str>| {
+        let mut app = chain(version, version);
+        app.site.declared.insert(SiteValues::ZONE.parse().unwrap(), default.map(Into::into));
+        app
+    };
+    let mut mesh = nightly(9, LabelSelector::new(), None);
+    mesh.deploy(with_zone(2, Some("Asia/Tokyo")), ALL, 10);
+    mesh.run_at(NORTH_NIGHT, 20);
+    assert_eq!(mesh.versions(), [2, 2, 2, 2, 2, 1, 1]);
+
+    mesh.run_at(SOUTH_NIGHT, 0);
+    mesh.deploy(with_zone(3, None), ALL, 20);
+    assert_eq!(mesh.versions(), [2, 2, 2, 2, 2, 1, 1]);
+    assert!(mesh.state("south").next_switch().unwrap().needs_attention());
+    set_zone(&mut mesh, "south", "UTC");
+    mesh.run(20);
+    assert_eq!(mesh.versions(), [2, 2, 2, 3, 3, 1, 1]);
 }
