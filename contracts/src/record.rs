@@ -12,6 +12,7 @@ mod bridge;
 mod causal_context;
 mod clock_correction;
 mod config;
+mod drain_report;
 mod from_node;
 mod grant;
 mod home_claims;
@@ -36,6 +37,7 @@ mod route;
 mod secret;
 mod site;
 mod site_inputs;
+mod site_rebuild;
 mod site_update;
 mod site_values;
 mod store_deletion;
@@ -61,6 +63,7 @@ pub use bridge::{BridgeDirection, BridgeSpec, Outlet};
 pub use causal_context::CausalContext;
 pub use clock_correction::ClockCorrection;
 pub use config::{ConfigKey, ConfigRecord};
+pub use drain_report::DrainReport;
 pub use from_node::FromNode;
 pub use grant::{
     AccessRequest, Denial, Grant, GrantError, ResolvesToLocalHost, Rule, SocketProtocol,
@@ -87,6 +90,7 @@ pub use route::{HttpRoute, internal_host_name};
 pub use secret::{SealedKey, Secret};
 pub use site::{Site, SiteClosing, SiteRecord};
 pub use site_inputs::{InvalidValue, SiteInputs, ValueKind, ValuePlace, ValueUse};
+pub use site_rebuild::{RebuildSource, SiteRebuild, StoreRebuild};
 pub use site_update::{
     PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
 };

@@ -65,6 +65,16 @@ impl StoreInstance {
         format!("wattle store take-over {}{}", self.store, self.site_flag())
     }
 
+    /// The id of its site, if that is one of the roster and not the value of another label.
+    pub fn cell(&self) -> Option<CellName> {
+        self.site.as_ref().filter(|site| site.label == CellName::LABEL)?.value.parse().ok()
+    }
+
+    /// The command that continues it after the loss of all machines of its site, if that is one of the roster.
+    pub fn rebuild_command(&self) -> Option<String> {
+        self.cell().map(|id| format!("wattle site rebuild {}={id}", CellName::LABEL))
+    }
+
     /// The flag that selects its site in a command, after a space; empty if it has no site.
     pub fn site_flag(&self) -> String {
         let site = self.site.as_ref().map(|site| match site.label.as_str() {
@@ -82,6 +92,11 @@ impl ProviderSpec {
             **it != Replication { mode: it.mode, ..Replication::IMPLIED }
                 || !self.kind.is_stateful()
         })
+    }
+
+    /// Whether the office keeps a copy of the store: on a tiebreaker, or from bundles.
+    pub fn keeps_office_copy(&self) -> bool {
+        self.office_copy || self.replication.as_ref().is_some_and(|it| it.tiebreaker.is_some())
     }
 
     /// The mode of replication, if this declares a replicated store.

@@ -1,6 +1,7 @@
 //! The desired state: the apps, links, routes and publishers that the records declare, as one node
 //! sees them. It is read on each call, and replaced when a record changes.
 
+mod closed;
 mod elected;
 mod offline;
 mod replaced_links;
@@ -181,6 +182,9 @@ impl DesiredState {
                 }
                 _ => {}
             }
+        }
+        if closed_sites.covers(labels) {
+            apps.values_mut().for_each(|(app, _)| closed::stop_timers(app));
         }
         move_homes(&mut apps, &followed);
         let has_elected = |app: &App| app.providers.values().any(ProviderSpec::is_elected);
@@ -459,7 +463,9 @@ impl DesiredState {
         path: &str,
         any_node: impl Fn(&LabelSelector) -> bool,
     ) -> Option<&ComponentId> {
-        self.routes.find_on(&self.labels, host, path, any_node)
+        self.routes
+            .find_on(&self.labels, host, path, any_node)
+            .filter(|_| !self.is_in_closed_site())
     }
 }
 

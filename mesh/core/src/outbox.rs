@@ -365,7 +365,8 @@ impl Outbox {
             // The delay lets an operator replace a site's last node without losing its messages.
             let vacated = group.site.as_ref().and_then(|site| reach.vacated(site));
             queue.set_vacated(vacated.is_some());
-            if vacated.is_some_and(|since| time.since(since) > self.config.max_age) {
+            let is_closed = group.site.as_ref().is_some_and(|site| reach.is_closed(site));
+            if is_closed || vacated.is_some_and(|since| time.since(since) > self.config.max_age) {
                 queue.expire(group, |_, _| true, actions);
             }
         }

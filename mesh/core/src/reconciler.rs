@@ -244,6 +244,7 @@ impl Reconciler {
         let may_run = |id: &ComponentId| matches!(desired.target(id), Ok(Target::Component(spec)) if carries(&spec.on));
         let pinned = desired.updates().flat_map(|update| update.pinned()).filter(may_run);
         assignments.extend(pinned.map(|id| (id, Assignment::Run)));
+        assignments.retain(|id, _| !desired.is_stopped_by_closing(id));
         // The node's label has changed. The instance of its former site must not serve the new one for a moment.
         let has_moved = |spec: &ComponentSpec| spec.per.is_some() && !carries(&spec.on);
         assignments.retain(|id, _| !replicas.serving.get(id).is_some_and(|spec| has_moved(spec)));

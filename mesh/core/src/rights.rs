@@ -38,8 +38,12 @@ use std::sync::Arc;
 use wattle_contracts::id::{
     AppName, AuthorityKey, Fingerprint, InviteKey, MeshId, NodeId, OperatorKey,
 };
-use wattle_contracts::record::{MembershipRecord, Record, RecordBody, RecordKey, Revoked, Version};
+use wattle_contracts::record::{
+    MembershipRecord, Record, RecordBody, RecordKey, Revoked, SiteClosing, SiteRecord as _, Version,
+};
 use wattle_contracts::trust::{Delegation, KeyRotationChain, NodeCertificate, UnixMillis};
+
+use crate::roster::ClosedSites;
 
 /// The rights in one mesh, as the records that one node holds give them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +69,8 @@ pub struct Rights {
     replaced_keys: BTreeMap<NodeId, KeyReplaced>,
     /// The old key of each rotated node, by new key.
     predecessors: BTreeMap<NodeId, NodeId>,
+    /// The sites to which no invitation admits any more.
+    closed_sites: ClosedSites,
 }
 
 /// The order in which memberships were recorded. A thief can backdate records, so those of a key
@@ -95,6 +101,7 @@ impl Rights {
             renewed: BTreeMap::new(),
             replaced_keys: BTreeMap::new(),
             predecessors: BTreeMap::new(),
+            closed_sites: ClosedSites::default(),
         }
     }
 
@@ -145,6 +152,7 @@ impl Rights {
             RecordKey::NodeKeyRotation(_) => 4,
             RecordKey::Operator(_) => 5,
             RecordKey::Membership(_) | RecordKey::Renewer(_) => 6,
+            RecordKey::Other(_) if SiteClosing::site_of(key).is_some() => 6,
             // It depends on its node's membership record.
             RecordKey::Renewed(_) => 7,
             _ => u8::MAX,
@@ -205,7 +213,7 @@ impl Rights {
             (RecordKey::Renewed(node), RecordBody::Renewed(certificate)) => {
                 self.renewed.insert(*node, Arc::new((**certificate).clone()));
             }
-            _ => {}
+            _ => self.closed_sites.add(record),
         }
     }
 
@@ -238,6 +246,10 @@ impl Rights {
         let invited = self.by_invitation.get(&body.key);
         let place =
             invited.and_then(|invited| invited.iter().position(|(_, other)| *other == node));
+        // A recorded member stays until it has handed over its messages, and is revoked.
+        if place.is_none() && self.closed_sites.covers(&body.labels) {
+            return Err(NotAMember::SiteClosed);
+        }
         if place.is_none() && now > body.expires.plus(NodeCertificate::CLOCK_TOLERANCE) {
             return Err(NotAMember::InvitationExpired);
         }

@@ -42,7 +42,8 @@ use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName, NodeId};
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, PilotVerdicts, Record, Update, UpdateVerdict, UpdateVerdicts,
+    App, ComponentSpec, Hlc, PilotVerdicts, Record, SiteClosing, SiteRecord as _, Update,
+    UpdateVerdict, UpdateVerdicts,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -202,8 +203,14 @@ impl Rollouts {
         self.shelves.get_mut(app).into_iter().for_each(Shelf::mark_unsaved);
     }
 
-    /// Handles a record, if it has verdicts of any kind. Returns whether they may change what is in force here.
+    /// Handles a record, if it has verdicts of any kind or closes a site. Returns whether it may change what is in force here.
     pub fn handle_report(&mut self, record: &Record) -> Option<bool> {
+        if let Some(site) = SiteClosing::site_of(&record.key) {
+            let is_new = !self.verdicts.closed_sites.contains(&site);
+            self.verdicts.closed_sites.add(record);
+            return Some(is_new);
+        }
+
         let writer = record.version.writer;
         match UpdateVerdicts::of(record) {
             Some(report) => Some(self.handle_verdicts(writer, report)),

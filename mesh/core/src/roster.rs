@@ -6,7 +6,9 @@
 //! Gossip only adds whether a member can be reached now.
 
 mod closed;
+pub mod closing;
 mod names;
+pub mod rebuild;
 mod titles;
 
 use std::collections::BTreeMap;

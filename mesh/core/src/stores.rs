@@ -6,6 +6,7 @@
 
 mod admission;
 mod candidates;
+mod copies;
 mod deletions;
 mod epochs;
 mod founding;
@@ -24,6 +25,7 @@ use wattle_contracts::record::{App, AppVersion, ProviderSpec, Record, RecordKey,
 
 pub use self::admission::{Refusal, Sender};
 pub use self::candidates::Candidates;
+pub use self::copies::{CopiedSite, CopyAge, CopyNeeded, newest_copy};
 pub use self::deletions::{Deletions, is_site_unselected, may_merge_back};
 pub use self::epochs::{EpochDirectory, Histories, next_record};
 pub use self::founding::{FoundingWait, LISTEN_TIME, Surroundings};

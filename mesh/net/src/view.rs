@@ -14,6 +14,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::VERSION;
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
+use wattle_mesh_core::roster::ClosedSites;
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
 use wattle_mesh_core::statement::Backlog;
 
@@ -108,6 +109,17 @@ impl View {
     /// The entry for `node`.
     pub fn node(&self, node: NodeId) -> Option<&NodeView> {
         self.nodes.get(&node)
+    }
+
+    /// This view without the other nodes of `closed` sites, which raise no warning and hold nothing up.
+    pub fn without_closed_sites(mut self: Arc<Self>, closed: &ClosedSites) -> Arc<Self> {
+        let is_closed = |node: &NodeView| !node.is_self && closed.contains(&node.cell);
+        if !closed.is_empty() && self.nodes.values().chain(self.departed.values()).any(is_closed) {
+            let view = Arc::make_mut(&mut self);
+            view.nodes.0.retain(|_, node| !is_closed(node));
+            view.departed.0.retain(|_, node| !is_closed(node));
+        }
+        self
     }
 
     /// Whether the contact with `node` has ended. That of a node which is just joining has not begun.

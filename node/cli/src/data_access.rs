@@ -18,7 +18,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, KEY_VALUE_QUESTION,
-    MemberStatus, NodeInfo, NodesReply, SQL_QUESTION,
+    MemberStatus, NodeInfo, NodesReply, OfficeCopy, SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
 
@@ -26,8 +26,9 @@ use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::{SiteArgs, declared_app};
+use crate::store::find_store;
+use crate::store::office_copy::{self, FoundCopies};
 use crate::store::replicas::serving_replica;
-use crate::store::{find_store, office_copy};
 
 /// The time for which a request is repeated while the store's leader changes, and the pause between two attempts.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,9 +57,20 @@ impl StoreArgs {
         question: (&str, &impl Serialize),
         on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
     ) -> Result<()> {
+        self.ask_at(None, store, question, on_line).await
+    }
+
+    /// Like [`Self::ask`], but sends it to `home`, if that is given.
+    pub(crate) async fn ask_at(
+        &self,
+        home: Option<NodeId>,
+        store: &ComponentId,
+        question: (&str, &impl Serialize),
+        on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
+    ) -> Result<()> {
         let until = Instant::now() + HANDOVER_TIMEOUT;
         loop {
-            match self.ask_once(store, question, on_line).await {
+            match self.ask_once(home, store, question, on_line).await {
                 Err(error) if error.is::<NotBegun>() && Instant::now() < until => {
                     sleep(RETRY_DELAY).await
                 }
@@ -67,8 +79,62 @@ impl StoreArgs {
         }
     }
 
+    /// The node that is to become the home of `store`, if that waits for a backup in a rebuilt site.
+    pub(crate) async fn awaiting_home(
+        &self,
+        store: &ComponentId,
+    ) -> Result<Option<(NodeId, StoreInstance)>> {
+        let client = self.node.client()?;
+        let app = declared_app(&client, store).await?;
+        let spec = app.as_ref().and_then(|app| app.providers.get(&store.name));
+        let Some(spec) = spec.filter(|spec| spec.keeps_office_copy()) else { return Ok(None) };
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let Ok(Some(found)) = self.site.instance(store, &Target::Provider(spec), &nodes) else {
+            return Ok(None);
+        };
+
+        let instance = StoreInstance { store: store.clone(), site: Some(found.site.into()) };
+        let awaits_backup = find_store(&client, &instance).await?.is_some_and(|one| {
+            one.identity.awaits_backup && !one.replication.is_some_and(|set| set.has_contact())
+        });
+        // Always the same node, so that an interrupted restore leaves no data on another.
+        let live =
+            found.nodes.iter().filter(|node| node.is_self || node.status == MemberStatus::Alive);
+        Ok(live.map(|node| node.id).min().filter(|_| awaits_backup).map(|node| (node, instance)))
+    }
+
+    /// The office's newest copy of the addressed instance of `store`, with its node.
+    async fn find_copy(
+        &self,
+        asker: &Asker,
+        store: &ComponentId,
+        spec: &ProviderSpec,
+        nodes: &NodesReply,
+    ) -> Result<Option<(NodeId, OfficeCopy)>> {
+        let instance = self.site.instance(store, &Target::Provider(spec), nodes);
+        let site = self.site.named().or(instance.ok().flatten().map(|found| found.site));
+        let instance = StoreInstance { store: store.clone(), site: site.map(Into::into) };
+        let set = find_store(asker.client(), &instance).await?.and_then(|one| one.replication);
+        let mut found =
+            FoundCopies::ask(asker, nodes, (store, instance.site.as_ref()), set.as_ref()).await;
+
+        // A site that responds may have newer data, and its own trouble is what the operator needs to hear.
+        let is_at_site = |id: NodeId| {
+            nodes.nodes.iter().any(|it| it.id == id && instance.is_used_by(&it.labels))
+        };
+        if set.iter().flat_map(|set| &set.members).any(|one| one.reachable && is_at_site(one.node))
+        {
+            found.copies.retain(|(_, copy)| !copy.is_replica);
+        }
+        match (found.newest()?, found.failure) {
+            (None, Some(error)) if spec.office_copy => Err(error.into()),
+            (newest, _) => Ok(newest),
+        }
+    }
+
     async fn ask_once(
         &self,
+        home: Option<NodeId>,
         store: &ComponentId,
         (question, arguments): (&str, &impl Serialize),
         on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
@@ -80,20 +146,20 @@ impl StoreArgs {
         };
         let nodes: NodesReply = client.get("/v1/nodes").await?;
         let asker = Asker::new(&self.node, &nodes)?;
-        let (node, target, place, is_replicated) = match self
-            .locate(&client, store, spec, &nodes)
-            .await
-        {
+        let located = match home {
+            Some(node) => Ok((node, String::new(), false)),
+            None => self.locate(&client, store, spec, &nodes).await,
+        };
+        let (node, target, place, is_replicated) = match located {
             Ok((node, place, is_replicated)) => (node, store.clone(), place, is_replicated),
-            Err(error) if spec.office_copy => {
-                let instance = self.site.instance(store, &Target::Provider(spec), &nodes);
-                let site = self.site.named().or(instance.ok().flatten().map(|found| found.site));
-                let found =
-                    office_copy::find(&asker, &nodes, store, site.map(Into::into).as_ref()).await?;
-                let Some((node, copy)) = found else {
-                    bail!(
-                        "{error:#}; no bundle has brought a copy of it to a reachable node of this site"
-                    );
+            Err(error) if spec.keeps_office_copy() => {
+                let Some((node, copy)) = self.find_copy(&asker, store, spec, &nodes).await? else {
+                    if spec.office_copy {
+                        bail!(
+                            "{error:#}; no bundle has brought a copy of it to a reachable node of this site"
+                        );
+                    }
+                    return Err(error);
                 };
                 if ![SQL_QUESTION, KEY_VALUE_QUESTION, BACKUP_STORE_QUESTION].contains(&question) {
                     bail!("{} can't be reached, and {COPY_IS_READ_ONLY}", copy.instance);

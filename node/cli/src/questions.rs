@@ -34,7 +34,7 @@ const MAX_NAMED: usize = 5;
 const MAX_FAR_NODES: usize = 32;
 
 /// Queries the nodes of one mesh. With an operator's key, it signs each query for the node that will answer it.
-pub(super) struct Asker {
+pub(crate) struct Asker {
     client: Client,
     mesh: MeshId,
     contract: ContractId,

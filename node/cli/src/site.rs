@@ -2,15 +2,18 @@
 
 mod add;
 mod args;
+mod close;
 mod export;
 pub(crate) mod flag;
 mod import;
 mod ls;
+mod rebuild;
 mod rename;
 mod roster;
 mod set;
 mod sheet;
 mod show;
+mod survey;
 mod values;
 
 use anyhow::Result;
@@ -20,6 +23,7 @@ pub(crate) use self::add::find_or_add;
 pub(crate) use self::args::{SiteArgs, SiteLabel, declared_app, listed};
 pub(crate) use self::flag::resolve_flags;
 pub(crate) use self::roster::{SiteRef, fetch_roster, quoted, record_name};
+pub(crate) use self::survey::fetch_machines;
 
 #[derive(Subcommand)]
 pub(super) enum SiteVerb {
@@ -42,6 +46,14 @@ pub(super) enum SiteVerb {
     Add(add::Add),
     /// Give a site another name. Its id, data and machines stay as they are.
     Rename(rename::Rename),
+    /// Replace all machines of a site, as after a fire, and continue from the newest copy of its data.
+    ///
+    /// Revokes the old machines, and prints the invitation for new ones. Running it again never revokes those.
+    Rebuild(rebuild::Rebuild),
+    /// Close a site for good: deliver its messages, keep its data readable at the office, and revoke its machines.
+    ///
+    /// A site without contact stays `closing` until it has handed everything over. Run the command again then.
+    Close(close::Close),
 }
 
 impl SiteVerb {
@@ -55,6 +67,8 @@ impl SiteVerb {
             Self::Export(verb) => verb.run().await,
             Self::Add(verb) => verb.run().await,
             Self::Rename(verb) => verb.run().await,
+            Self::Rebuild(verb) => verb.run().await,
+            Self::Close(verb) => verb.run().await,
         }
     }
 }

@@ -9,6 +9,7 @@ mod apps;
 mod artifacts;
 mod bundles;
 mod calls;
+mod closing;
 mod deploy;
 mod diagnosis;
 mod exporters;

@@ -58,6 +58,7 @@ impl MeshSnapshot<'_> {
     /// Calls `read` with the apps laid over the nodes.
     pub(crate) fn with_deployment<T>(&self, read: impl FnOnce(&Deployment<'_>) -> T) -> T {
         let nodes = described(self.view).chain(of_closed_sites(self.view, self.apps));
+        let nodes = nodes.filter(|node| !self.desired.closed_sites().contains(&node.cell));
         let nodes: Vec<ObservedNode<'_>> = nodes.map(|node| observed(self.view, node)).collect();
         let links =
             self.desired.links().iter().map(|(from, import, link)| (from, import, &link.to));
@@ -87,6 +88,7 @@ impl SnapshotSources {
         let Self { state, bundles, replicas, updates, providers } = self;
         let (desired, mesh) = (state.desired(), state.mesh());
         let view = mesh.map(|mesh| mesh.view()).unwrap_or_default();
+        let view = view.without_closed_sites(desired.closed_sites());
         let records = mesh.map(|mesh| mesh.records()).unwrap_or_default();
         let now = WallClock::default().now();
         let are_counted = mesh.is_some_and(|mesh| mesh.behind(OPEN_RECORDS, now).is_empty());
@@ -100,7 +102,8 @@ impl SnapshotSources {
             _ => desired.unlocalized(&app.name).unwrap_or(app).clone(),
         };
         let apps: Vec<App> = desired.apps().map(declared).collect();
-        let homes = homes::locate(state, desired.homes(), &apps);
+        let mut homes = homes::locate(state, desired.homes(), &apps);
+        homes.retain(|instance, _| !desired.closed_sites().owns(instance));
         let at_sites = |app: &App| {
             let at = desired.version(&app.name)?.at;
             Some((app.name.clone(), site_findings(updates, &view, (app, at))?))
@@ -109,9 +112,11 @@ impl SnapshotSources {
         let served = (!view.across_gap.is_empty()).then(|| bundles.served_sites(false).ok());
         let exchanges: Vec<_> =
             served.into_iter().flatten().flatten().map(|(_, one)| one).collect();
+        let mut forks = providers.replicas().recorded_forks();
+        forks.retain(|(instance, _)| !desired.closed_sites().owns(instance));
         read(&MeshSnapshot {
             exchanges: &exchanges,
-            forks: &providers.replicas().recorded_forks(),
+            forks: &forks,
             me: state.id(),
             view: &view,
             desired: &desired,

@@ -145,6 +145,17 @@ pub fn embedded(folder: &Path) -> Result<Arc<dyn Containers>, SettingsError> {
     }
 }
 
+/// The containers in the `folder` of a running replica, for reading. `None` in a build without the embedded backend.
+pub fn of_replica(folder: &Path) -> Option<Arc<dyn Containers>> {
+    #[cfg(feature = "files")]
+    return Some(Arc::new(files::Files::of_replica(folder)));
+    #[cfg(not(feature = "files"))]
+    {
+        _ = folder;
+        None
+    }
+}
+
 /// The replica of a store in `majority` mode, in the provider's `folder`. `None` in a build without the embedded backend.
 pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
     #[cfg(feature = "files")]

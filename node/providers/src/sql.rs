@@ -61,6 +61,18 @@ pub fn replica(folder: &Path) -> Option<Arc<dyn Machine>> {
     }
 }
 
+/// Writes the applied state of the database `name` in a replica's `folder` to the new file `to`. Blocks.
+pub fn export_from_replica(folder: &Path, name: &str, to: &Path) -> anyhow::Result<()> {
+    #[cfg(feature = "sqlite")]
+    return sqlite::SqlSnapshot::begin(&folder.join(name).join(files::FILE))?
+        .copy_to(to, &mut || Ok(()));
+    #[cfg(not(feature = "sqlite"))]
+    {
+        _ = (folder, name, to);
+        anyhow::bail!("this build of Wattle has no SQLite")
+    }
+}
+
 /// The database that [`Databases::export`] has written to `file`; `None` in a build without SQLite. Statements that write
 /// fail with `refusal`.
 pub fn read_only(file: PathBuf, refusal: String) -> Option<Arc<dyn Databases>> {

@@ -59,7 +59,7 @@ impl DataAccess {
         let until = Instant::now() + DECLARATION_TIMEOUT;
         let is_known = || {
             self.refresher.fresh_desired_state().target(store).is_ok()
-                || self.copies.current(store).is_some()
+                || self.copy_named(store).is_some()
         };
         while !is_known() && Instant::now() < until {
             sleep(CHECK_INTERVAL).await;

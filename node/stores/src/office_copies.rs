@@ -112,6 +112,11 @@ impl OfficeCopies {
         Self(data_dir.bundles().join("store-copies"))
     }
 
+    /// The copies in a temporary `folder`.
+    pub(crate) fn temporary(folder: &Path) -> Self {
+        Self(folder.to_owned())
+    }
+
     /// The name of the copy of `instance` from `cell`.
     pub fn name_of(instance: &StoreInstance, cell: &CellName) -> Result<ComponentId> {
         let site = instance.site.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -214,13 +219,15 @@ impl Generation {
 
     /// Its description for operators. `name` is that of its copy.
     pub(crate) fn describe(&self, name: ComponentId) -> OfficeCopy {
-        let About { instance, cell, taken_ms, entries, .. } = self.about.clone();
+        let About { instance, cell, taken_ms, entries, origin, .. } = self.about.clone();
         OfficeCopy {
             name,
             instance,
             cell,
             taken_ms,
             size: StoreSize { entries, bytes: self.records.size() },
+            log: origin.and_then(|it| it.last.map(|(term, index)| (it.epoch.0, term, index))),
+            is_replica: false,
         }
     }
 
@@ -297,6 +304,14 @@ impl Draft {
         self.reserve.check(bytes.len() as u64).context("there is no room for the copy")?;
         self.file.write_all(bytes)?;
         self.splitter.push(bytes, &mut |_, _| Ok(()))
+    }
+
+    /// Makes it the only generation of a temporary copy, whose id follows from its records.
+    pub(crate) fn finish(self, about: impl FnOnce(Digest) -> About) -> Result<Generation> {
+        let Self { folder, file, splitter, .. } = self;
+        let about = about(splitter.finish(&mut |_, _| Ok(()))?);
+        let records = Section::of(file.persist(generation_path(&folder, 0))?)?;
+        Ok(Generation { about, records, folder, number: 0 })
     }
 
     /// Makes it the current generation in one step, and deletes those that no bundle can build on any more. Returns false,

@@ -1,6 +1,7 @@
 //! The replicas of `majority` stores on this node. Each is a task that drives a
 //! [`Replica`](wattle_mesh_core::consensus::Replica).
 
+mod as_copy;
 mod choices;
 mod gaps;
 mod group;

@@ -82,6 +82,10 @@ impl Reach for ReachNow<'_> {
         self.0.messages.sites.vacated(site)
     }
 
+    fn is_closed(&self, site: &GroupSite) -> bool {
+        self.0.message_router().is_closed(site)
+    }
+
     fn gap(&self, group: &Group) -> Option<Gap> {
         self.0.message_router().gap(group)
     }

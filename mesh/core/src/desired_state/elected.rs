@@ -27,10 +27,9 @@ pub(super) fn set_homes(
             if stores.iter().all(|known| known.instance != instance) {
                 let mut on = spec.on.clone();
                 sites::confine(&mut on, spec.per.as_deref(), labels);
-                stores.push(ElectedStore {
-                    is_in_force,
-                    ..directory.elected_store(me, instance, on)
-                });
+                let store = directory.elected_store(me, instance, on);
+                let state = store.state.considering_copies(spec);
+                stores.push(ElectedStore { is_in_force, state, ..store });
             }
         }
     }

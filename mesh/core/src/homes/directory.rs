@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use wattle_contracts::id::{ComponentId, LabelCondition as _, LabelSelector, Labels, NodeId};
+use wattle_contracts::id::{
+    CellName, ComponentId, LabelCondition as _, LabelSelector, Labels, NodeId,
+};
 use wattle_contracts::record::{
-    HomeClaims, HomeRole, ProviderSpec, Record, RecordBody, RecordKey, Revoked, StoreInstance,
-    StoreSite, Version,
+    HomeClaims, HomeRole, ProviderSpec, RebuildSource, Record, RecordBody, RecordKey, Revoked,
+    SiteRebuild, SiteRecord as _, StoreInstance, StoreRebuild, StoreSite, Version,
 };
 
 use super::{ElectedStore, HomeState, HomeWait};
+use crate::roster::rebuild;
 
 /// Maximum number of handovers that a follower retraces.
 const MAX_HANDOVERS: usize = 8;
@@ -22,6 +25,8 @@ pub struct HomeDirectory {
     invited: BTreeMap<NodeId, Labels>,
     successors: BTreeMap<NodeId, NodeId>,
     revoked: BTreeSet<NodeId>,
+    /// The orders of the rebuilds that are about the latest loss of their sites.
+    rebuilds: BTreeMap<StoreInstance, StoreRebuild>,
 }
 
 /// Collects the records from which a [`HomeDirectory`] is built.
@@ -31,6 +36,7 @@ pub struct HomeDirectoryBuilder<'a> {
     invited: Vec<(NodeId, &'a Labels)>,
     successors: BTreeMap<NodeId, NodeId>,
     revoked: BTreeSet<NodeId>,
+    rebuilds: Vec<(CellName, SiteRebuild)>,
 }
 
 /// A known node, with its claims if it has written any.
@@ -55,7 +61,10 @@ impl<'a> HomeDirectoryBuilder<'a> {
             (RecordKey::Revocation(Revoked::Node(node)), RecordBody::Revocation(_)) => {
                 self.revoked.insert(*node);
             }
-            _ => self.claims.extend(HomeClaims::of(record).map(|claims| (record.version, claims))),
+            _ => {
+                self.rebuilds.extend(SiteRebuild::of(record));
+                self.claims.extend(HomeClaims::of(record).map(|claims| (record.version, claims)));
+            }
         }
     }
 
@@ -86,6 +95,14 @@ impl<'a> HomeDirectoryBuilder<'a> {
             }
             this.nodes.insert(node, (version, claims));
         }
+
+        for (id, order) in self.rebuilds {
+            if rebuild::is_current(&order, this.revoked_at(&id).map(|(node, _)| node)) {
+                let site = Some(StoreSite { label: CellName::LABEL.into(), value: id.to_string() });
+                let at_site = |(store, one)| (StoreInstance { store, site: site.clone() }, one);
+                this.rebuilds.extend(order.stores.into_iter().map(at_site));
+            }
+        }
         this
     }
 }
@@ -112,6 +129,24 @@ impl HomeDirectory {
     /// Whether `node` was revoked.
     pub fn is_gone(&self, node: NodeId) -> bool {
         self.revoked.contains(&self.present(node))
+    }
+
+    /// The revoked nodes of the site `id`, each with its last labels.
+    pub fn revoked_at<'a>(
+        &'a self,
+        id: &'a CellName,
+    ) -> impl Iterator<Item = (NodeId, &'a Labels)> {
+        let labelled = self.revoked.iter().filter_map(|node| {
+            let claimed = self.nodes.get(node).map(|(_, claims)| &claims.labels);
+            Some((*node, claimed.or_else(|| self.invited.get(node))?))
+        });
+        labelled
+            .filter(|(_, labels)| labels.get(CellName::LABEL).is_some_and(|it| it == id.as_str()))
+    }
+
+    /// The stores that a rebuild has ordered to continue, whether or not they have.
+    pub fn rebuilds(&self) -> &BTreeMap<StoreInstance, StoreRebuild> {
+        &self.rebuilds
     }
 
     /// The claims of `node`.
@@ -195,7 +230,7 @@ impl HomeDirectory {
             let site = spec.per.clone().zip(value.cloned());
             let site = site.map(|(label, value)| StoreSite { label, value });
             let instance = StoreInstance { store: store.clone(), site };
-            let state = self.judge(&instance, &spec.on, nodes.into_iter());
+            let state = self.judge(&instance, &spec.on, nodes.into_iter()).considering_copies(spec);
             (instance, state)
         });
         judged.collect()
@@ -329,6 +364,15 @@ impl HomeDirectory {
         }
         // An earlier home may have been revoked, so a node that can still bring the data counts first.
         let wait = waits.into_iter().min_by_key(|wait| matches!(wait, HomeWait::Revoked(_)));
+        let wait = match (wait, self.rebuilds.get(instance).map(|order| &order.source)) {
+            (Some(HomeWait::Revoked(_)), Some(source)) => match source {
+                RebuildSource::Replica { .. } => Some(HomeWait::Rebuilding),
+                RebuildSource::Backup => Some(HomeWait::AwaitsBackup),
+                // The new machines elect a home, as those of a new site do.
+                RebuildSource::Empty => None,
+            },
+            (wait, _) => wait,
+        };
         match (homes.as_slice(), wait) {
             ([home], _) => HomeState::Home(*home),
             ([], Some(wait)) => HomeState::Waiting(wait),

@@ -1,7 +1,7 @@
 //! The state of an elected store's home, and its explanation for operators.
 
-use wattle_contracts::id::NodeId;
-use wattle_contracts::record::StoreInstance;
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::record::{ProviderSpec, StoreInstance};
 
 /// Maximum number of nodes named in an explanation.
 const MAX_NAMED: usize = 4;
@@ -34,6 +34,12 @@ pub enum HomeWait {
     Relabelled(NodeId),
     /// The home was revoked.
     Revoked(NodeId),
+    /// The home was revoked, and the office may have a copy.
+    Lost(NodeId),
+    /// The site is being rebuilt, and the office takes the store over once a new machine has joined.
+    Rebuilding,
+    /// The site is being rebuilt, and an operator restores the office's copy there.
+    AwaitsBackup,
 }
 
 impl HomeWait {
@@ -42,13 +48,23 @@ impl HomeWait {
         matches!(self, Self::NoNode | Self::Election(_) | Self::Occupied(_))
     }
 
+    /// Whether the office may have the store's data, so that it must not start empty.
+    pub fn may_have_copy(&self) -> bool {
+        matches!(self, Self::Lost(_) | Self::Rebuilding | Self::AwaitsBackup)
+    }
+
     /// The nodes whose next step ends the wait; `None` if only an operator can end it.
     pub fn awaited(&self) -> Option<&[NodeId]> {
         match self {
             Self::NoNode => Some(&[]),
             Self::Election(nodes) => Some(nodes),
             Self::Moving(node) | Self::Unconfirmed(node) => Some(std::slice::from_ref(node)),
-            Self::Occupied(_) | Self::Relabelled(_) | Self::Revoked(_) => None,
+            Self::Occupied(_)
+            | Self::Relabelled(_)
+            | Self::Revoked(_)
+            | Self::Lost(_)
+            | Self::Rebuilding
+            | Self::AwaitsBackup => None,
         }
     }
 }
@@ -59,6 +75,19 @@ impl HomeState {
         match self {
             Self::Home(home) => Some(*home),
             Self::Conflict(_) | Self::Waiting(_) => None,
+        }
+    }
+
+    /// The state of the store that `spec` declares, whose data may have outlived its home.
+    #[must_use]
+    pub fn considering_copies(self, spec: &ProviderSpec) -> Self {
+        match self {
+            Self::Waiting(HomeWait::Revoked(home))
+                if spec.keeps_office_copy() && spec.per.as_deref() == Some(CellName::LABEL) =>
+            {
+                Self::Waiting(HomeWait::Lost(home))
+            }
+            state => state,
         }
     }
 
@@ -99,6 +128,20 @@ impl HomeState {
             HomeWait::Revoked(home) => format!(
                 "node {} had its data, and was revoked; to start with an empty store: {assign} NODE",
                 home.short()
+            ),
+            HomeWait::Lost(home) => format!(
+                "node {} had its data, and was revoked; to continue from the office's copy: {}",
+                home.short(),
+                instance.rebuild_command().unwrap_or_else(|| instance.take_over_command())
+            ),
+            HomeWait::Rebuilding => {
+                "its site is being rebuilt, and it continues from the office's copy on a new machine".into()
+            }
+            HomeWait::AwaitsBackup => format!(
+                "its site is being rebuilt, and it waits for a backup of the office's copy: wattle store \
+                 restore FILE {}{}",
+                instance.store,
+                instance.site_flag()
             ),
         };
         Some(format!("{instance} has no home: {why}"))

@@ -239,6 +239,10 @@ impl<R: Reach> Reach for SameChoice<'_, R> {
     fn vacated(&self, site: &GroupSite) -> Option<OutboxTime> {
         self.reach.vacated(site)
     }
+
+    fn is_closed(&self, site: &GroupSite) -> bool {
+        self.reach.is_closed(site)
+    }
 }
 
 impl Outbox {

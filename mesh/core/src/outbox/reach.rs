@@ -15,6 +15,10 @@ pub trait Reach {
     fn serving(&self, group: &Group) -> Vec<NodeId>;
     /// The time at which `site` lost its last member, if it has none.
     fn vacated(&self, site: &GroupSite) -> Option<OutboxTime>;
+    /// Whether `site` is closed: see [`MessageRouter::is_closed`](super::MessageRouter::is_closed).
+    fn is_closed(&self, _: &GroupSite) -> bool {
+        false
+    }
     /// The air gap to the subscriber of a group: see [`MessageRouter::gap`](super::MessageRouter::gap).
     fn gap(&self, _: &Group) -> Option<Gap> {
         None

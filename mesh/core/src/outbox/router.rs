@@ -276,6 +276,12 @@ impl<'a> MessageRouter<'a> {
         all.versions_of(app).find(|(at, _)| Some(*at) == running).map_or(all, |(_, found)| found)
     }
 
+    /// Whether `site` takes no messages from this node any more. It still handles its own.
+    pub fn is_closed(&self, site: &GroupSite) -> bool {
+        self.subscriptions.closed_sites.names(site.label(), site.value())
+            && !self.is_at(self.me, site)
+    }
+
     /// The sites within `scope` that have a node for an instance.
     fn instances(
         &self,
@@ -291,6 +297,7 @@ impl<'a> MessageRouter<'a> {
             }
         };
         sites.retain(|site| self.sites.nodes_at(site).any(|(_, labels)| rule.on.matches(labels)));
+        sites.retain(|site| !self.is_closed(site));
         sites.into_iter()
     }
 

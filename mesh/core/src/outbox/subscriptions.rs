@@ -17,6 +17,7 @@ use wattle_contracts::record::{
 use self::versions::VersionedSubscriptions;
 use super::PublishedThrough;
 use crate::rollout::Outcome;
+use crate::roster::ClosedSites;
 
 /// The subscriptions of all declared apps. They come from the records, so a message is kept even
 /// for a subscriber whose nodes are unreachable.
@@ -36,6 +37,7 @@ pub struct Subscriptions {
     offline: BTreeMap<CellName, OfflineSite>,
     /// The connected sites that may use bundles while their line is down.
     online: BTreeMap<CellName, OfflineSite>,
+    pub(super) closed_sites: ClosedSites,
     /// The messaging providers, with the mesh's subjects that may be published through them.
     providers: BTreeMap<ComponentId, (Vec<SubjectPattern>, QueueLimits)>,
     /// All components of the apps, which report the version that they run.
@@ -117,7 +119,9 @@ impl Subscriptions {
             if !is_same && is_rolled_back() { previous } else { app }
         });
         let sites = records().filter_map(OfflineSite::offline_or_online).collect();
-        Self::with_offline_sites(&apps.collect::<Vec<_>>(), sites)
+        let mut all = Self::with_offline_sites(&apps.collect::<Vec<_>>(), sites);
+        records().for_each(|record| all.closed_sites.add(record));
+        all
     }
 
     /// The subscriptions of `apps`, in a mesh in which these `sites` exchange bundles.

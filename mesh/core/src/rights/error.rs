@@ -158,6 +158,9 @@ pub enum NotAMember {
     /// Its invitation has expired, and it is not known to have joined before that.
     #[error("the {} has expired; is the clock right?", Reason::Invitation)]
     InvitationExpired,
+    /// Its invitation is for a site that was closed before it was known to have joined.
+    #[error("the {} is for a site that is closed", Reason::Invitation)]
+    SiteClosed,
     /// Other nodes have used up its invitation.
     #[error("the {} is used up: {uses} already joined with it", Reason::Invitation)]
     InvitationUsedUp {

@@ -46,6 +46,8 @@ impl SiteGate {
         for (unit, _) in reports.iter().filter(|(_, report)| report.is_proven) {
             pending.remove(unit);
         }
+        let is_closed = |site: &str| verdicts.closed_sites.names(&plan.label, site);
+        pending.retain(|unit| !unit.site().is_some_and(is_closed));
         if has_pilots && pending.is_empty() { Self::Open } else { Self::Waiting(pending) }
     }
 }

@@ -13,7 +13,11 @@ impl Rollouts {
             return Some(&update.only);
         }
         let is_piloted = || self.verdicts.on(&app.name, &update.id).any(|(_, one)| one.is_piloted);
-        (!update.pilots.is_empty() && !is_piloted()).then_some(&update.pilots)
+        let closed = &self.verdicts.closed_sites;
+        let names_closed = |(label, value, _): (&String, &String, _)| closed.names(label, value);
+        let has_pilots =
+            !update.pilots.is_empty() && !update.pilots.alternatives().any(names_closed);
+        (has_pilots && !is_piloted()).then_some(&update.pilots)
     }
 
     /// The progress of the update of `app` on the nodes to which it is confined. `unplaced` counts the listed values

@@ -9,6 +9,8 @@ use wattle_contracts::record::{
 
 use super::unit::UnitVerdicts;
 
+use crate::roster::ClosedSites;
+
 /// The latest verdicts of each node.
 #[derive(Debug, Default)]
 pub(super) struct Verdicts {
@@ -16,6 +18,8 @@ pub(super) struct Verdicts {
     indexes: BTreeMap<AppName, UnitIndex>,
     /// The stored reports of the pilots.
     pub(super) pilots: BTreeMap<NodeId, PilotVerdicts>,
+    /// The sites that will give no verdict any more.
+    pub(super) closed_sites: ClosedSites,
 }
 
 /// The units that have a verdict on one app.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{CellName, Labels};
-use wattle_contracts::record::{Record, SiteClosing, SiteRecord as _};
+use wattle_contracts::record::{Record, SiteClosing, SiteRecord as _, StoreInstance};
 use wattle_contracts::trust::UnixMillis;
 
 /// The sites that an admin has closed, each with the time of that.
@@ -23,8 +23,24 @@ impl ClosedSites {
 
     /// Whether a node with these labels is in a closed site.
     pub fn covers(&self, labels: &Labels) -> bool {
-        let id = labels.get(CellName::LABEL).filter(|_| !self.0.is_empty());
-        id.and_then(|id| id.parse().ok()).is_some_and(|id| self.contains(&id))
+        labels.get(CellName::LABEL).is_some_and(|id| self.names(CellName::LABEL, id))
+    }
+
+    /// Whether `label` with this `value` is the id of a closed site.
+    pub fn names(&self, label: &str, value: &str) -> bool {
+        label == CellName::LABEL
+            && !self.is_empty()
+            && value.parse().is_ok_and(|id| self.contains(&id))
+    }
+
+    /// Whether `instance` is the store of a closed site.
+    pub fn owns(&self, instance: &StoreInstance) -> bool {
+        !self.is_empty() && instance.cell().is_some_and(|id| self.contains(&id))
+    }
+
+    /// Whether no site is closed.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// The closed sites, each with the time of its closing.

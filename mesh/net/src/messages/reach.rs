@@ -89,6 +89,10 @@ impl Reach for ReachNow {
         self.sites.vacated(site)
     }
 
+    fn is_closed(&self, site: &GroupSite) -> bool {
+        self.router().is_closed(site)
+    }
+
     fn gap(&self, group: &Group) -> Option<Gap> {
         self.router().gap(group)
     }

@@ -42,7 +42,7 @@ pub struct RosterSiteInfo {
     pub id: CellName,
     /// Its name for people and commands.
     pub name: SiteName,
-    /// `planned`, `open` or `closed`.
+    /// `planned`, `open`, `closing` while a closed site still has members, or `closed`.
     pub state: String,
     /// The time of its closing, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]

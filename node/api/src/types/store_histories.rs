@@ -17,6 +17,9 @@ pub struct StoreIdentity {
     pub restored: Option<u64>,
     /// The histories that are set aside, with writes that the current one may lack.
     pub forks: Vec<StoreFork>,
+    /// Whether its site was rebuilt, and a restore is to give it a home.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_backup: bool,
 }
 
 /// A history of a store that waits for an operator's decision.

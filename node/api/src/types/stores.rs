@@ -6,6 +6,8 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, StoreDeletion, StoreInstance, StoreSite};
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::stores::CopyAge;
 use wattle_node_local::store_report::{Damage, StoreSize};
 
 use crate::{Base64Wire, KeptCopyInfo, ReplicaSet, StoreIdentity, StoreState};
@@ -45,7 +47,7 @@ pub struct StoreInfo {
     /// The other nodes that are known to have replicas of the data, if no app declares it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub other_replicas: Vec<NodeId>,
-    /// Its origin, if it is the copy of an offline site's store.
+    /// Its origin, if it is the office's copy of a site's store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub office_copy: Option<OfficeCopy>,
     /// Its origin, if it was set aside.
@@ -61,21 +63,34 @@ pub const OFFICE_COPIES_QUESTION: &str = "office-copies";
 
 /// The refusal of a write to an [`OfficeCopy`].
 pub const COPY_IS_READ_ONLY: &str =
-    "the copy of an offline site's store is read-only: make the change at that site";
+    "the office's copy of a site's store is read-only: make the change at that site";
 
-/// The read-only copy of an offline site's store that a bundle has brought.
+/// The office's read-only copy of a site's store: one that a bundle has brought, or the data of a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OfficeCopy {
     /// The target of the questions that read it.
     pub name: ComponentId,
     /// The store.
     pub instance: StoreInstance,
-    /// The offline cell.
+    /// The cell that it is from.
     pub cell: CellName,
-    /// The time at which it was taken, by the site's clock, in milliseconds since the Unix epoch.
+    /// The time up to which it has the store's writes, in milliseconds since the Unix epoch.
     pub taken_ms: u64,
-    /// The number of its keys, databases or objects, and the size of its backup.
+    /// The number of its keys, databases or objects, and the size of its backup. That of a replica is not counted.
     pub size: StoreSize,
+    /// The epoch, term and index of the store's log that it includes, if those are known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log: Option<(u64, u64, u64)>,
+    /// Whether it is the data of a replica, such as a tiebreaker.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replica: bool,
+}
+
+impl OfficeCopy {
+    /// Its place in the history of its store.
+    pub fn age(&self) -> CopyAge {
+        CopyAge { log: self.log, taken: UnixMillis(self.taken_ms), is_replica: self.is_replica }
+    }
 }
 
 /// The answer to a request for a check or a repair.

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use tokio::time::{Instant, sleep};
-use wattle_contracts::id::{AppName, NodeId};
+use wattle_contracts::id::{AppName, CellName, NodeId};
 use wattle_node_api::{
     AppInfo, AppsReply, Client, HealthState, NodesReply, SiteUpdateState, UpdateState,
 };
 
 use crate::output::shown;
+use crate::site::{fetch_machines, fetch_roster};
 
 /// Interval between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,6 +21,9 @@ const FAILURE_PATIENCE: Duration = Duration::from_secs(15);
 
 /// Time after which the wait is announced, and for which an app may fail if none is starting.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
+
+/// Time for which a closed site may take to report that nothing remains. Messages that still wait need another bundle.
+const DRAIN_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The state of an app at this site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,6 +44,11 @@ pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<Str
     let Some(own) = own.filter(|own| nodes.offline_sites.contains_key(&own.cell)) else {
         return Ok(Vec::new());
     };
+    let roster = fetch_roster(client).await.ok();
+    if roster.is_some_and(|all| all.site(&own.cell).is_some_and(|site| site.closed_at.is_some())) {
+        return settle_closing(client, &own.cell, timeout.min(DRAIN_PATIENCE)).await;
+    }
+
     let (begun, mut is_announced, mut before) = (Instant::now(), false, None);
     let mut patient_until = begun + NOTICE_DELAY;
     loop {
@@ -75,6 +84,19 @@ pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<Str
         before = is_settled.then_some(states);
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits at most `timeout` until the machines of the closed site `id` have reported that nothing remains.
+async fn settle_closing(client: &Client, id: &CellName, timeout: Duration) -> Result<Vec<String>> {
+    let until = Instant::now() + timeout;
+    while !fetch_machines(client, id).await?.is_drained() {
+        if Instant::now() >= until {
+            let text = "this site is closed: keep its machines running until a later bundle confirms their messages";
+            return Ok(vec![text.into()]);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(vec!["this site is closed, and this answer hands over all that is left".into()])
 }
 
 /// The state of `app` at the site of the node `me`, with the words that follow its name; `None` if it has no part there.

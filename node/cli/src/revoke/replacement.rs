@@ -7,7 +7,7 @@ use wattle_contracts::record::{Record, RecordBody, RecordKey, Revocation, Revoke
 use wattle_node_api::{Client, MemberStatus, NodeInfo, NodesReply, signing};
 
 use super::stores::Holdings;
-use crate::operator::{causal_context, prints};
+use crate::operator::{causal_context, prints, publish};
 use crate::output::shown;
 
 /// The node with the name, short id or id `text`. A revocation is permanent, so no other abbreviation is accepted.
@@ -61,11 +61,33 @@ pub(crate) async fn revocations(
     let holdings = Holdings::of(client, node).await?;
     holdings.confirm_loss()?;
     holdings.forecast().iter().for_each(|note| eprintln!("wattle: note: {}", shown(note)));
+    sign_revocations(client, signer, node, "replaced").await
+}
+
+/// Revokes all keys of `node`, whose stores the caller has taken care of.
+pub(crate) async fn revoke(
+    client: &Client,
+    signer: &SigningKey,
+    node: NodeId,
+    reason: &str,
+) -> Result<()> {
+    for record in sign_revocations(client, signer, node, reason).await? {
+        publish(client, &record).await?;
+    }
+    Ok(())
+}
+
+async fn sign_revocations(
+    client: &Client,
+    signer: &SigningKey,
+    node: NodeId,
+    reason: &str,
+) -> Result<Vec<Record>> {
     let former = prints(client, &node.to_string()).await?.former;
     let mut records = Vec::new();
     for key in former.into_iter().rev().chain([node]) {
         let retained = prints(client, &key.to_string()).await?.retained;
-        let body = RecordBody::Revocation(Revocation { reason: "replaced".into(), retained });
+        let body = RecordBody::Revocation(Revocation { reason: reason.into(), retained });
         let about = RecordKey::Revocation(Revoked::Node(key));
         records.push(signing::sign(&causal_context(client, &about).await?, signer, about, body)?);
     }

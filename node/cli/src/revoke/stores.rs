@@ -1,8 +1,10 @@
 //! The stores that a revocation affects.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::StoreInstance;
+use wattle_contracts::record::{ProviderSpec, StoreInstance};
 use wattle_mesh_core::deployment::StoreStatus;
 use wattle_node_api::{
     AppsReply, Client, HOME_IS_GONE, NodesReply, ReplicaInfo, ReplicaSet, StoreMode,
@@ -10,6 +12,7 @@ use wattle_node_api::{
 
 use crate::deploy::{confirm, is_interactive};
 use crate::output::shown;
+use crate::site::declared_app;
 use crate::store::declared_stores;
 
 /// The declared stores of which a node has data.
@@ -20,6 +23,8 @@ pub(super) struct Holdings {
     only_copies: Vec<(ComponentId, bool)>,
     /// The replicated stores that have other copies, each with whether those serve without the node.
     replicas: Vec<(StoreInstance, bool)>,
+    /// Those of both kinds of which the office keeps a copy, each with the command that continues from it.
+    rebuilds: BTreeMap<ComponentId, String>,
 }
 
 impl Holdings {
@@ -27,7 +32,19 @@ impl Holdings {
         let (apps, nodes): (AppsReply, NodesReply) =
             (client.get("/v1/apps").await?, client.get("/v1/nodes").await?);
         let (mut only_copies, mut replicas) = (Vec::new(), Vec::new());
+        let mut rebuilds = BTreeMap::new();
+        let labels = nodes.nodes.iter().find(|one| one.id == node).map(|one| &one.labels);
         for one in declared_stores(client, &[("node", &node.to_string())]).await? {
+            let store = &one.instance.store;
+            if let Some(command) = one.instance.rebuild_command()
+                && (one.homes.contains(&node)
+                    || labels.is_some_and(|it| one.instance.is_used_by(it)))
+                && let Some(app) = declared_app(client, store).await?
+                && app.providers.get(&store.name).is_some_and(ProviderSpec::keeps_office_copy)
+            {
+                rebuilds.insert(store.clone(), command);
+            }
+
             match one.replication {
                 Some(set) if set.members.iter().all(|member| member.node != node) => {}
                 Some(set) if set.members.len() > 1 => {
@@ -43,7 +60,7 @@ impl Holdings {
                 only_copies.push((store.id.clone(), false));
             }
         }
-        Ok(Self { name: shown(&nodes.names().short(node)), only_copies, replicas })
+        Ok(Self { name: shown(&nodes.names().short(node)), only_copies, replicas, rebuilds })
     }
 
     /// The reason not to revoke the node while it runs, with the remedy.
@@ -78,7 +95,9 @@ impl Holdings {
     /// The effect of the revocation on each store.
     pub(super) fn notes(&self) -> Vec<String> {
         let lost = self.only_copies.iter().map(|(store, is_elected)| {
-            if *is_elected {
+            if let Some(command) = self.rebuilds.get(store) {
+                format!("store `{store}`: its home was revoked; to continue from the office's copy: {command}")
+            } else if *is_elected {
                 format!(
                     "store `{store}`: its home was revoked (see: wattle help store-without-home); \
                      to continue with an empty store: wattle store assign {store} --to NODE"
@@ -103,10 +122,13 @@ impl Holdings {
             if *goes_on {
                 format!("store {instance} continues, and replaces this replica once a node with its labels is free")
             } else {
+                let rebuild = self.rebuilds.get(&instance.store);
+                let rebuild = rebuild.map(|command| format!("; if its site has lost all its machines: {command}"));
                 format!(
                     "store {instance} has no quorum (see: wattle help no-quorum); start its other \
-                     nodes, or continue without them: {}",
-                    instance.take_over_command()
+                     nodes, or continue without them: {}{}",
+                    instance.take_over_command(),
+                    rebuild.unwrap_or_default()
                 )
             }
         })

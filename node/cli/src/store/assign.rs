@@ -70,17 +70,7 @@ impl Assign {
         let asker = Asker::new(&self.node, &nodes)?;
         let ask = async |node: NodeId, is_dry_run| {
             let request = AssignStore { site: instance.site.clone(), to: to.id, is_dry_run };
-            let lines = asker.ask::<AssignStatus, _>(node, store, "assign-store", &request).await?;
-            match lines.try_collect::<Vec<_>>().await?.pop() {
-                Some(AssignStatus::Done) => Ok(()),
-                Some(AssignStatus::Failed { why }) => {
-                    bail!("node {}: {}", names.short(node), shown(&why))
-                }
-                None => bail!(
-                    "node {} stopped responding; run the same command again",
-                    names.short(node)
-                ),
-            }
+            send(&asker, node, store, &request, &names).await
         };
         ask(to.id, true).await?;
         if !self.yes && (same.is_empty() || !former.is_empty()) {
@@ -107,6 +97,36 @@ impl Assign {
             json!({ "store": store, "site": instance.site, "home": to.id, "former_homes": former });
         let text = shown(&format!("node {} is the home of {instance}", names.short(to.id)));
         print_outcome(self.node.json, &outcome, &format!("{text}\n"))
+    }
+}
+
+/// Makes `node`, which has just received a backup of `instance`, its home.
+pub(super) async fn assign_restored(
+    args: &NodeArgs,
+    instance: &StoreInstance,
+    node: NodeId,
+) -> Result<()> {
+    let client = args.client()?;
+    let nodes: NodesReply = client.get("/v1/nodes").await?;
+    let request = AssignStore { site: instance.site.clone(), to: node, is_dry_run: false };
+    send(&Asker::new(args, &nodes)?, node, &instance.store, &request, &nodes.names()).await?;
+    await_home(&client, instance, node).await;
+    Ok(())
+}
+
+/// Has `node` take its part in an assignment.
+async fn send(
+    asker: &Asker,
+    node: NodeId,
+    store: &ComponentId,
+    request: &AssignStore,
+    names: &Names,
+) -> Result<()> {
+    let lines = asker.ask::<AssignStatus, _>(node, store, "assign-store", request).await?;
+    match lines.try_collect::<Vec<_>>().await?.pop() {
+        Some(AssignStatus::Done) => Ok(()),
+        Some(AssignStatus::Failed { why }) => bail!("node {}: {}", names.short(node), shown(&why)),
+        None => bail!("node {} stopped responding; run the same command again", names.short(node)),
     }
 }
 

@@ -11,11 +11,12 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde_json::{Deserializer, Value, json};
 use tempfile::NamedTempFile;
-use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::id::{ComponentId, Digest, NodeId};
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, Base64Bytes, DataLine, RESTORE_STORE_QUESTION, RestoreStep,
 };
 
+use super::assign::assign_restored;
 use super::bytes;
 use super::progress::Progress;
 use crate::data_access::StoreArgs;
@@ -120,21 +121,29 @@ impl Restore {
         })?;
 
         let unit = unit(&self.at, store).await?;
-        let (upload, id) =
-            self.step(RestoreStep::Begin { size, replace: self.replace, wants_id: true }).await?;
+        let awaiting = self.at.awaiting_home(store).await?;
+        let home = awaiting.as_ref().map(|(node, _)| *node);
+        let (upload, id) = self
+            .step(home, RestoreStep::Begin { size, replace: self.replace, wants_id: true })
+            .await?;
 
         let (mut sent, mut progress) = (0, Progress::new());
         for part in parts(&file, size).with_context(failed)? {
             let data = Base64Bytes(part.with_context(failed)?);
             sent += data.0.len() as u64;
-            let step = self.step(RestoreStep::Part { upload, data }).await;
+            let step = self.step(home, RestoreStep::Part { upload, data }).await;
             step.inspect_err(|_| progress.end()).context("nothing was restored")?;
             if sent < size {
                 progress.tell(|| format!("{} of {} sent", bytes(sent), bytes(size)));
             }
         }
         progress.end();
-        let (entries, _) = self.step(RestoreStep::Finish { upload, digest }).await?;
+        let (entries, _) = self.step(home, RestoreStep::Finish { upload, digest }).await?;
+        // Only now, so that no app writes to the store while it is empty.
+        if let Some((node, instance)) = &awaiting {
+            let assigned = assign_restored(&self.at.node, instance, *node).await;
+            assigned.context("the store does not serve yet: repeat the command with --replace")?;
+        }
         if let Some(other) = other_store(&file, store, id.as_deref()) {
             eprintln!("note: the backup is of another store: {other}");
         }
@@ -144,8 +153,8 @@ impl Restore {
         print_outcome(self.at.node.json, &outcome, &text)
     }
 
-    /// Executes `step`, and returns the number and any store id in its response.
-    async fn step(&self, step: RestoreStep) -> Result<(u64, Option<String>)> {
+    /// Executes `step`, on `home` if that is given. Returns the number and any store id in its response.
+    async fn step(&self, home: Option<NodeId>, step: RestoreStep) -> Result<(u64, Option<String>)> {
         let mut id = None;
         let mut number = 0;
         let mut on_line = |line| {
@@ -156,7 +165,7 @@ impl Restore {
             }
             Ok(true)
         };
-        self.at.ask(&self.store, (RESTORE_STORE_QUESTION, &step), &mut on_line).await?;
+        self.at.ask_at(home, &self.store, (RESTORE_STORE_QUESTION, &step), &mut on_line).await?;
         Ok((number, id))
     }
 }

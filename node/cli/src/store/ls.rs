@@ -72,9 +72,9 @@ pub(super) struct Row {
     /// The name under which the node keeps the data, if that is not the store's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) kept_as: Option<ComponentId>,
-    /// Its origin, if it is the copy of an offline site's store.
+    /// Its origin, if it is the office's copy of a site's store.
     #[serde(skip_serializing_if = "Option::is_none")]
-    office_copy: Option<OfficeCopy>,
+    pub(super) office_copy: Option<OfficeCopy>,
     /// The other nodes with replicas of undeclared data.
     #[serde(skip)]
     pub(super) other_replicas: Vec<NodeId>,
@@ -299,6 +299,13 @@ fn add_replicas(rows: &mut Vec<Row>, replicated: &[DeclaredStore], scope: &Store
         replicated.iter().filter_map(|one| Some((&one.instance, one.replication.as_ref()?)))
     {
         for member in set.members.iter().filter(|member| scope.has_node(member.node)) {
+            // The tiebreaker of a site that is closing is listed as the office's copy.
+            let is_its_copy = |copy: &OfficeCopy| copy.is_replica && copy.instance == *instance;
+            let mut own = rows.iter().filter(|row| scope.site.is_some() && row.node == member.node);
+            if own.any(|row| row.office_copy.as_ref().is_some_and(is_its_copy)) {
+                continue;
+            }
+
             let row = listed.remove(&(instance.store.clone(), instance.site.clone(), member.node));
             let row = row.unwrap_or_else(|| {
                 Row::unknown(instance.clone(), member.node, StoreState::Replica)

@@ -1,11 +1,16 @@
-//! The read-only copies that bundles bring of an offline site's stores.
+//! The office's read-only copies of a site's stores: its tiebreakers, and those that bundles bring.
+
+use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use futures::TryStreamExt as _;
 use futures::future::join_all;
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::StoreSite;
-use wattle_node_api::{MemberStatus, NodesReply, OFFICE_COPIES_QUESTION, OfficeCopy};
+use wattle_mesh_core::stores::newest_copy;
+use wattle_node_api::{
+    ClientError, MemberStatus, NodesReply, OFFICE_COPIES_QUESTION, OfficeCopy, ReplicaSet,
+};
 use wattle_node_local::timestamp;
 
 use crate::questions::Asker;
@@ -23,38 +28,59 @@ pub(super) fn holders(nodes: &NodesReply) -> impl Iterator<Item = NodeId> {
 pub(super) fn is_of(copy: &OfficeCopy, site: Option<&StoreSite>) -> bool {
     let is_cell =
         |site: &StoreSite| site.label == CellName::LABEL && site.value == copy.cell.as_str();
-    copy.instance.site.as_ref() == site || site.is_some_and(is_cell)
+    copy.instance.site.as_ref() == site || (!copy.is_replica && site.is_some_and(is_cell))
 }
 
-/// The newest copy of `store` at `site`, with its node.
-pub(crate) async fn find(
-    asker: &Asker,
-    nodes: &NodesReply,
-    store: &ComponentId,
-    site: Option<&StoreSite>,
-) -> Result<Option<(NodeId, OfficeCopy)>> {
-    let answers = holders(nodes).map(async |node| {
-        let lines = asker.ask::<OfficeCopy, _>(node, store, OFFICE_COPIES_QUESTION, &()).await?;
-        lines.map_ok(move |copy| (node, copy)).try_collect::<Vec<_>>().await
-    });
-    let (mut copies, mut failure) = (Vec::new(), None);
-    for answer in join_all(answers).await {
-        match answer {
-            Ok(found) => copies.extend(found.into_iter().filter(|(_, copy)| is_of(copy, site))),
-            Err(error) => failure = Some(error),
+/// The copies of one store that nodes have reported.
+pub(crate) struct FoundCopies {
+    /// The copies, each with its node.
+    pub(crate) copies: Vec<(NodeId, OfficeCopy)>,
+    /// The error of a node that has not responded.
+    pub(crate) failure: Option<ClientError>,
+}
+
+impl FoundCopies {
+    /// Asks the office, and the members of its replica `set`, for their copies of `store` at `site`.
+    pub(crate) async fn ask(
+        asker: &Asker,
+        nodes: &NodesReply,
+        (store, site): (&ComponentId, Option<&StoreSite>),
+        set: Option<&ReplicaSet>,
+    ) -> Self {
+        let members = set.into_iter().flat_map(|set| &set.members).filter(|one| one.reachable);
+        let asked: BTreeSet<NodeId> = holders(nodes).chain(members.map(|one| one.node)).collect();
+        let answers = asked.into_iter().map(async |node| {
+            let lines =
+                asker.ask::<OfficeCopy, _>(node, store, OFFICE_COPIES_QUESTION, &()).await?;
+            lines.map_ok(move |copy| (node, copy)).try_collect::<Vec<_>>().await
+        });
+
+        let mut found = Self { copies: Vec::new(), failure: None };
+        for answer in join_all(answers).await {
+            match answer {
+                Ok(all) => found.copies.extend(all.into_iter().filter(|(_, it)| is_of(it, site))),
+                Err(error) => found.failure = Some(error),
+            }
         }
+        found
     }
-    copies.sort_by_key(|(_, copy)| (copy.name.clone(), std::cmp::Reverse(copy.taken_ms)));
-    copies.dedup_by_key(|(_, copy)| copy.name.clone());
-    if copies.len() > 1 {
-        let cells = listed(copies.iter().map(|(_, copy)| copy.cell.as_str()));
-        bail!(
-            "several copies of `{store}` fit, from {cells}: choose one with --cell NAME or --site LABEL=VALUE"
-        );
-    }
-    match (copies.pop(), failure) {
-        (None, Some(error)) => Err(error.into()),
-        (found, _) => Ok(found),
+
+    /// The newest copy, with its node. Fails if the copies are of different sites.
+    pub(crate) fn newest(&self) -> Result<Option<(NodeId, OfficeCopy)>> {
+        let copies = || self.copies.iter().map(|(_, copy)| copy);
+        let instances: BTreeSet<_> = copies().map(|copy| &copy.instance).collect();
+        let senders: BTreeSet<_> =
+            copies().filter(|it| !it.is_replica).map(|it| &it.cell).collect();
+        if let Some(instance) = instances.first().filter(|_| instances.len().max(senders.len()) > 1)
+        {
+            let cells: BTreeSet<&str> = copies().map(|copy| copy.cell.as_str()).collect();
+            bail!(
+                "several copies of `{}` fit, from {}: choose one with --site NAME or --site LABEL=VALUE",
+                instance.store,
+                listed(cells.into_iter())
+            );
+        }
+        Ok(newest_copy(&self.copies, |(_, copy)| copy.age()).cloned())
     }
 }
 

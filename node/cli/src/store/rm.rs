@@ -11,7 +11,7 @@ use http::Method;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::StoreDeletion;
+use wattle_contracts::record::{StoreDeletion, StoreSite};
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{
     Client, ClientError, DeleteStatus, DeleteStore, DeletionPlan, KeptCopyInfo, Names, NodesReply,
@@ -19,8 +19,8 @@ use wattle_node_api::{
 };
 
 use super::ls::{Row, stored, stored_in};
-use super::sites::StoreScope;
-use super::{bytes, find_node, is_there, name_unanswered};
+use super::sites::{StoreScope, in_roster};
+use super::{bytes, find_node, is_there, name_unanswered, office_copy};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
 use crate::questions::Asker;
@@ -60,6 +60,14 @@ impl Rm {
             scope.add_replicated(&client, Some(&self.store.app)).await?;
         }
         let plan = self.plan(&client, &scope).await?;
+        if let Some(site) = &scope.site
+            && matches!(plan, DeletionPlan::Declared | DeletionPlan::Unselected { .. })
+            && in_roster(&client, site)
+                .await
+                .is_some_and(|it| it.closed_at.is_some() || it.members.is_empty())
+        {
+            return self.drop_office_copies(site, &nodes).await;
+        }
         if matches!(plan, DeletionPlan::Unselected { .. }) && !self.copies && self.on.is_none() {
             return self.end_at_site(&client, &scope, &nodes).await;
         }
@@ -106,6 +114,45 @@ impl Rm {
         } else {
             Ok(())
         }
+    }
+
+    /// Deletes the office's copies of the store of a site that is closed or has no machine. Their nodes refuse unless the
+    /// site is closed. Its id is never used again, so no record is needed.
+    async fn drop_office_copies(&self, site: &StoreSite, nodes: &NodesReply) -> Result<()> {
+        let wanted = self.on.as_ref().map(|node| find_node(nodes, node)).transpose()?;
+        let office: BTreeSet<NodeId> = match wanted {
+            Some(node) => [node.id].into(),
+            None => office_copy::holders(nodes).collect(),
+        };
+        let app = Some(&self.store.app);
+        let (mut rows, failed) =
+            stored(&self.node, nodes, app, |node| office.contains(&node)).await?;
+        rows.retain(|row| {
+            let is_of_site = match &row.office_copy {
+                Some(copy) => office_copy::is_of(copy, Some(site)),
+                None => row.site.as_ref() == Some(site),
+            };
+            row.store == self.store && row.kept_as.is_some() && is_of_site
+        });
+
+        let names = nodes.names();
+        name_unanswered(&failed, &names);
+        ensure!(
+            !rows.is_empty(),
+            "no reachable node here has a copy of `{}` of {}; for a node of another site, add --on NODE",
+            self.store,
+            shown(&site.to_string())
+        );
+        self.confirm(
+            &format!("deletes the last copy of `{}` permanently", self.store),
+            &rows,
+            &names,
+        )?;
+        let deleted = self.delete(&rows, nodes).await?;
+        if self.node.json {
+            print_json(&json!({ "store": self.store, "deleted_on": deleted, "recorded": false }))?;
+        }
+        Ok(())
     }
 
     /// Ends a declared store at a site for which it is no longer meant. Components there may still write to it, so its

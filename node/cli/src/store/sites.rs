@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use tokio::time::{sleep, timeout};
-use wattle_contracts::id::{AppName, Labels, NodeId};
+use wattle_contracts::id::{AppName, CellName, Labels, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
-use wattle_node_api::{Client, ClientError, DeclaredStore, Names, NodeInfo, NodesReply};
+use wattle_node_api::{
+    Client, ClientError, DeclaredStore, Names, NodeInfo, NodesReply, RosterSiteInfo,
+};
 
 use crate::output::shown;
-use crate::site::SiteArgs;
+use crate::site::{SiteArgs, fetch_roster};
 
 /// Maximum wait for the record of a new home, and the interval of the checks.
 const HOME_TIMEOUT: Duration = Duration::from_secs(30);
@@ -73,6 +75,12 @@ pub(super) fn named(args: &SiteArgs) -> Option<StoreSite> {
     args.named().map(Into::into)
 }
 
+/// The roster's entry for `site`, if it has one. A node older than 0.4 has no roster.
+pub(super) async fn in_roster(client: &Client, site: &StoreSite) -> Option<RosterSiteInfo> {
+    let id = site.value.parse().ok().filter(|_| site.label == CellName::LABEL)?;
+    fetch_roster(client).await.ok()?.site(&id).cloned()
+}
+
 /// Checks that `node` belongs to the site that the flags name.
 pub(super) fn check_in_site(args: &SiteArgs, node: &NodeInfo, names: &Names) -> Result<()> {
     match named(args).filter(|site| !site.contains(&node.labels)) {
@@ -108,8 +116,9 @@ impl StoreScope {
             _ => one.homes.iter().any(|home| ids.contains(home)),
         });
         ids.extend(elected.iter().flat_map(|one| &one.homes));
+        // The office may have the copies of a site that has no machine left.
         ensure!(
-            !ids.is_empty() || !elected.is_empty(),
+            !ids.is_empty() || !elected.is_empty() || in_roster(client, named).await.is_some(),
             "no node of {} is known here; see: wattle node ls",
             shown(&named.to_string())
         );

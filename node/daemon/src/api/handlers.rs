@@ -59,6 +59,7 @@ mod offline_sites;
 mod publishers;
 mod questions;
 mod secrets;
+mod site_machines;
 mod sites;
 mod stores;
 mod survive;

@@ -66,6 +66,7 @@ impl Deployer {
             }
         }
         let (records, view, now) = (mesh.records(), mesh.view(), WallClock::default().now());
+        let view = view.without_closed_sites(self.state.desired().closed_sites());
         let nodes = nodes_of_update(&view, &app).into_iter();
         let nodes: Vec<_> =
             nodes.map(|one| (&one.about.labels, one.status == NodeStatus::Alive)).collect();

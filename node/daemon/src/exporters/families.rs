@@ -96,7 +96,7 @@ pub(crate) fn families(sources: &MetricSources) -> Vec<Family> {
         exported: exported.map(|(signal, counts)| (*signal, counts.read())).collect(),
         components: components.collect(),
         sites: sources.snapshots.read(sites::samples),
-        replicas: replicas::samples(&sources.providers),
+        replicas: replicas::samples(&sources.providers, sources.state.published().closed_sites()),
     }
     .families()
 }

@@ -139,7 +139,11 @@ async fn route(
         desired = handler.state.desired();
     }
     let Some(target) = desired.route(host, path, any_node) else {
-        let message = format!("no route for `{host}{path}`");
+        let message = if desired.is_in_closed_site() {
+            "this site is closed".into()
+        } else {
+            format!("no route for `{host}{path}`")
+        };
         return Err(CallError::new(ErrorKind::NotLinked, message));
     };
     let mut context = CallContext::new(Source::Gateway, Instant::now() + timeout);

@@ -9,13 +9,14 @@ use wattle_mesh_net::{Mesh, Messenger};
 use wattle_node_base::refresh::follow_records;
 use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::{
-    check_stores, elect_homes, end_holds, recover_moves, sweep_stores, watch_files,
+    check_stores, elect_homes, end_holds, rebuild_sites, recover_moves, sweep_stores, watch_files,
 };
 use wattle_node_stores::each_side;
 use wattle_node_stores::replicas;
 
 use super::Node;
 use crate::calls::messenger;
+use crate::closing::DrainReporter;
 use crate::prefetch::{self, Prefetcher};
 use crate::providers::{brokers, check_backends, follow_migrations, follow_outboxes};
 use crate::scheduler::{self, Scheduler, Starter};
@@ -95,6 +96,7 @@ impl Node {
         tasks.spawn(self.log_cargo.clone().spool(stop.clone()));
         tasks.spawn(elect_homes(self.stores.clone(), mesh.clone(), stop.clone()));
         tasks.spawn(end_holds(self.stores.clone(), stop.clone()));
+        tasks.spawn(rebuild_sites(self.stores.clone(), stop.clone()));
         tasks.spawn(watch_files(self.stores.clone(), stop.clone()));
         tasks.spawn(recover_moves(self.stores.clone(), stop.clone()));
         tasks.spawn(replicas::run(self.providers.replicas().clone(), mesh.clone(), stop.clone()));
@@ -116,6 +118,14 @@ impl Node {
             messenger.clone(),
             stop.clone(),
         ));
+        let reporter = DrainReporter {
+            state: self.state.clone(),
+            running: self.running.clone(),
+            providers: self.providers.clone(),
+            mesh: mesh.clone(),
+            messenger: messenger.clone(),
+        };
+        tasks.spawn(reporter.run(stop.clone()));
         let bundles = self.bundles.clone();
         tasks.spawn_blocking(move || bundles.resume());
         let host = TimerHost {

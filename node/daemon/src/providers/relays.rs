@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::call::TraceContext;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{SqlError, SqlReply, SqlRequest, SqlStatement};
+use wattle_contracts::provider::{SqlError, SqlErrorKind, SqlReply, SqlRequest, SqlStatement};
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::outbox::{RELAY_INTERVAL, Relay, RelayedMessage};
 use wattle_mesh_net::{Mesh, MeshPublishError, Messenger};
@@ -72,6 +72,27 @@ impl ProviderHost {
     /// Wakes the relay of `store`, if it has one, when the result is dropped: after a commit, or when its caller has gone.
     pub(crate) fn watch_commit(&self, store: &ComponentId) -> Option<CommitWatch> {
         self.relays.lock().get(store).map(|relay| CommitWatch(Arc::clone(&relay.committed)))
+    }
+
+    /// A store that this node serves, and whose outbox has rows or can't be read.
+    pub(crate) async fn outbox_with_rows(
+        self: &Arc<Self>,
+        messenger: &Messenger,
+    ) -> Option<ComponentId> {
+        let desired = self.state.published();
+        let stores: BTreeSet<ComponentId> = Relay::stores(&desired).collect();
+        for store in stores {
+            if !matches!(desired.target(&store), Ok(Target::Provider(spec)) if self.serves_store(&store, spec))
+            {
+                continue;
+            }
+            let relay =
+                StoreRelay { providers: Arc::clone(self), messenger: messenger.clone(), store };
+            if relay.has_rows().await.unwrap_or(true) {
+                return Some(relay.store);
+            }
+        }
+        None
     }
 
     /// Starts and stops relays. Returns whether any app has an outbox.
@@ -231,6 +252,21 @@ impl StoreRelay {
             self.keep(one, messages).await?;
         }
         Ok(())
+    }
+
+    /// Whether the outbox of any database has a row.
+    async fn has_rows(&self) -> Result<bool> {
+        let names = self.open().await?.0.names();
+        for name in names.unwrap_or_else(|| vec![SqlRequest::DEFAULT.into()]) {
+            let text = "SELECT 1 FROM wattle_outbox LIMIT 1".into();
+            let any_row = SqlStatement { text, parameters: Vec::new(), returns_rows: true };
+            match self.run_statement(&name, any_row).await? {
+                Ok(SqlReply::Rows(found)) if found.rows.is_empty() => {}
+                Err(error) if error.kind == SqlErrorKind::NoSuchTable => {}
+                _ => return Ok(true),
+            }
+        }
+        Ok(false)
     }
 
     /// Puts messages into the node's outbox, up to the first for which that has no room.

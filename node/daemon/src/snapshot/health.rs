@@ -32,6 +32,10 @@ impl MeshSnapshot<'_> {
             self.add_last_word(site, node.map(|node| node.cell));
         }
         self.add_forks(&mut health, app);
+        if self.desired.is_in_closed_site() {
+            let text = "this machine's site is closed, and takes no new work";
+            health.add(None, HealthFinding::new(FindingLevel::Info, text));
+        }
         health
     }
 

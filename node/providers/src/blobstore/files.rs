@@ -68,6 +68,12 @@ impl Files {
         }
     }
 
+    /// The files of a replica, whose drafts and gate are its own.
+    pub(super) fn of_replica(root: &Path) -> Self {
+        let reserve = Arc::new(Reserve::of(root));
+        Self { root: root.to_owned(), reserve, gate: StoreGate::unlisted() }
+    }
+
     /// Runs `work` with a container, on a thread that may block.
     async fn with<T: Send + 'static>(
         &self,

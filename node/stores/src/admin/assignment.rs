@@ -10,7 +10,7 @@ use wattle_contracts::record::{
     HomeClaims, HomeRole, ProviderSpec, RecordKey, ReplicationMode, StoreInstance,
 };
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_mesh_core::homes::{HomeState, HomeWait};
+use wattle_mesh_core::homes::{ElectedStore, HomeState, HomeWait};
 use wattle_mesh_core::stores::declaration;
 use wattle_mesh_net::NodeView;
 use wattle_node_api::{AssignStore, DeclaredStore};
@@ -111,6 +111,9 @@ impl StoreAdmin {
             "this node lacks the labels {:#}",
             elected.on
         );
+        if !is_home && !self.has_data(store).await? {
+            self.check_no_copy(elected).await?;
+        }
         match self.keyvalue.handoff(&name)? {
             Some(Handoff::Moved { to, record: Some(_), .. }) if !self.state.is_gone(to) => {
                 bail!("`{store}` is moving to node {}", to.short())
@@ -133,6 +136,21 @@ impl StoreAdmin {
         })
         .await?;
         tracing::warn!("an operator has made this node the home of {instance}");
+        Ok(())
+    }
+
+    /// Checks that no copy of a store is left, before it starts empty.
+    async fn check_no_copy(&self, store: &ElectedStore) -> Result<()> {
+        let ElectedStore { instance, state, .. } = store;
+        if matches!(state, HomeState::Waiting(wait) if wait.may_have_copy()) {
+            bail!("nothing was changed: {}", state.problem(instance).unwrap_or_default());
+        }
+        let set = self.replica_set(instance).await;
+        ensure!(
+            set.is_none_or(|set| !set.has_whole_replica()),
+            "a replica has the data of {instance}, so nothing was changed; to continue with it: {}",
+            instance.take_over_command()
+        );
         Ok(())
     }
 

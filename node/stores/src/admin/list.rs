@@ -132,6 +132,7 @@ impl StoreAdmin {
             }
         }
         self.mark_replicas(&desired, &mut stores, &wanted);
+        self.mark_closed_sites(&desired, &mut stores);
         self.mark_kept_copies(&mut stores);
         self.mark_groups_of_one(&desired, &mut stores);
         self.add_other_replicas(&mut stores)?;
@@ -176,7 +177,25 @@ impl StoreAdmin {
         let is_offline = records.is_some_and(|all| {
             all.get(&OfflineSite::key(&copy.cell)).and_then(OfflineSite::of).is_some()
         });
-        if spec.office_copy && is_offline { StoreState::OfficeCopy } else { StoreState::Copy }
+        let is_wanted =
+            (spec.office_copy && is_offline) || desired.closed_sites().contains(&copy.cell);
+        if is_wanted { StoreState::OfficeCopy } else { StoreState::Copy }
+    }
+
+    /// Lists the replicas of closed sites' stores as the office's copies, since they will never serve again.
+    fn mark_closed_sites(&self, desired: &DesiredState, stores: &mut [StoreInfo]) {
+        let copies = self.providers.replicas().copies().into_iter().map(|(_, copy)| copy);
+        for copy in copies.filter(|copy| desired.closed_sites().owns(&copy.instance)) {
+            let is_it = |info: &&mut StoreInfo| {
+                info.state == StoreState::Replica
+                    && info.store == copy.instance.store
+                    && info.site == copy.instance.site
+            };
+            if let Some(info) = stores.iter_mut().find(is_it) {
+                info.state = StoreState::OfficeCopy;
+                info.office_copy = Some(OfficeCopy { size: info.size, ..copy });
+            }
+        }
     }
 
     /// Lists the data of replicas under their stores. The home of a replicated store has no role of its own.

@@ -11,9 +11,10 @@ use futures::{StreamExt as _, stream};
 use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::call::CallError;
 use wattle_contracts::consensus::{MemberStatus, ReplicaStatus};
-use wattle_contracts::id::{ComponentId, NodeId};
-use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
+use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance, StoreSite};
 use wattle_mesh_core::consensus::KnownNode;
+use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::stores::{Candidates, earlier_declarations};
 use wattle_mesh_net::{NodeStatus, NodeView, View};
@@ -84,7 +85,21 @@ impl StoreAdmin {
                     .zip(site.as_ref())
                     .is_none_or(|((label, value), site)| site.label != label || site.value == value)
         };
-        let (declared, view) = (self.declared_providers(), self.state.view().unwrap_or_default());
+        let declared = self.declared_providers();
+        let desired = self.state.published();
+        let closed = desired.closed_sites();
+        let named = query.site.as_ref().and_then(|site| site.split_once('='));
+        let named =
+            named.map(|(label, value)| StoreSite { label: label.into(), value: value.into() });
+        // The stores of a closed site matter only to those who ask for it, and only while it hands them over.
+        let is_closing = |id: CellName| closed.contains(&id) && self.has_members(&id);
+        let shows_closed = named.as_ref().is_some_and(|site| {
+            site.label == CellName::LABEL && site.value.parse().is_ok_and(is_closing)
+        });
+        let is_wanted = |one: &StoreInstance| is_wanted(one) && (shows_closed || !closed.owns(one));
+        let view = self.state.view().unwrap_or_default();
+        let view = if shows_closed { view } else { view.without_closed_sites(closed) };
+
         let (mut all, mut groups) = (Vec::new(), Vec::new());
         for (store, spec) in &declared {
             let first = all.len();
@@ -106,7 +121,7 @@ impl StoreAdmin {
                 !homes.contains(&node.id) && node.runs.components.contains_key(store)
             };
             if spec.replication.is_some() || view.alive().any(is_extra) {
-                groups.extend(self.groups(store, spec, view.nodes.values()));
+                groups.extend(self.groups(store, spec, view.nodes.values(), named.as_ref()));
             }
         }
         all.retain(|one| is_wanted(&one.instance));
@@ -134,6 +149,9 @@ impl StoreAdmin {
             }
             all.push(one);
         }
+        for one in all.iter_mut().filter(|one| closed.owns(&one.instance)) {
+            one.problem = None;
+        }
         all
     }
 
@@ -160,20 +178,29 @@ impl StoreAdmin {
         }
     }
 
-    /// The groups of `store` at each site of which this node knows a node or a replica.
+    /// The groups of `store` at each site of which this node knows a node or a replica, and at the `named` one if the store
+    /// has ever had a home there.
     fn groups<'a>(
         &self,
         store: &ComponentId,
         spec: &'a ProviderSpec,
         nodes: impl Iterator<Item = &'a NodeView>,
+        named: Option<&StoreSite>,
     ) -> Vec<Group<'a>> {
         let per = spec.per.as_deref();
         let shared = per.is_none().then(|| StoreInstance { store: store.clone(), site: None });
         let local = self.providers.replicas().statuses().into_iter().map(|one| one.instance);
         let local = local
             .filter(|one| one.store == *store && one.site.as_ref().map(|site| &*site.label) == per);
+        let named = named.filter(|site| Some(&*site.label) == per);
+        let named =
+            named.map(|site| StoreInstance { store: store.clone(), site: Some(site.clone()) });
+        let named = named.filter(|instance| {
+            let state = self.state.published().homes().state(instance, &spec.on);
+            !matches!(state, HomeState::Waiting(wait) if wait.is_open())
+        });
         let mut sites: BTreeMap<_, Vec<&NodeView>> =
-            local.chain(shared).map(|instance| (instance, Vec::new())).collect();
+            local.chain(shared).chain(named).map(|instance| (instance, Vec::new())).collect();
         let tiebreaker = spec.replication.as_ref().and_then(|one| one.tiebreaker.as_ref());
         let mut everywhere = Vec::new();
         for node in nodes {
@@ -368,6 +395,12 @@ impl StoreAdmin {
     /// The reason why no replica of a store is known. Until it has had one, it depends on its home.
     fn why_unfounded(&self, judge: &Judge<'_>, set: &ReplicaSet) -> String {
         let Group { instance, spec, nodes, .. } = judge.group;
+        let desired = self.state.desired();
+        let state = spec.is_elected().then(|| desired.homes().state(instance, &spec.on));
+        if let Some(state @ HomeState::Waiting(HomeWait::AwaitsBackup)) = &state {
+            return state.problem(instance).unwrap_or_default();
+        }
+
         let epochs = self.providers.replicas().epochs();
         let recorded = epochs.of(instance, self.state.desired().deletions()).current();
         if recorded.is_some() && set.mode == ReplicationMode::Majority {
@@ -378,16 +411,14 @@ impl StoreAdmin {
             );
         }
 
-        let elected =
-            spec.is_elected().then(|| self.state.desired().homes().state(instance, &spec.on));
         let why = match spec.node {
             Some(home) if self.state.is_gone(home) => HOME_IS_GONE.into(),
             Some(home) => format!("it waits for node {}", home.short()),
             None if nodes.is_empty() => "it waits for a node with its labels".into(),
             None => "it is starting".into(),
         };
-        elected
-            .and_then(|state| state.problem(instance))
+        state
+            .and_then(|state| state.considering_copies(spec).problem(instance))
             .unwrap_or_else(|| format!("{instance} has no replica: {why}"))
     }
 }

@@ -6,10 +6,11 @@ use anyhow::{Context as _, Result, bail, ensure};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::mpsc;
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordKey, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::stores::{CopiedSite, declaration};
 use wattle_mesh_net::{Mesh, NodeStatus, NodeView, WallClock};
 use wattle_node_api::{DeleteStore, MoveStatus, MoveStore, StoreState, with_home};
 use wattle_node_local::store_report::StoreSize;
@@ -155,19 +156,33 @@ impl StoreAdmin {
         let copies = OfficeCopies::of(&self.data_dir);
         if let Some(copy) = copies.current(store).map(|current| current.describe(store.clone())) {
             let state = self.state_of_copy(&desired, &copy);
-            ensure!(
-                state == StoreState::Undeclared || (state == StoreState::Copy && request.copies),
-                "an app declares {}: remove its `office_copy`, and use --copies",
-                copy.instance
-            );
+            if state != StoreState::Undeclared {
+                let site = CopiedSite {
+                    is_closed: desired.closed_sites().contains(&copy.cell),
+                    has_store: self.may_have_store(&desired, &copy.cell, &copy.instance),
+                    updates_copy: state == StoreState::OfficeCopy || !request.copies,
+                };
+                site.may_drop_copy().with_context(|| stays(&copy.instance))?;
+            }
             copies.remove(store)?;
             return Ok(copy.size);
         }
         let replica =
             self.providers.replicas().statuses().into_iter().find(|one| one.storage == *store);
         let of = replica.as_ref().map_or(store, |replica| &replica.instance.store);
+        let tiebreaker = replica.as_ref().filter(|_| of != store && is_embedded(&desired, of));
+        let copied = tiebreaker.and_then(|one| Some((&one.instance, one.instance.cell()?)));
+        if let Some((instance, cell)) = &copied {
+            let site = CopiedSite {
+                is_closed: desired.closed_sites().contains(cell),
+                has_store: self.may_have_store(&desired, cell, instance),
+                updates_copy: true,
+            };
+            site.may_drop_copy().with_context(|| stays(instance))?;
+        }
         ensure!(
             !is_embedded(&desired, of)
+                || copied.is_some()
                 || (replica.is_none()
                     && self
                         .providers
@@ -237,6 +252,41 @@ impl StoreAdmin {
         self.election_due.notify_one();
         Ok(StoreSize { entries: size.entries + also.entries, bytes: size.bytes + also.bytes })
     }
+
+    /// Whether a member of the site `cell` may have the data of `instance`. The new machines of a rebuilt site have not
+    /// until the store has continued there.
+    fn may_have_store(
+        &self,
+        desired: &DesiredState,
+        cell: &CellName,
+        instance: &StoreInstance,
+    ) -> bool {
+        if desired.closed_sites().contains(cell) {
+            return self.has_members(cell);
+        }
+        let view = self.state.view().unwrap_or_default();
+        let mut nodes = view.nodes.values().chain(view.departed.values());
+        let named_home = declaration(desired, instance)
+            .filter(|spec| !spec.is_elected())
+            .and_then(|spec| spec.node);
+        named_home.is_some_and(|home| !self.state.is_gone(home))
+            || desired.homes().holders().any(|(held, _)| held == instance)
+            || nodes.any(|node| {
+                instance.is_used_by(&node.about.labels)
+                    && node.runs.components.contains_key(&instance.store)
+            })
+    }
+
+    /// Whether the site `cell` has a machine that is not revoked.
+    pub(super) fn has_members(&self, cell: &CellName) -> bool {
+        let roster = self.state.mesh().map(|mesh| mesh.roster());
+        roster.is_none_or(|roster| roster.members().any(|(_, member)| member.site() == *cell))
+    }
+}
+
+/// The start of the refusal to delete the office's copy of `instance`.
+fn stays(instance: &StoreInstance) -> String {
+    format!("the copy of {instance} was not deleted")
 }
 
 /// Whether an app declares `store` as an embedded store, with or without a home.

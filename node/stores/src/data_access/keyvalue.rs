@@ -33,7 +33,7 @@ pub(super) struct OperatorBucket {
 impl DataAccess {
     /// Executes a [`KeyValueQuery`]. A listing is read page by page, as fast as the operator takes it.
     pub fn answer_key_value(&self, question: &Question) -> Result<BodyStream, CallError> {
-        if let Some(copy) = self.copies.current(&question.target) {
+        if let Some(copy) = self.copy_named(&question.target) {
             return self.answer_key_value_of_copy(question, copy);
         }
         let (KeyValueQuery { bucket, action }, store) = (question.read()?, question.target.clone());

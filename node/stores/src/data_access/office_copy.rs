@@ -1,15 +1,21 @@
-//! An operator's reads of the copy of an offline site's store. The question's target is the name of the copy.
+//! An operator's reads of the office's copy of a site's store. The question's target is the name of the copy.
+//!
+//! The data of a replica is first written to a temporary copy, like one that a bundle brings, and is read from there.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use futures::{FutureExt as _, TryStreamExt as _, stream};
+use futures::{TryStreamExt as _, stream};
+use tempfile::TempDir;
 use tokio::sync::mpsc::Sender;
 use tokio::task::spawn_blocking;
 use wattle_contracts::call::CallError;
+use wattle_contracts::id::ComponentId;
 use wattle_mesh_net::BodyStream;
-use wattle_node_api::{Base64Bytes, COPY_IS_READ_ONLY, DataLine, KeyValueAction, KeyValueQuery};
+use wattle_node_api::{
+    Base64Bytes, COPY_IS_READ_ONLY, DataLine, KeyValueAction, KeyValueQuery, OfficeCopy,
+};
 use wattle_node_base::question::{Question, json_line};
 use wattle_node_providers::sql::{self, Databases};
 
@@ -17,36 +23,90 @@ use super::keyvalue::MAX_SUGGESTIONS;
 use super::store_backup::format::{Record, Writer};
 use super::store_backup::{ALL_PARTS, lines_of};
 use super::{DataAccess, channel_response, invalid};
-use crate::office_copies::Generation;
+use crate::office_copies::{About, Generation, OfficeCopies};
+use crate::replicas::LocalReplica;
 
 /// The number of keys in one line of a response.
 const KEYS_PER_LINE: usize = 1_000;
 
+/// A copy that this node has.
+pub(super) struct HeldCopy {
+    description: OfficeCopy,
+    data: CopyData,
+}
+
+enum CopyData {
+    Carried(Generation),
+    Replica(LocalReplica),
+}
+
 impl DataAccess {
     /// Lists this node's copies of the question's store.
     pub fn answer_copies(&self, question: &Question) -> BodyStream {
-        let copies =
-            self.copies.all().filter(|(_, copy)| copy.about.instance.store == question.target);
-        let lines: Vec<_> = copies.map(|(name, copy)| json_line(&copy.describe(name))).collect();
+        let carried = self.copies.all().map(|(name, copy)| copy.describe(name));
+        let replicas = self.providers.replicas().copies().into_iter().map(|(_, copy)| copy);
+        let copies = carried.chain(replicas).filter(|copy| copy.instance.store == question.target);
+        let lines: Vec<_> = copies.map(|copy| json_line(&copy)).collect();
         BodyStream::new(stream::iter(lines))
+    }
+
+    /// The copy `name`; `None` for any other name.
+    pub(super) fn copy_named(&self, name: &ComponentId) -> Option<HeldCopy> {
+        if let Some(current) = self.copies.current(name) {
+            let description = current.describe(name.clone());
+            return Some(HeldCopy { description, data: CopyData::Carried(current) });
+        }
+        let (replica, description) = self.providers.replicas().copy_named(name)?;
+        Some(HeldCopy { description, data: CopyData::Replica(replica) })
     }
 
     /// Like [`Self::admit`], for a read of `copy`.
     pub(super) fn admit_to_copy(
         &self,
         question: &Question,
-        copy: &Generation,
+        copy: &HeldCopy,
         part: &str,
         operation: &str,
     ) -> Result<(), CallError> {
-        let about = Question { target: copy.about.instance.store.clone(), ..question.clone() };
-        self.admit(&about, part, format!("{operation} on the copy from {}", copy.about.cell))
+        let OfficeCopy { instance, cell, .. } = &copy.description;
+        let about = Question { target: instance.store.clone(), ..question.clone() };
+        self.admit(&about, part, format!("{operation} on the copy from {cell}"))
+    }
+
+    /// The records of `copy`, with the temporary folder that must outlast their use.
+    pub(super) async fn open_copy(&self, copy: HeldCopy) -> Result<(Generation, Option<TempDir>)> {
+        let replica = match copy.data {
+            CopyData::Carried(current) => return Ok((current, None)),
+            CopyData::Replica(replica) => replica,
+        };
+        let OfficeCopy { name, instance, cell, taken_ms, .. } = copy.description;
+        let contract = self.providers.replicas().contract_of(&replica);
+        let contract = contract.context("the replica has just ended: try again")?;
+        let origin = Some(self.origin_in(&instance, Some(&replica)));
+        let mut lines = self.records_of_replica(&replica.storage, &contract);
+
+        let scratch = self.uploads.scratch()?;
+        let copies = OfficeCopies::temporary(scratch.path());
+        let write = move || {
+            let mut draft = copies.draft(&name)?;
+            let entries = loop {
+                match lines.blocking_recv() {
+                    Some(DataLine::Value(bytes)) => draft.write(&bytes.0)?,
+                    Some(DataLine::Entries(entries)) => break entries,
+                    Some(DataLine::Failed(why)) => bail!(why),
+                    _ => bail!("the reading of the replica was interrupted"),
+                }
+            };
+            let about = |id| About { instance, cell, contract, taken_ms, entries, id, origin };
+            Ok((draft.finish(about)?, Some(scratch)))
+        };
+        spawn_blocking(write).await?
     }
 
     pub(super) fn answer_key_value_of_copy(
         &self,
         question: &Question,
-        copy: Generation,
+        copy: HeldCopy,
     ) -> Result<BodyStream, CallError> {
         let KeyValueQuery { bucket, action } = question.read()?;
         let (wanted, is_listing) = match action {
@@ -55,20 +115,24 @@ impl DataAccess {
             _ => return Err(invalid(COPY_IS_READ_ONLY)),
         };
         self.admit_to_copy(question, &copy, &bucket, if is_listing { "ls" } else { "get" })?;
-        let read = move |out| {
-            read_keys(copy, bucket, wanted, is_listing, out).map(|done| done.map(|()| None))
-        };
-        Ok(channel_response(lines_of(read)))
+        let access = self.clone();
+        Ok(channel_response(lines_of(move |out| async move {
+            let (copy, _scratch) = access.open_copy(copy).await?;
+            read_keys(copy, bucket, wanted, is_listing, out).await.map(|()| None)
+        })))
     }
 
     pub(super) fn answer_backup_of_copy(
         &self,
         question: &Question,
-        copy: Generation,
+        copy: HeldCopy,
     ) -> Result<BodyStream, CallError> {
         self.admit_to_copy(question, &copy, ALL_PARTS, "backup")?;
+        let access = self.clone();
         Ok(channel_response(lines_of(move |out| async move {
-            let (copy, mut out) = (verified(copy).await?, Writer::new(out));
+            let (copy, _scratch) = access.open_copy(copy).await?;
+            let copy = verified(copy).await?;
+            let mut out = Writer::new(out);
             out.head(&copy.head()).await?;
             let Generation { about, records, .. } = copy;
             let mut data = records.data();

@@ -36,11 +36,14 @@ impl DataAccess {
     /// Runs the statements of an [`SqlQuery`].
     pub fn answer_sql(&self, question: &Question) -> Result<BodyStream, CallError> {
         let (query, provider) = (question.read::<SqlQuery>()?, question.target.clone());
-        if let Some(copy) = self.copies.current(&provider) {
+        if let Some(copy) = self.copy_named(&provider) {
             self.admit_to_copy(question, &copy, &query.database, "query")?;
+            let access = self.clone();
             return Ok(in_time(query.timeout_millis, async move {
                 let statements =
                     split(SqlDialect::Sqlite, &query.script).map_err(|error| error.message)?;
+                let (copy, _scratch) =
+                    access.open_copy(copy).await.map_err(|error| format!("{error:#}"))?;
                 let opened = open_database(copy, query.database.clone()).await;
                 execute(
                     &*opened.map_err(|error| format!("{error:#}"))?,

@@ -7,30 +7,35 @@ pub(super) mod format;
 mod load;
 mod uploads;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow};
 use futures::FutureExt as _;
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
-use wattle_contracts::provider::{KeyValueOperation, KeyValueReply};
-use wattle_contracts::record::{Backend, StoreEventKind};
+use wattle_contracts::provider::{KeyValueOperation, KeyValueReply, KeyValueRequest};
+use wattle_contracts::record::{Backend, ProviderKind, StoreEventKind, StoreInstance};
 use wattle_contracts::store_identity::{Epoch, StoreId};
 use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{DataLine, RestoreStep};
 use wattle_node_base::question::Question;
 use wattle_node_local::timestamp;
 use wattle_node_providers::backends::Service;
-use wattle_node_providers::blobstore::Containers;
-use wattle_node_providers::sql::Databases;
+use wattle_node_providers::blobstore::{self, Containers};
+use wattle_node_providers::keyvalue::{EmbeddedStore, KeyPage, Store as _};
+use wattle_node_providers::sql::{self, Databases};
 
 use self::format::{DataOrigin, Head, VERSION, Writer};
 pub use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
 use super::{DataAccess, channel_response, invalid, response};
 use crate::ProviderAccess;
+use crate::replicas::LocalReplica;
 
 /// The name of all buckets, databases or containers in the audit log.
 pub(super) const ALL_PARTS: &str = "*";
@@ -44,13 +49,23 @@ const CONCURRENCY: usize = 16;
 /// The precision of expiry times in a copy. They are computed from the time that is left, which varies between two reads.
 const COPY_EXPIRY_MILLIS: u64 = 10_000;
 
-/// A store that this node serves.
+/// A store of which this node has the data.
 struct ServedStore {
     providers: Arc<dyn ProviderAccess>,
+    /// The name under which the data is kept.
     id: ComponentId,
     contract: String,
-    /// `None` for a key-value store.
-    backend: Option<Backend>,
+    access: Access,
+}
+
+/// The way to the data of a [`ServedStore`].
+enum Access {
+    /// Through its provider, with this backend unless it is a key-value store.
+    Provider(Option<Backend>),
+    /// Directly, for reading: it is that of a replica that does not serve.
+    Replica,
+    /// Directly: it has no home yet, so no app can write before a restore is complete.
+    Homeless,
 }
 
 /// The data of a [`ServedStore`].
@@ -63,7 +78,7 @@ enum Contents {
 impl DataAccess {
     /// Streams the backup of a store.
     pub fn answer_backup(&self, question: &Question) -> Result<BodyStream, CallError> {
-        if let Some(copy) = self.copies.current(&question.target) {
+        if let Some(copy) = self.copy_named(&question.target) {
             return self.answer_backup_of_copy(question, copy);
         }
         let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
@@ -88,31 +103,57 @@ impl DataAccess {
     /// The identity of this node's data of `store`, if that is an embedded store.
     pub fn origin_of(&self, store: &ComponentId) -> Option<DataOrigin> {
         let instance = self.state.own_instance(store)?;
-        // Data of an earlier incarnation is held, so it can't be read.
-        let incarnation = self.state.published().deletions().incarnation(&instance);
         let replica =
             self.providers.replicas().statuses().into_iter().find(|it| it.instance == instance);
-        let epoch = replica.map_or(Epoch::first(incarnation), |it| it.status.lineage.epoch());
-        Some(DataOrigin {
-            id: StoreId::new(&instance, incarnation).to_string(),
+        Some(self.origin_in(&instance, replica.as_ref()))
+    }
+
+    /// The identity of this node's data of `instance`, which may be that of a `replica`.
+    pub(super) fn origin_in(
+        &self,
+        instance: &StoreInstance,
+        replica: Option<&LocalReplica>,
+    ) -> DataOrigin {
+        // Data of an earlier incarnation is held, so it can't be read.
+        let incarnation = self.state.published().deletions().incarnation(instance);
+        DataOrigin {
+            id: StoreId::new(instance, incarnation).to_string(),
             incarnation,
-            epoch,
-        })
+            epoch: replica.map_or(Epoch::first(incarnation), |it| it.status.lineage.epoch()),
+            last: replica.map(|it| (it.status.last.term, it.status.last.index)),
+        }
     }
 
     /// The lines of the backup of `store` without its head. They are the same for as long as the store is.
     pub fn records_of(&self, store: &ComponentId) -> Result<mpsc::Receiver<DataLine>> {
         let store = self.served_store(store).map_err(|error| anyhow!(error.message))?;
+        Ok(self.records(store))
+    }
+
+    /// The same for the replica under the name `storage`, which need not serve.
+    pub(super) fn records_of_replica(
+        &self,
+        storage: &ComponentId,
+        contract: &str,
+    ) -> mpsc::Receiver<DataLine> {
+        self.records(self.store(storage, contract, Access::Replica))
+    }
+
+    fn records(&self, store: ServedStore) -> mpsc::Receiver<DataLine> {
         let uploads = Arc::clone(&self.uploads);
-        Ok(lines_of(move |out| async move {
+        lines_of(move |out| async move {
             let count = dump::dump(&store, &uploads, Writer::new(out), COPY_EXPIRY_MILLIS).await?;
             Ok(Some(DataLine::Entries(count)))
-        }))
+        })
     }
 
     /// Executes one [`RestoreStep`].
     pub fn answer_restore(&self, question: &Question) -> Result<BodyStream, CallError> {
-        let (store, uploads) = (self.served_store(&question.target)?, Arc::clone(&self.uploads));
+        let store = match self.store_that_awaits_backup(&question.target) {
+            Some(store) => store,
+            None => self.served_store(&question.target)?,
+        };
+        let uploads = Arc::clone(&self.uploads);
         let step: RestoreStep = question.read()?;
         if let RestoreStep::Begin { replace, .. } = step {
             self.admit(
@@ -179,24 +220,77 @@ impl DataAccess {
                 )));
             }
         };
-        let contract = spec.kind.contract().to_owned();
-        Ok(ServedStore {
-            providers: Arc::clone(&self.providers),
-            id: id.clone(),
-            contract,
-            backend,
-        })
+        Ok(self.store(id, spec.kind.contract(), Access::Provider(backend)))
+    }
+
+    /// The store `id`, if it waits for a backup in a rebuilt site, and this node may become its home.
+    fn store_that_awaits_backup(&self, id: &ComponentId) -> Option<ServedStore> {
+        let desired = self.refresher.fresh_desired_state();
+        let elected = desired.elected_store(id)?;
+        let Ok(Target::Provider(spec)) = desired.target(id) else { return None };
+        // An operator may have taken the store over instead.
+        let view = self.state.view().ok()?;
+        let is_served = view.nodes.values().any(|node| {
+            node.runs.components.contains_key(id) && elected.instance.is_used_by(&node.about.labels)
+        });
+        let awaits_backup = elected.state == HomeState::Waiting(HomeWait::AwaitsBackup)
+            && self.state.carries(&elected.on)
+            && !is_served
+            && !self.providers.replicas().has(id);
+        awaits_backup.then(|| self.store(id, spec.kind.contract(), Access::Homeless))
+    }
+
+    fn store(&self, id: &ComponentId, contract: &str, access: Access) -> ServedStore {
+        let providers = Arc::clone(&self.providers);
+        ServedStore { providers, id: id.clone(), contract: contract.to_owned(), access }
     }
 }
 
 impl ServedStore {
     async fn open(&self) -> Result<Contents> {
-        let Some(backend) = &self.backend else { return Ok(Contents::Keys) };
+        let backend = match &self.access {
+            Access::Provider(Some(backend)) => backend,
+            Access::Provider(None) => return Ok(Contents::Keys),
+            Access::Replica | Access::Homeless => return self.open_directly(),
+        };
         match self.providers.open(&self.id, backend).await? {
             Service::Sql(databases) => Ok(Contents::Databases(databases)),
             Service::Blobs(containers) => Ok(Contents::Containers(containers)),
             _ => Err(anyhow!("`{}` keeps no data", self.id)),
         }
+    }
+
+    fn open_directly(&self) -> Result<Contents> {
+        let (_, folder) = self.providers.replicas().data_of(&self.id);
+        let kind = ProviderKind::embedded(&self.contract);
+        Ok(match kind.with_context(|| format!("`{}` keeps no data", self.id))? {
+            kind if kind.is_key_value() => Contents::Keys,
+            kind if kind.is_sql() => Contents::Databases(sql::embedded(&folder)?),
+            _ if matches!(self.access, Access::Replica) => Contents::Containers(
+                blobstore::of_replica(&folder).context("this build of Wattle keeps no blobs")?,
+            ),
+            _ => Contents::Containers(blobstore::embedded(&folder)?),
+        })
+    }
+
+    /// Writes a snapshot of the database `name`, one of `all`, to the new file `to`.
+    async fn export(&self, all: &dyn Databases, name: &str, to: PathBuf) -> Result<()> {
+        if !matches!(self.access, Access::Replica) {
+            return Ok(all.export(name, to).await?);
+        }
+        // A connection of the embedded backend would write to the replica's files.
+        let (_, folder) = self.providers.replicas().data_of(&self.id);
+        let name = name.to_owned();
+        spawn_blocking(move || sql::export_from_replica(&folder, &name, &to)).await?
+    }
+
+    /// Lists one page of the keys of a key-value store.
+    async fn keys(&self, from: Option<String>) -> Result<KeyPage> {
+        if matches!(self.access, Access::Provider(_)) {
+            return Ok(self.providers.keys(&self.id, from).await?);
+        }
+        let (tables, _) = self.providers.replicas().data_of(&self.id);
+        Ok(EmbeddedStore::new(&tables, &self.id).keys(from).await?)
     }
 
     /// Executes an operation on a key-value store.
@@ -206,7 +300,15 @@ impl ServedStore {
             store: self.id.clone(),
             name: bucket.into(),
         };
-        match bucket.ask(operation).await.map_err(anyhow::Error::msg)? {
+        let reply = if matches!(self.access, Access::Provider(_)) {
+            bucket.ask(operation).await.map_err(anyhow::Error::msg)?
+        } else {
+            let (tables, _) = self.providers.replicas().data_of(&self.id);
+            let request = KeyValueRequest { bucket: bucket.name.clone(), operation };
+            EmbeddedStore::new(&tables, &self.id).handle(request).await
+        };
+        match reply {
+            KeyValueReply::Failed(why) => Err(anyhow!(why)),
             KeyValueReply::NoSuchStore | KeyValueReply::AccessDenied => {
                 Err(anyhow!("the store refuses the bucket `{}`", bucket.name))
             }

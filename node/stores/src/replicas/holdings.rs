@@ -8,6 +8,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::StoreInstance;
 use wattle_contracts::store_identity::StoreId;
 use wattle_mesh_core::consensus::Timeline;
+use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::stores::declaration;
 use wattle_node_api::{KeptCopyInfo, StoreFork, StoreIdentity};
 use wattle_node_storage::state::KeptCopy;
@@ -47,11 +48,17 @@ impl ReplicaHost {
     pub(crate) fn identity(&self, instance: &StoreInstance) -> StoreIdentity {
         let epochs = self.epochs();
         let histories = epochs.of(instance, self.state.published().deletions());
+        let desired = self.state.published();
+        let homes = desired.homes();
+        let awaits_backup = homes.rebuilds().contains_key(instance)
+            && homes.state(instance, &Default::default())
+                == HomeState::Waiting(HomeWait::AwaitsBackup);
         StoreIdentity {
             id: Some(StoreId::new(instance, histories.incarnation()).to_string()),
             epoch: Some(histories.floor().0.to_string()),
             restored: histories.restored().map(|at| at.0),
             forks: self.forks_of(instance),
+            awaits_backup,
         }
     }
 

@@ -29,6 +29,7 @@ pub(super) fn routes() -> Router<Shared> {
         .route("/v1/sites", get(list).patch(change))
         .route("/v1/sites/values", get(values))
         .route("/v1/sites/check", post(check))
+        .route("/v1/sites/{id}/machines", get(super::site_machines::describe))
 }
 
 async fn list(State(state): State<Arc<NodeState>>) -> Response {
@@ -56,6 +57,7 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
         let (state, closed_at) = match site.state {
             SiteState::Planned => ("planned", None),
             SiteState::Open => ("open", None),
+            SiteState::Closed(at) if members.contains_key(id) => ("closing", Some(at.0)),
             SiteState::Closed(at) => ("closed", Some(at.0)),
         };
         RosterSiteInfo {

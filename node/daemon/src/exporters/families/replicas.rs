@@ -4,6 +4,7 @@ use wattle_contracts::consensus::ReplicaState;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::merge::MergeState;
 use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::roster::ClosedSites;
 use wattle_node_stores::ProviderAccess as _;
 
 use super::{Family, gauge};
@@ -18,7 +19,8 @@ pub(super) struct ReplicaSample {
     lags: Vec<(NodeId, u64)>,
 }
 
-pub(super) fn samples(providers: &ProviderHost) -> Vec<ReplicaSample> {
+/// The replicas of this node, except those of `closed` sites: their stores have no quorum, and need none.
+pub(super) fn samples(providers: &ProviderHost, closed: &ClosedSites) -> Vec<ReplicaSample> {
     let majority = providers.replicas().statuses().into_iter().map(|one| {
         let lags = one.status.members.iter().filter_map(|of| Some((of.member.node, of.lag?)));
         ReplicaSample {
@@ -37,7 +39,7 @@ pub(super) fn samples(providers: &ProviderHost) -> Vec<ReplicaSample> {
             lags,
         }
     });
-    majority.chain(each_side).collect()
+    majority.chain(each_side).filter(|one| !closed.owns(&one.instance)).collect()
 }
 
 pub(super) fn families(replicas: &[ReplicaSample]) -> [Family; 3] {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use wattle_mesh_core::health::list;
-use wattle_node_api::{KeptCopyInfo, ReplicaSet, StoreFork, last_write_text};
+use wattle_node_api::{KeptCopyInfo, ReplicaRole, ReplicaSet, StoreFork, last_write_text};
 
 use super::judge::Judge;
 
@@ -13,6 +13,14 @@ const MAX_FORKS: usize = 4;
 impl Judge<'_> {
     /// The way to continue a store that has no quorum. It names only a take-over that would be accepted.
     pub(super) fn remedy(&self, set: &ReplicaSet) -> String {
+        let mut replicas = set.members.iter().filter(|one| one.role != ReplicaRole::Tiebreaker);
+        if self.group.spec.keeps_office_copy()
+            && replicas.all(|one| (self.is_gone)(one.node))
+            && let Some(command) = self.group.instance.rebuild_command()
+        {
+            return format!("to continue on new machines, from the office's copy: {command}");
+        }
+
         let command = self.group.instance.take_over_command();
         let can_serve = self.group.candidates(&[]).eligible(false).any(|node| node.is_alive);
         let first = if can_serve {

@@ -23,7 +23,7 @@ pub(super) async fn dump(
 ) -> Result<u64> {
     let count = match store.open().await? {
         Contents::Keys => keys(store, &mut out, precision).await?,
-        Contents::Databases(all) => databases(&*all, uploads, &mut out).await?,
+        Contents::Databases(all) => databases(store, &*all, uploads, &mut out).await?,
         Contents::Containers(all) => objects(&*all, &mut out).await?,
     };
     out.flush().await?;
@@ -33,7 +33,7 @@ pub(super) async fn dump(
 async fn keys(store: &ServedStore, out: &mut Writer, precision: u64) -> Result<u64> {
     let (mut count, mut cursor) = (0, None);
     loop {
-        let page = store.providers.keys(&store.id, cursor).await?;
+        let page = store.keys(cursor).await?;
         let reads: Vec<_> = page
             .keys
             .into_iter()
@@ -75,12 +75,18 @@ async fn read_key(
     }
 }
 
-async fn databases(all: &dyn Databases, uploads: &Uploads, out: &mut Writer) -> Result<u64> {
+async fn databases(
+    store: &ServedStore,
+    all: &dyn Databases,
+    uploads: &Uploads,
+    out: &mut Writer,
+) -> Result<u64> {
     let mut count = 0;
     for name in names_of(all)? {
         let folder = uploads.scratch()?;
         let path = folder.path().join("database");
-        all.export(&name, path.clone())
+        store
+            .export(all, &name, path.clone())
             .await
             .with_context(|| format!("can't copy the database `{name}`"))?;
         let copy = Section::of(File::open(path)?)?;

@@ -52,6 +52,9 @@ pub struct DataOrigin {
     pub incarnation: Incarnation,
     /// The epoch of its history.
     pub epoch: Epoch,
+    /// The term and index of the end of its log, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<(u64, u64)>,
 }
 
 /// An entry of a store.

@@ -73,7 +73,7 @@ pub(super) async fn ensure_empty(store: &ServedStore, contents: &Contents) -> Re
         Contents::Keys => {
             let mut cursor = None;
             loop {
-                let page = store.providers.keys(&store.id, cursor).await?;
+                let page = store.keys(cursor).await?;
                 (has_data, cursor) = (!page.keys.is_empty(), page.next);
                 if has_data || cursor.is_none() {
                     break;
@@ -158,7 +158,7 @@ async fn clear(
         Contents::Keys => {
             let mut cursor = None;
             loop {
-                let page = store.providers.keys(&store.id, cursor).await?;
+                let page = store.keys(cursor).await?;
                 let mut buckets = BTreeMap::<String, Vec<String>>::new();
                 page.keys
                     .into_iter()

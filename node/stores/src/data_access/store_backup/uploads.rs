@@ -55,7 +55,7 @@ impl Uploads {
     }
 
     /// A folder for temporary files.
-    pub(super) fn scratch(&self) -> Result<TempDir> {
+    pub(crate) fn scratch(&self) -> Result<TempDir> {
         let created =
             make_private_folder(&self.folder).and_then(|()| TempDir::new_in(&self.folder));
         created.with_context(|| format!("can't write to {}", self.folder.display()))

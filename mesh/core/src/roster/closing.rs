@@ -1,0 +1,315 @@
+//! Decides whether a site may close, and when its machines may be revoked.
+//!
+//! A closing has two steps. The record comes first: the site stops taking work when it learns of it, which may be weeks
+//! later. Each machine then reports once it has handed everything over, and only then are they all revoked. A revoked
+//! machine can deliver nothing, so the other order would lose what the site has sold meanwhile.
+
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::record::{DrainReport, StoreInstance};
+
+use crate::health::list;
+use crate::statement::Backlog;
+
+/// The office's knowledge of a site that is to close.
+#[derive(Debug, Clone, Default)]
+pub struct ClosingFacts {
+    /// Whether its closing is recorded already.
+    pub is_closed: bool,
+    /// Whether the deciding node is in the site.
+    pub is_own: bool,
+    /// An offline site that exchanges its bundles with this one.
+    pub serves: Option<CellName>,
+    /// Whether it exchanges bundles itself.
+    pub is_offline: bool,
+    /// Whether machines may have been set up from its stick, although none has ever answered.
+    pub awaits_first_bundle: bool,
+    /// Its members.
+    pub members: Vec<ClosingMember>,
+    /// The stores that have data on them.
+    pub stores: Vec<(StoreInstance, StoreFate)>,
+}
+
+/// A member of a site that is to close.
+#[derive(Debug, Clone)]
+pub struct ClosingMember {
+    /// The node.
+    pub node: NodeId,
+    /// Its name for messages.
+    pub name: String,
+    /// Whether it is known to run a release that stops and reports.
+    pub can_drain: bool,
+    /// The messages that it held at the last contact.
+    pub backlog: Backlog,
+    /// Its last report, once it has learnt of the closing.
+    pub report: Option<DrainReport>,
+}
+
+/// The effect on a store of revoking all machines of a site.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreFate {
+    /// It serves on at other sites.
+    Serves,
+    /// It ends, and the office has a copy.
+    Copied,
+    /// It ends, and the office has a copy from a bundle that was packed before the site's last writes.
+    CopiedEarlier,
+    /// It has no copy elsewhere.
+    Lost,
+    /// Other sites use it, and their replicas are no majority.
+    LosesQuorum,
+}
+
+/// The data of one store, as far as its fate depends on it.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct StoreSpread {
+    /// Whether a machine in another site is its home, or has a replica that may serve.
+    pub serves_elsewhere: bool,
+    /// Whether a copy elsewhere can be read now.
+    pub has_copy: bool,
+    /// Whether that copy may lack writes that the site has made before it reported.
+    pub is_copy_old: bool,
+    /// The number of its voters in the site.
+    pub voters_inside: usize,
+    /// The number of its voters elsewhere.
+    pub voters_outside: usize,
+}
+
+impl StoreSpread {
+    /// The effect of revoking all machines of the site.
+    pub fn fate(self) -> StoreFate {
+        // One of two voters continues alone once the other is revoked.
+        let keeps_quorum = self.voters_outside > self.voters_inside
+            || self.voters_inside <= self.voters_outside.min(1);
+        match (self.serves_elsewhere, self.has_copy) {
+            (true, _) if keeps_quorum => StoreFate::Serves,
+            (true, _) => StoreFate::LosesQuorum,
+            (false, true) if self.is_copy_old => StoreFate::CopiedEarlier,
+            (false, true) => StoreFate::Copied,
+            (false, false) => StoreFate::Lost,
+        }
+    }
+}
+
+/// The next step of a closing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClosingStep {
+    /// Record the closing.
+    Record,
+    /// Wait for the reports of these members.
+    Wait(Vec<NodeId>),
+    /// Revoke these members.
+    Revoke(Vec<NodeId>),
+    /// The site is closed, and has no members.
+    Done,
+}
+
+/// The reason why a site does not close.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ClosingRefusal {
+    /// The node would revoke itself, and take the copies with it.
+    #[error("this node belongs to the site: run the command at the office")]
+    OwnSite,
+    /// An offline site depends on it.
+    #[error(
+        "it exchanges the bundles of the offline site {0}: first assign that to another site \
+         (wattle bundle offline {0} --via SITE)"
+    )]
+    ServesOfflineSite(CellName),
+    /// Machines that the office doesn't know could never deliver.
+    #[error(
+        "machines may have been set up from its stick, and none has answered yet: bring the stick \
+         back first, or give up their data with --abandon-stores"
+    )]
+    NoFirstBundle,
+    /// Messages are known to be stuck.
+    #[error(
+        "{count} undelivered message(s) are on {nodes}: let them arrive, or retry or drop them \
+         (see: wattle message outbox), or give them up with --abandon-stores"
+    )]
+    Undelivered {
+        /// Their number.
+        count: u64,
+        /// The names of the nodes that hold them.
+        nodes: String,
+    },
+    /// Members would go on selling, and never report.
+    #[error(
+        "Wattle 0.4 is needed to hand over their messages, and these are not known to run it: \
+         {0}; upgrade them, or give the messages up with --abandon-stores"
+    )]
+    OldNodes(String),
+    /// A store's data would be gone.
+    #[error(
+        "{0} has no copy elsewhere that can be reached: give it a `tiebreaker` or an \
+         `office_copy`, or move it; or save it (wattle store backup), and add --abandon-stores"
+    )]
+    OnlyCopy(StoreInstance),
+    /// A line has brought the reports, but only a bundle brings the copy.
+    #[error(
+        "its messages are delivered, but the office's copy of {0} is from an earlier bundle: bring \
+         one more from the site; or save the store (wattle store backup), and add --abandon-stores"
+    )]
+    OldCopy(StoreInstance),
+    /// Other sites would lose a store.
+    #[error(
+        "{0} has no quorum without the site: first move its replicas (change `on`), or accept \
+         the outage with --abandon-stores"
+    )]
+    Quorum(StoreInstance),
+}
+
+impl ClosingFacts {
+    /// The next step. If the operator `abandons` the site, what it has not handed over is given up.
+    pub fn next_step(&self, abandons: bool) -> Result<ClosingStep, ClosingRefusal> {
+        if self.is_own {
+            return Err(ClosingRefusal::OwnSite);
+        }
+        if !self.is_closed {
+            if let Some(site) = &self.serves {
+                return Err(ClosingRefusal::ServesOfflineSite(site.clone()));
+            }
+            if !abandons {
+                self.check_messages()?;
+                self.check_stores()?;
+            }
+            return Ok(ClosingStep::Record);
+        }
+        if self.members.is_empty() {
+            return Ok(ClosingStep::Done);
+        }
+
+        if !abandons {
+            // One machine may lead a store for the others, so none is revoked before all have reported.
+            let undrained = self.members.iter().filter(|member| !member.is_drained());
+            let undrained: Vec<NodeId> = undrained.map(|member| member.node).collect();
+            if !undrained.is_empty() {
+                return Ok(ClosingStep::Wait(undrained));
+            }
+            // The office may have lost its copy since the first step.
+            self.check_stores()?;
+        }
+        Ok(ClosingStep::Revoke(self.members.iter().map(|member| member.node).collect()))
+    }
+
+    fn check_messages(&self) -> Result<(), ClosingRefusal> {
+        if self.awaits_first_bundle {
+            return Err(ClosingRefusal::NoFirstBundle);
+        }
+
+        // A bundle brings the messages that its summary counts as waiting.
+        let stuck = |member: &ClosingMember| {
+            let Backlog { waiting, parked } = member.backlog;
+            if self.is_offline { parked } else { parked.saturating_add(waiting) }
+        };
+        if let Some(nodes) = self.names_of(|member| stuck(member) > 0) {
+            let count = self.members.iter().map(stuck).fold(0, u64::saturating_add);
+            return Err(ClosingRefusal::Undelivered { count, nodes });
+        }
+
+        let old = self.names_of(|member| !member.can_drain);
+        old.map_or(Ok(()), |nodes| Err(ClosingRefusal::OldNodes(nodes)))
+    }
+
+    fn check_stores(&self) -> Result<(), ClosingRefusal> {
+        // Without members, there is nothing left to save.
+        for (store, fate) in self.stores.iter().filter(|_| !self.members.is_empty()) {
+            match fate {
+                StoreFate::CopiedEarlier if self.is_closed => {
+                    return Err(ClosingRefusal::OldCopy(store.clone()));
+                }
+                StoreFate::Serves | StoreFate::Copied | StoreFate::CopiedEarlier => {}
+                StoreFate::Lost => return Err(ClosingRefusal::OnlyCopy(store.clone())),
+                StoreFate::LosesQuorum => return Err(ClosingRefusal::Quorum(store.clone())),
+            }
+        }
+        Ok(())
+    }
+
+    fn names_of(&self, is_meant: impl Fn(&ClosingMember) -> bool) -> Option<String> {
+        let members = self.members.iter().filter(|member| is_meant(member));
+        let names: Vec<String> = members.map(|member| member.name.clone()).collect();
+        (!names.is_empty()).then(|| list(&names))
+    }
+}
+
+impl ClosingMember {
+    fn is_drained(&self) -> bool {
+        self.report.as_ref().is_some_and(DrainReport::is_drained)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn member(number: u8, waiting: u64, is_drained: Option<bool>) -> ClosingMember {
+        let report = |is_drained: bool| DrainReport {
+            remaining: (!is_drained).then(|| "messages wait".into()),
+        };
+        ClosingMember {
+            node: NodeId::from_bytes([number; 32]),
+            name: format!("till-{number}"),
+            can_drain: true,
+            backlog: Backlog { waiting, parked: 0 },
+            report: is_drained.map(report),
+        }
+    }
+
+    fn shop(fate: StoreFate) -> Vec<(StoreInstance, StoreFate)> {
+        vec![(StoreInstance { store: "chain/shop".parse().unwrap(), site: None }, fate)]
+    }
+
+    #[test]
+    fn undelivered_messages_keep_a_site_open_unless_a_bundle_has_brought_them() {
+        let mut facts = ClosingFacts { members: vec![member(1, 3, None)], ..Default::default() };
+        let refusal = ClosingRefusal::Undelivered { count: 3, nodes: "till-1".into() };
+        assert_eq!(facts.next_step(false), Err(refusal));
+        assert_eq!(facts.next_step(true), Ok(ClosingStep::Record));
+
+        facts.is_offline = true;
+        assert_eq!(facts.next_step(false), Ok(ClosingStep::Record));
+    }
+
+    #[test]
+    fn a_site_without_members_closes_at_once_even_if_its_data_is_gone() {
+        let mut facts = ClosingFacts { stores: shop(StoreFate::Lost), ..Default::default() };
+        assert_eq!(facts.next_step(false), Ok(ClosingStep::Record));
+        facts.is_closed = true;
+        assert_eq!(facts.next_step(false), Ok(ClosingStep::Done));
+    }
+
+    #[test]
+    fn a_shared_store_needs_a_quorum_outside_the_site() {
+        let fate = |voters_inside, voters_outside| {
+            StoreSpread {
+                serves_elsewhere: true,
+                voters_inside,
+                voters_outside,
+                ..Default::default()
+            }
+            .fate()
+        };
+        assert_eq!([fate(0, 0), fate(1, 1), fate(1, 2)], [StoreFate::Serves; 3]);
+        assert_eq!([fate(1, 0), fate(2, 1), fate(2, 2)], [StoreFate::LosesQuorum; 3]);
+    }
+
+    proptest! {
+        #[test]
+        fn no_machine_is_revoked_before_all_have_handed_over_and_each_store_has_a_copy(
+            reports in prop::collection::vec(prop::option::of(any::<bool>()), 1..4),
+            is_closed in any::<bool>(),
+            has_copy in any::<bool>(),
+        ) {
+            let members = (1..).zip(&reports).map(|(number, report)| member(number, 0, *report));
+            let stores = shop(StoreSpread { has_copy, ..Default::default() }.fate());
+            let facts =
+                ClosingFacts { is_closed, members: members.collect(), stores, ..Default::default() };
+
+            let revokes = matches!(facts.next_step(false), Ok(ClosingStep::Revoke(_)));
+            let is_drained = reports.iter().all(|report| *report == Some(true));
+            prop_assert_eq!(revokes, is_closed && is_drained && has_copy);
+        }
+    }
+}

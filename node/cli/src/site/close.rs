@@ -1,0 +1,253 @@
+//! `wattle site close`.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use clap::Args;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{OfflineSite, RecordBody, SiteClosing, SiteRecord as _};
+use wattle_mesh_core::health::list;
+use wattle_mesh_core::roster::closing::{ClosingFacts, ClosingMember, ClosingStep, StoreFate};
+use wattle_node_api::{Client, RosterSiteInfo, SitesReply};
+use wattle_node_local::timestamp;
+
+use super::roster::{Consent, SiteRef, fetch_roster, member_name};
+use super::survey::{Survey, fetch_machines, is_alive};
+use crate::NodeArgs;
+use crate::operator::{Signer, put};
+use crate::output::{print_outcome, shown};
+use crate::revoke::replacement::revoke;
+use crate::store::office_copy;
+
+/// The time that a site with contact gets to hand everything over, and the interval of the checks.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Args)]
+pub(crate) struct Close {
+    /// The site: its name, or cell=ID.
+    site: SiteRef,
+    /// Revoke its machines at once, and give up their undelivered messages and the data that only they have.
+    #[arg(long)]
+    abandon_stores: bool,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    signer: Signer,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+impl Close {
+    pub(super) async fn run(self) -> Result<()> {
+        let signer = self.signer.read(&self.node)?;
+        let client = self.node.client()?;
+        let roster = fetch_roster(&client).await?;
+        let mut survey = Survey::of(&self.node, &roster, self.find(&roster)?).await?;
+        let id = survey.site.id.clone();
+
+        let mut step = self.next_step(&survey, "nothing was changed")?;
+        // Finishing needs no second consent, unless it gives something up.
+        if step == ClosingStep::Record || (self.abandon_stores && step != ClosingStep::Done) {
+            self.consent.ask(&self.consequences(&survey))?;
+        }
+        if step == ClosingStep::Record {
+            let closing = SiteClosing { at: timestamp::now() };
+            put(&client, &signer, SiteClosing::key(&id), closing.to_body()).await?;
+            survey.site.closed_at = Some(closing.at.0);
+            step = self.next_step(&survey, "its machines were not revoked")?;
+        }
+        if matches!(step, ClosingStep::Wait(_)) && survey.site.members.iter().all(is_alive) {
+            await_reports(&client, &id).await?;
+            let roster = fetch_roster(&client).await?;
+            survey = Survey::of(&self.node, &roster, SiteRef::Id(id).find(&roster)?).await?;
+            step = self.next_step(&survey, "its machines were not revoked")?;
+        }
+
+        match step {
+            ClosingStep::Record => {
+                bail!("the node has not kept the closing: run the command again")
+            }
+            ClosingStep::Wait(nodes) => self.report_remaining(&survey, &nodes),
+            ClosingStep::Revoke(nodes) => self.finish(&client, &signer, &survey, &nodes).await,
+            ClosingStep::Done => self.finish(&client, &signer, &survey, &[]).await,
+        }
+    }
+
+    /// The site to close. A repeated command must not take a new site for the one whose name it has got.
+    fn find<'a>(&self, roster: &'a SitesReply) -> Result<&'a RosterSiteInfo> {
+        let site = self.site.find(roster)?;
+        let mut others = roster.sites.iter().filter(|other| other.id != site.id);
+        if matches!(self.site, SiteRef::Name(_))
+            && let Some(other) = others.find(|it| it.name == site.name && !it.members.is_empty())
+        {
+            bail!(
+                "two sites with machines are called `{}`, so nothing was changed: name the {} one as {}, or the {} \
+                 one as {}",
+                site.name,
+                other.state,
+                SiteRef::Id(other.id.clone()),
+                site.state,
+                SiteRef::Id(site.id.clone())
+            );
+        }
+        Ok(site)
+    }
+
+    /// The next step, or a refusal that states its `effect`.
+    fn next_step(&self, survey: &Survey, effect: &str) -> Result<ClosingStep> {
+        let step = facts(survey).next_step(self.abandon_stores);
+        step.with_context(|| format!("can't close the site `{}`, and {effect}", survey.site.name))
+    }
+
+    fn consequences(&self, survey: &Survey) -> String {
+        let site = &survey.site;
+        let names: Vec<String> = site.members.iter().map(member_name).collect();
+        let mut lines =
+            vec![format!("This closes the site `{}` (id {}) for good.", site.name, site.id)];
+        lines.push(if names.is_empty() {
+            "It has no machines. To deliver messages that may be left in the office's copy, rebuild it first.".into()
+        } else if self.abandon_stores {
+            format!(
+                "It revokes {} at once: their undelivered messages, and the writes that the office lacks, are LOST.",
+                list(&names)
+            )
+        } else {
+            format!("The site stops taking work and delivers its messages; then this revokes {}.", list(&names))
+        });
+
+        for store in &survey.stores {
+            let instance = &store.declared.instance;
+            let copy = store.copy.as_ref().map(|(_, copy)| office_copy::origin(copy));
+            lines.extend(match survey.fate(store) {
+                None | Some(StoreFate::Serves) => None,
+                Some(StoreFate::Copied | StoreFate::CopiedEarlier) => Some(format!(
+                    "{instance} stays readable at the office ({}).",
+                    copy.unwrap_or("a replica".into())
+                )),
+                Some(StoreFate::Lost) => {
+                    Some(format!("{instance} has no copy elsewhere: its data is LOST."))
+                }
+                Some(StoreFate::LosesQuorum) => Some(format!(
+                    "{instance} loses its quorum, until you run: {}",
+                    instance.take_over_command()
+                )),
+            });
+        }
+        lines.push(
+            "Messages that wait for the site are dropped, and its unused invitations admit nobody."
+                .into(),
+        );
+        lines.join("\n")
+    }
+
+    /// Tells what the closing waits for. That is a failure only if every machine responds.
+    fn report_remaining(&self, survey: &Survey, nodes: &[NodeId]) -> Result<()> {
+        let site = &survey.site;
+        let why = |node: &NodeId| {
+            let report = survey.machines.members.get(node).and_then(|it| it.report.as_ref());
+            let why = report.and_then(|report| report.remaining.as_deref());
+            shown(why.unwrap_or("it has not confirmed the closing yet"))
+        };
+        let remaining: String =
+            nodes.iter().map(|node| format!("  {}: {}\n", survey.name(*node), why(node))).collect();
+        let again = format!("wattle site close {}", SiteRef::Id(site.id.clone()));
+        if site.members.iter().all(is_alive) {
+            bail!(
+                "the site `{}` is closing, but has not handed everything over, so its machines were not revoked:\n\
+                 {remaining}once that is resolved: {again}",
+                site.name
+            );
+        }
+
+        let when = if site.offline {
+            "after the stick's round trip, or two if it brings messages"
+        } else {
+            "once the site has contact again"
+        };
+        let text = format!(
+            "the site `{}` is closing; its machines stay members until they have handed everything over:\n{remaining}\
+             to finish {when}: {again}\n\
+             to give up a machine: wattle access revoke NODE; to give up all, add --abandon-stores\n",
+            site.name
+        );
+        let outcome =
+            json!({ "id": site.id, "name": site.name, "state": "closing", "remaining": nodes });
+        print_outcome(self.node.json, &outcome, &text)
+    }
+
+    async fn finish(
+        &self,
+        client: &Client,
+        signer: &SigningKey,
+        survey: &Survey,
+        nodes: &[NodeId],
+    ) -> Result<()> {
+        let site = &survey.site;
+        let unfinished = "the closing is not complete: run the command again";
+        for node in nodes {
+            revoke(client, signer, *node, "its site was closed").await.context(unfinished)?;
+        }
+        // No stick is expected from it, or packed for it, any more.
+        if site.offline {
+            let key = OfflineSite::key(&site.id);
+            put(client, signer, key, RecordBody::Tombstone).await.context(unfinished)?;
+        }
+
+        let names: Vec<String> = nodes.iter().map(|node| survey.name(*node)).collect();
+        let revoked =
+            if names.is_empty() { String::new() } else { format!("; revoked {}", list(&names)) };
+        let mut text = format!("the site `{}` is closed{revoked}\n", site.name);
+        let copied = survey.stores.iter().filter(|store| store.copy.is_some());
+        if let Some(store) = copied.map(|store| &store.declared.instance.store).next() {
+            text += &format!(
+                "its data stays at the office; see: wattle store ls {} --cell {}\n",
+                store.app, site.id
+            );
+        }
+        let outcome =
+            json!({ "id": site.id, "name": site.name, "state": "closed", "revoked": nodes });
+        print_outcome(self.node.json, &outcome, &text)
+    }
+}
+
+fn facts(survey: &Survey) -> ClosingFacts {
+    let Survey { site, nodes, machines, stores } = survey;
+    let member = |node: NodeId| {
+        let handover = machines.members.get(&node).cloned().unwrap_or_default();
+        ClosingMember {
+            node,
+            name: survey.name(node),
+            can_drain: handover.can_drain,
+            backlog: handover.backlog,
+            report: handover.report,
+        }
+    };
+    let fates =
+        stores.iter().filter_map(|it| Some((it.declared.instance.clone(), survey.fate(it)?)));
+    let mut served = nodes.offline_sites.iter().filter(|(_, other)| other.via == site.id);
+    let has_stick = nodes.offline_sites.get(&site.id).is_some_and(|it| !it.invitations.is_empty());
+
+    ClosingFacts {
+        is_closed: site.closed_at.is_some(),
+        is_own: survey.is_own(),
+        serves: served.next().map(|(id, _)| id.clone()),
+        is_offline: site.offline && !site.members.iter().any(is_alive),
+        awaits_first_bundle: has_stick && site.members.is_empty() && machines.revoked.is_empty(),
+        members: site.members.iter().map(|one| member(one.id)).collect(),
+        stores: fates.collect(),
+    }
+}
+
+/// Waits until all members of the site `id` have handed everything over, or their time is up.
+async fn await_reports(client: &Client, id: &CellName) -> Result<()> {
+    eprintln!("waiting for the site to deliver its messages");
+    let until = Instant::now() + DRAIN_TIMEOUT;
+    while Instant::now() < until && !fetch_machines(client, id).await?.is_drained() {
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,172 @@
+//! Collects the facts about a site whose machines are to be revoked: those machines, its stores, and their copies.
+
+use anyhow::{Result, bail, ensure};
+use wattle_contracts::id::{CellName, Labels, NodeId};
+use wattle_contracts::record::{ProviderSpec, StoreSite};
+use wattle_mesh_core::roster::closing::{StoreFate, StoreSpread};
+use wattle_node_api::{
+    BundlesReply, Client, DeclaredStore, MemberInfo, MemberStatus, NodesReply, OfficeCopy,
+    ReplicaRole, RosterSiteInfo, SiteMachines, SitesReply,
+};
+
+use super::declared_app;
+use super::roster::member_name;
+use crate::NodeArgs;
+use crate::questions::Asker;
+use crate::store::office_copy::FoundCopies;
+use crate::store::query_string;
+
+/// The office's knowledge of one site.
+pub(super) struct Survey {
+    pub(super) site: RosterSiteInfo,
+    pub(super) nodes: NodesReply,
+    pub(super) machines: SiteMachines,
+    /// Its own stores, and the others that have data on its members.
+    pub(super) stores: Vec<SiteStore>,
+}
+
+/// A store that depends on a site.
+pub(super) struct SiteStore {
+    pub(super) declared: DeclaredStore,
+    pub(super) spec: ProviderSpec,
+    /// The newest copy outside the site, with its node.
+    pub(super) copy: Option<(NodeId, OfficeCopy)>,
+    /// Whether every live node that may have a copy has responded.
+    pub(super) is_searched: bool,
+    /// Whether the copy came in a bundle, and the members' reports by a line afterwards.
+    is_copy_old: bool,
+}
+
+impl Survey {
+    /// Surveys `site`, which is one of `roster`.
+    pub(super) async fn of(
+        args: &NodeArgs,
+        roster: &SitesReply,
+        site: &RosterSiteInfo,
+    ) -> Result<Self> {
+        ensure!(
+            !roster.partial,
+            "this node sees only its own site and the central ones, so nothing was changed: run the command at the office"
+        );
+        let client = args.client()?;
+        let machines = fetch_machines(&client, &site.id).await?;
+        if let Some(node) = machines.outdated.first() {
+            bail!(
+                "node {} is not known to run Wattle 0.2 or later, so nothing was changed: upgrade or revoke it",
+                node.short()
+            );
+        }
+
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let asker = Asker::new(args, &nodes)?;
+        let mut survey = Self { site: site.clone(), nodes, machines, stores: Vec::new() };
+        let label = StoreSite { label: CellName::LABEL.into(), value: site.id.to_string() };
+        // A refusal must not pass for a site without stores.
+        let query = query_string(&[("site", &label.to_string()), ("all", "true")]);
+        let all: Vec<DeclaredStore> = client.get(&format!("/v1/stores?{query}")).await?;
+
+        for declared in all {
+            let instance = &declared.instance;
+            let has_data_here = holders(&declared).any(|node| survey.has_member(node));
+            if !has_data_here && instance.site.as_ref() != Some(&label) {
+                continue;
+            }
+            let app = declared_app(&client, &instance.store).await?;
+            let Some(spec) = app.and_then(|mut app| app.providers.remove(&instance.store.name))
+            else {
+                continue;
+            };
+
+            let at = (&instance.store, instance.site.as_ref().or(Some(&label)));
+            let mut found =
+                FoundCopies::ask(&asker, &survey.nodes, at, declared.replication.as_ref()).await;
+            found
+                .copies
+                .retain(|(node, copy)| copy.instance == *instance && !survey.has_member(*node));
+            let copy = found.newest()?;
+            let is_searched = found.failure.is_none() || !spec.keeps_office_copy();
+            let is_carried = copy.as_ref().is_some_and(|(_, copy)| !copy.is_replica);
+            let is_copy_old = is_carried && !survey.has_last_bundle(&client).await?;
+            survey.stores.push(SiteStore { declared, spec, copy, is_searched, is_copy_old });
+        }
+        Ok(survey)
+    }
+
+    /// Whether the office has taken a bundle that was packed after the members' reports.
+    async fn has_last_bundle(&self, client: &Client) -> Result<bool> {
+        let declared = self.nodes.offline_sites.get(&self.site.id);
+        let reported = self.machines.members.values().filter_map(|member| member.reported_at).max();
+        if reported.is_none() || declared.is_some_and(|site| site.line.is_never()) {
+            return Ok(true);
+        }
+        let bundles: BundlesReply = client.get("/v1/bundles").await?;
+        let exchange = bundles.sites.iter().find(|one| one.site == self.site.id);
+        Ok(exchange.and_then(|one| one.last.as_ref()).map(|last| last.packed) >= reported)
+    }
+
+    /// Whether `node` is a member of the site.
+    pub(super) fn has_member(&self, node: NodeId) -> bool {
+        self.site.members.iter().any(|member| member.id == node)
+    }
+
+    /// Whether the connected node is one.
+    pub(super) fn is_own(&self) -> bool {
+        self.nodes.nodes.iter().any(|node| node.is_self && node.cell == self.site.id)
+    }
+
+    /// The name of the member `node`.
+    pub(super) fn name(&self, node: NodeId) -> String {
+        let member = self.site.members.iter().find(|member| member.id == node);
+        member.map_or_else(|| node.short(), member_name)
+    }
+
+    /// The effect on `store` of revoking all members; `None` if it has no data that could be affected.
+    pub(super) fn fate(&self, store: &SiteStore) -> Option<StoreFate> {
+        let is_inside =
+            |node: NodeId| self.has_member(node) || self.machines.revoked.contains_key(&node);
+        let has_copy = store.copy.is_some();
+        let is_copy_old = store.is_copy_old;
+        let Some(set) = &store.declared.replication else {
+            let homes = &store.declared.homes;
+            let serves_elsewhere = homes.iter().any(|home| !is_inside(*home));
+            let spread =
+                StoreSpread { serves_elsewhere, has_copy, is_copy_old, ..StoreSpread::default() };
+            return (has_copy || !homes.is_empty()).then(|| spread.fate());
+        };
+
+        let outside = || set.members.iter().filter(|one| !is_inside(one.node));
+        let voters_outside = outside().filter(|one| one.voter).count();
+        // A store with `per` serves only within its site, whichever node leads it.
+        let may_serve_outside = store.declared.instance.cell().is_none();
+        let spread = StoreSpread {
+            serves_elsewhere: may_serve_outside
+                && outside().any(|one| one.role.works() && one.role != ReplicaRole::Tiebreaker),
+            has_copy: has_copy || outside().any(|one| one.log.is_some()),
+            is_copy_old,
+            voters_inside: set.members.iter().filter(|one| one.voter).count() - voters_outside,
+            voters_outside,
+        };
+        Some(spread.fate())
+    }
+}
+
+/// Reads the facts about the machines of the site `id`.
+pub(crate) async fn fetch_machines(client: &Client, id: &CellName) -> Result<SiteMachines> {
+    Ok(client.get(&format!("/v1/sites/{id}/machines")).await?)
+}
+
+/// The nodes that have the data of `store`, as its home or as replicas.
+pub(super) fn holders(store: &DeclaredStore) -> impl Iterator<Item = NodeId> {
+    let replicas = store.replication.iter().flat_map(|set| &set.members).map(|one| one.node);
+    store.homes.iter().copied().chain(replicas)
+}
+
+/// Whether `member` responds, or did so a moment ago.
+pub(super) fn is_alive(member: &MemberInfo) -> bool {
+    matches!(member.status, Some(MemberStatus::Alive | MemberStatus::Suspect))
+}
+
+/// All labels of `member`.
+pub(super) fn labels_of(member: &MemberInfo) -> Labels {
+    member.claimed.clone().into_iter().chain(member.labels.clone()).collect()
+}

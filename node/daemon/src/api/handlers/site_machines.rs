@@ -1,0 +1,63 @@
+//! The facts about a site's machines that closing and rebuilding it need: `/v1/sites/ID/machines`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::record::{DrainReport, SiteRebuild, SiteRecord as _};
+use wattle_contracts::wire::{OPEN_RECORDS, RELEASE_0_4};
+use wattle_mesh_core::homes::HomeDirectory;
+use wattle_mesh_core::statement::Backlog;
+use wattle_mesh_net::WallClock;
+use wattle_node_api::{Handover, SiteMachines};
+use wattle_node_base::state::NodeState;
+
+use super::failure;
+
+pub(super) async fn describe(
+    State(state): State<Arc<NodeState>>,
+    Path(id): Path<String>,
+) -> Response {
+    let id: CellName = match id.parse() {
+        Ok(id) => id,
+        Err(error) => return failure(StatusCode::BAD_REQUEST, error),
+    };
+    let Some(mesh) = state.mesh() else {
+        return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
+    };
+    let records = mesh.records();
+    let view = mesh.view();
+    let now = WallClock::default().now();
+    let behind = mesh.behind(RELEASE_0_4, now);
+
+    let handover = |node: NodeId| {
+        let seen = view.node(node).or_else(|| view.departed.get(&node));
+        let mut backlog = Backlog::default();
+        for held in seen.iter().flat_map(|seen| seen.backlog.values()) {
+            backlog.waiting = backlog.waiting.saturating_add(held.waiting);
+            backlog.parked = backlog.parked.saturating_add(held.parked);
+        }
+        let record = records.get(&DrainReport::key(node));
+        Handover {
+            can_drain: !behind.contains(&node),
+            backlog,
+            report: record.and_then(DrainReport::of),
+            reported_at: record.map(|record| record.version.at.written().0),
+        }
+    };
+    let roster = mesh.roster();
+    let members = roster.members().filter(|(_, member)| member.site() == id);
+    let members: BTreeMap<_, _> = members.map(|(node, _)| (node, handover(node))).collect();
+
+    let directory = HomeDirectory::read(records.iter());
+    let revoked = directory.revoked_at(&id).map(|(node, labels)| (node, labels.clone())).collect();
+    let rebuild = records.get(&SiteRebuild::key(&id)).and_then(SiteRebuild::of);
+    let mut outdated = mesh.behind(OPEN_RECORDS, now);
+    outdated.retain(|node| !members.contains_key(node));
+    Json(SiteMachines { members, revoked, rebuild: rebuild.map(|(_, order)| order), outdated })
+        .into_response()
+}
