@@ -85,6 +85,11 @@ impl CellName {
     /// The label that assigns a node to a cell.
     pub const LABEL: &str = "cell";
 
+    /// The cell of a node with these labels.
+    pub fn of(labels: &super::Labels) -> Self {
+        labels.get(Self::LABEL).and_then(|name| name.parse().ok()).unwrap_or_default()
+    }
+
     /// An id that the caller has built from valid parts.
     pub(super) fn checked_by_caller(id: &str) -> Self {
         Self(id.into())

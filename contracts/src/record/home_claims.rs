@@ -108,6 +108,12 @@ impl StoreInstance {
     pub fn is_used_by(&self, labels: &Labels) -> bool {
         self.site.as_ref().is_none_or(|site| site.contains(labels))
     }
+
+    /// Whether it is the store of one cell, and that is not `cell`.
+    pub fn is_of_other_cell(&self, cell: &str) -> bool {
+        let site = self.site.as_ref();
+        site.is_some_and(|site| site.label == crate::id::CellName::LABEL && site.value != cell)
+    }
 }
 
 impl fmt::Display for StoreInstance {

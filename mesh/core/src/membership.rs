@@ -19,6 +19,7 @@
 //! evicted; [`MAX_TOPICS`] statements of each node, of at most [`MAX_STATEMENT_BYTES`] bytes.
 //! Admitted nodes are bounded by the certificates that the mesh's authority has signed.
 
+pub mod clones;
 pub mod contacts;
 pub mod duplicates;
 mod node;

@@ -18,6 +18,7 @@
 
 mod authority;
 mod authorization;
+mod bound_labels;
 mod certificates;
 mod error;
 mod grace;
@@ -25,6 +26,7 @@ mod node_key_rotation;
 mod role;
 
 use authority::RotatedKey;
+pub use bound_labels::BoundLabels;
 pub use certificates::certificate_hlc;
 pub use error::{NotAMember, Unauthorized};
 pub use grace::{GRACE_PERIOD, Verifier};
@@ -39,7 +41,8 @@ use wattle_contracts::id::{
     AppName, AuthorityKey, Fingerprint, InviteKey, MeshId, NodeId, OperatorKey,
 };
 use wattle_contracts::record::{
-    MembershipRecord, Record, RecordBody, RecordKey, Revoked, SiteClosing, SiteRecord as _, Version,
+    MemberBinding, MembershipRecord, Record, RecordBody, RecordKey, Revoked, SiteClosing,
+    SiteRecord as _, Version,
 };
 use wattle_contracts::trust::{Delegation, KeyRotationChain, NodeCertificate, UnixMillis};
 
@@ -61,6 +64,8 @@ pub struct Rights {
     admitted: BTreeMap<NodeId, Arc<MembershipRecord>>,
     /// The nodes that joined with each invitation, in order.
     by_invitation: BTreeMap<InviteKey, BTreeSet<(AdmissionOrder, NodeId)>>,
+    /// The labels that admins have bound members to, by first id.
+    bindings: BTreeMap<NodeId, Arc<MemberBinding>>,
     /// The nodes that may renew certificates.
     renewers: BTreeMap<NodeId, Arc<Delegation>>,
     /// The certificates that replace those with which nodes joined.
@@ -97,6 +102,7 @@ impl Rights {
             revoked: BTreeMap::new(),
             admitted: BTreeMap::new(),
             by_invitation: BTreeMap::new(),
+            bindings: BTreeMap::new(),
             renewers: BTreeMap::new(),
             renewed: BTreeMap::new(),
             replaced_keys: BTreeMap::new(),
@@ -155,6 +161,7 @@ impl Rights {
             RecordKey::Other(_) if SiteClosing::site_of(key).is_some() => 6,
             // It depends on its node's membership record.
             RecordKey::Renewed(_) => 7,
+            RecordKey::Other(_) if MemberBinding::is_key(key) => 8,
             _ => u8::MAX,
         }
     }
@@ -213,7 +220,12 @@ impl Rights {
             (RecordKey::Renewed(node), RecordBody::Renewed(certificate)) => {
                 self.renewed.insert(*node, Arc::new((**certificate).clone()));
             }
-            _ => self.closed_sites.add(record),
+            _ => {
+                self.closed_sites.add(record);
+                if let Some(binding) = MemberBinding::of(record) {
+                    self.bindings.insert(binding.member, Arc::new(binding));
+                }
+            }
         }
     }
 
@@ -265,6 +277,29 @@ impl Rights {
     /// one now.
     pub fn is_revoked(&self, node: NodeId) -> bool {
         self.revoked.contains_key(&Revoked::Node(node)) || self.replaced_keys.contains_key(&node)
+    }
+
+    /// Whether `node` is the present key of a member that was admitted, and whose admission was not revoked. An expired
+    /// certificate does not count, since it can be renewed.
+    pub fn is_on_roster(&self, node: NodeId) -> bool {
+        self.is_recorded(node) && !self.is_expelled(node)
+    }
+
+    /// The present keys of all members that are [on the roster](Self::is_on_roster).
+    pub fn roster(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let present = self.admitted.keys().map(|first| self.present(*first));
+        present.filter(|node| !self.is_expelled(*node))
+    }
+
+    /// Whether `node` [is revoked](Self::is_revoked), or was not retained by the revocation of its invitation.
+    pub fn is_expelled(&self, node: NodeId) -> bool {
+        let first = self.first(node);
+        let admitted = self.admitted(first);
+        let invitation = admitted.and_then(|one| one.first_certificate.invitation.as_ref());
+        let retained =
+            invitation.and_then(|it| self.revoked.get(&Revoked::Invitation(it.body.key)));
+        self.is_revoked(node)
+            || retained.is_some_and(|it| !it.contains(&Fingerprint::of_member(first.as_bytes())))
     }
 
     /// The nodes whose keys are no longer valid.

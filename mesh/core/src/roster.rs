@@ -7,8 +7,11 @@
 
 mod closed;
 pub mod closing;
+mod descriptions;
 mod names;
 pub mod rebuild;
+#[cfg(test)]
+mod tests;
 mod titles;
 
 use std::collections::BTreeMap;
@@ -20,6 +23,7 @@ use wattle_contracts::trust::UnixMillis;
 use crate::cells::listing;
 use crate::rights::Rights;
 pub use closed::ClosedSites;
+pub use descriptions::{Description, Descriptions};
 pub use names::{NameError, SiteNames};
 pub use titles::SiteTitles;
 
@@ -61,18 +65,9 @@ pub struct RosterMember {
     pub claimed: Labels,
 }
 
-/// A node's last description of itself.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Description {
-    /// Its name.
-    pub name: Option<String>,
-    /// Its labels, without the reserved ones.
-    pub labels: Labels,
-}
-
 impl Roster {
     /// The roster of `records`, which grant `rights`. `described` has the descriptions that are newer than the summaries:
-    /// those of the nodes that this one sees itself.
+    /// the [`Descriptions`] that this node has of members.
     pub fn of<'a>(
         records: impl IntoIterator<Item = &'a Record>,
         rights: &Rights,
@@ -87,10 +82,10 @@ impl Roster {
                 roster.site_entry(&id).name = site.name;
             } else if let Some((id, _)) = OfflineSite::of(record) {
                 roster.site_entry(&id);
-            } else if let (RecordKey::Cell(id), RecordBody::Cell(summary)) =
+            } else if let (RecordKey::Cell(_), RecordBody::Cell(summary)) =
                 (&record.key, &record.body)
             {
-                roster.site_entry(id).state = SiteState::Open;
+                // A summary alone is no site: nobody deletes it when the cell's nodes get another label.
                 for (member, sighting) in listing::entries(summary, record.version.at.written()) {
                     // After a move, two sites list the node.
                     if sightings.get(&member.node).is_none_or(|(at, _)| *at < sighting.at) {
@@ -150,16 +145,14 @@ impl Roster {
     }
 
     fn admit(&mut self, node: NodeId, rights: &Rights, description: Description) {
-        let admitted = rights.admitted(rights.first(node));
-        let invitation = admitted.and_then(|one| one.first_certificate.invitation.as_ref());
-        let bound = invitation.map(|one| one.body.labels.clone()).unwrap_or_default();
+        let bound = rights.bound_labels(node).labels().clone();
         let mut claimed = description.labels;
         claimed.retain(|label, _| !bound.contains_key(label));
         let member = RosterMember { name: description.name, bound, claimed };
 
         // The site of a revoked member may still have data, so it keeps its id.
-        let is_revoked = rights.is_revoked(node);
-        if !is_revoked || member.label(CellName::LABEL).is_some() {
+        let is_revoked = rights.is_expelled(node);
+        if (!is_revoked && member.is_described()) || member.label(CellName::LABEL).is_some() {
             self.site_entry(&member.site()).state = SiteState::Open;
         }
         if !is_revoked {
@@ -179,17 +172,13 @@ impl RosterMember {
         self.bound.get(label).or_else(|| self.claimed.get(label)).map(String::as_str)
     }
 
+    /// Whether its site is known. A leaf lacks the claimed labels of the other leaves.
+    pub fn is_described(&self) -> bool {
+        self.name.is_some() || !self.claimed.is_empty() || self.label(CellName::LABEL).is_some()
+    }
+
     /// The id of its site.
     pub fn site(&self) -> CellName {
         self.label(CellName::LABEL).and_then(|id| id.parse().ok()).unwrap_or_default()
-    }
-}
-
-impl Description {
-    /// The description in the labels that a node announces.
-    fn of_labels(mut labels: Labels) -> Self {
-        let name = crate::names::take(&mut labels);
-        labels.retain(|label, _| !label.starts_with("wattle."));
-        Self { name, labels }
     }
 }

@@ -24,7 +24,7 @@ use wattle_contracts::trust::NodeCertificateError;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_contracts::wire::{self, AdmissionMessage, Hello, NEWEST, WireError};
 use wattle_mesh_core::admission::{Admission, ConnectionSide, HandshakeError, Step};
-use wattle_mesh_core::rights::NotAMember;
+use wattle_mesh_core::rights::{BoundLabels, NotAMember};
 
 use super::audit::AuditSink;
 use super::cell_directory::CellDirectory;
@@ -263,12 +263,9 @@ impl AdmissionHandler {
         // The peer may have been issued a newer certificate that it has not received yet.
         let certificate = self.registry.newest(bearer, &hello.certificate);
         self.registry.check_expiry(&certificate, now)?;
-        let invitations =
-            [&hello.certificate, &certificate].map(|certificate| certificate.invitation.as_ref());
-        for invitation in invitations.into_iter().flatten() {
-            if let Some(bound) = invitation.body.labels.get(CellName::LABEL)
-                && bound != hello.cell.as_str()
-            {
+        let rights = self.registry.rights();
+        for certificate in [&hello.certificate, &certificate] {
+            if !BoundLabels::new(Some(certificate), rights.binding(bearer)).admits(&hello.cell) {
                 return Err(PeerRejection::Cell(hello.cell.clone()));
             }
         }

@@ -4,6 +4,7 @@
 mod clocks;
 mod connections;
 mod contacts;
+mod descriptions;
 mod dialling;
 mod duplicates;
 mod events;
@@ -33,6 +34,7 @@ use wattle_mesh_core::backlog::{self, Backlogs};
 use wattle_mesh_core::cells::CellPlan;
 use wattle_mesh_core::cells::metered;
 use wattle_mesh_core::clock::WrongClock;
+use wattle_mesh_core::membership::clones;
 use wattle_mesh_core::node::{MeshNode, SplitCell};
 use wattle_mesh_core::redial::DialTarget;
 use wattle_mesh_core::time::Time;
@@ -60,6 +62,7 @@ use clocks::Clocks;
 pub(crate) use clocks::PeerTimes;
 use connections::{Connections, HostState, StreamEnd};
 use contacts::ContactsFile;
+use descriptions::DescriptionsFile;
 use dialling::{Dialling, parse, texts};
 use duplicates::Duplicates;
 use eviction::EvictionState;
@@ -127,6 +130,7 @@ pub(super) struct Driver {
     remote_views: RemoteViews,
     split_cells: watch::Sender<Vec<SplitCell>>,
     contacts_file: ContactsFile,
+    descriptions_file: DescriptionsFile,
     /// The cell plan that was logged last.
     logged_plan: CellPlan,
     /// The known peers, for the task that saves them.
@@ -209,6 +213,7 @@ impl Driver {
                     Some(Command::ClockOffsets(answer)) => _ = answer.send(self.clock_offsets()),
                     Some(Command::Stop(done)) => {
                         self.save_contacts(Some(self.config.clock.now()));
+                        self.save_descriptions();
                         self.write_farewell().await;
                         self.say_goodbye().await;
                         break Some(done);
@@ -246,6 +251,7 @@ impl Driver {
         self.update_slow_links(now);
         self.update_duplicates(now);
         self.update_contacts(now);
+        self.update_descriptions(now);
         if self.labels_for_older_author != *self.machine.labels_for_older_author() {
             self.labels_for_older_author = self.machine.labels_for_older_author().clone();
             self.publish_about();
@@ -319,6 +325,8 @@ impl Driver {
             metered::announce(&mut statement.about.labels);
         }
         backlog::announce(&mut statement.about.labels, &self.backlogs);
+        clones::announce(&mut statement.about.labels, self.duplicates.near());
+        statement.about.labels.extend(self.descriptions_file.told.clone());
         statement.about.labels.extend(self.labels_for_older_author.clone());
         match self.publisher.sign(Topic::About, &statement) {
             Ok(said) => self.publish(said),

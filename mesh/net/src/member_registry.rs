@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, watch};
-use wattle_contracts::id::{CellName, InviteKey, Labels, MeshId, NodeId};
+use wattle_contracts::id::{CellName, InviteKey, MeshId, NodeId};
 use wattle_contracts::record::{MembershipRecord, Record, RecordBody, RecordKey, Right};
 use wattle_contracts::trust::{NodeCertificate, NodeCertificateError, UnixMillis};
 use wattle_contracts::wire;
 use wattle_mesh_core::replicator::Host;
-use wattle_mesh_core::rights::{NotAMember, Rights, Verifier};
+use wattle_mesh_core::rights::{BoundLabels, NotAMember, Rights, Verifier};
+use wattle_mesh_core::roster::Descriptions;
 
 use super::cell_directory::CellDirectory;
 use super::config::MeshConfig;
@@ -37,6 +38,7 @@ pub(super) struct MemberRegistry {
     /// The protocol version that the records require.
     needs: AtomicU16,
     versions: VersionsFile,
+    descriptions: Mutex<Descriptions>,
     cells: Arc<CellDirectory>,
     /// Whether this node's cell is a leaf, which does not hear the versions of other leaves.
     is_in_leaf: AtomicBool,
@@ -68,6 +70,7 @@ impl MemberRegistry {
             known: Notify::new(),
             needs: AtomicU16::new(wire::VERSION),
             versions: VersionsFile::open(config.data.as_deref()),
+            descriptions: Mutex::default(),
             cells,
             is_in_leaf: AtomicBool::new(false),
             reaches_renewer: AtomicBool::new(false),
@@ -324,20 +327,26 @@ impl MemberRegistry {
         })
     }
 
-    /// The labels that `node`'s invitation binds it to, whatever it reports itself.
-    pub(super) fn labels(&self, node: NodeId) -> Option<Labels> {
+    /// The labels that `node` is bound to, whatever it reports itself.
+    pub(super) fn labels(&self, node: NodeId) -> BoundLabels {
         let rights = self.rights();
-        let written = rights
-            .admitted(rights.first(node))
-            .and_then(|admitted| bound_labels(&admitted.first_certificate));
-        written.or_else(|| {
-            self.shown().get(&node).and_then(|(certificate, _)| bound_labels(certificate))
-        })
+        let admitted = rights.admitted(rights.first(node));
+        if admitted.is_some_and(|admitted| admitted.first_certificate.invitation.is_some()) {
+            return rights.bound_labels(node);
+        }
+
+        // Its invitation may not be recorded yet.
+        let shown = if node == self.me {
+            Some(self.own())
+        } else {
+            self.shown().get(&node).map(|(certificate, _)| certificate.clone())
+        };
+        BoundLabels::new(shown.as_ref(), rights.binding(node))
     }
 
-    /// The labels that this node's invitation binds it to.
-    pub(super) fn own_labels(&self) -> Option<Labels> {
-        self.labels(self.me).or_else(|| bound_labels(&self.own()))
+    /// The names and labels that the members last stated.
+    pub(super) fn descriptions(&self) -> MutexGuard<'_, Descriptions> {
+        self.descriptions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The original id of `node` before any key rotation, from the records or from its certificate.
@@ -400,10 +409,6 @@ impl Host for MemberRegistry {
         let key = RecordKey::Membership(admitted.first_certificate.body.node);
         Some((key, RecordBody::Membership(Box::new(admitted))))
     }
-}
-
-fn bound_labels(certificate: &NodeCertificate) -> Option<Labels> {
-    certificate.invitation.as_ref().map(|invitation| invitation.body.labels.clone())
 }
 
 fn invite_key(certificate: &NodeCertificate) -> Option<InviteKey> {

@@ -25,7 +25,7 @@ use wattle_mesh_core::pacer::Pacing;
 use wattle_mesh_core::records::RecordRefusal;
 use wattle_mesh_core::replicator::Host as _;
 use wattle_mesh_core::rights::Rights;
-use wattle_mesh_core::roster::{Description, Roster};
+use wattle_mesh_core::roster::Roster;
 use wattle_mesh_core::routing::relay::from_relay;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_core::transfers::{TransferKey, TransferProgress};
@@ -459,12 +459,19 @@ impl Mesh {
     /// The sites and members of the mesh, reachable or not. It is computed from all records on each call.
     pub fn roster(&self) -> Roster {
         let view = self.view();
-        let near =
-            view.nodes.values().filter(|node| !node.from_summary && node.has_known_version());
-        let described = near.map(|node| {
-            (node.id, Description { name: node.name.clone(), labels: node.about.labels.clone() })
-        });
-        Roster::of(self.records().iter(), &self.rights(), described)
+        let rights = self.rights();
+        let descriptions = self.inner.registry.descriptions().clone();
+        let described = descriptions
+            .iter()
+            .filter(|(node, _)| rights.is_recorded(*node) || view.node(*node).is_some())
+            .map(|(node, description)| (node, description.clone()));
+        Roster::of(self.records().iter(), &rights, described)
+    }
+
+    /// The newest protocol version that `node` has reported, if this node remembers one.
+    pub fn reported_version(&self, node: NodeId) -> Option<u16> {
+        let registry = &self.inner.registry;
+        registry.has_reported(node).then(|| registry.reads(node))
     }
 
     /// Every record that this node holds now.

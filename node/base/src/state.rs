@@ -170,8 +170,7 @@ impl NodeState {
 
     /// The id of this node's site.
     pub fn cell(&self) -> CellName {
-        let id = |labels: &Labels| labels.get(CellName::LABEL)?.parse().ok();
-        self.with_labels(id).unwrap_or_default()
+        self.with_labels(CellName::of)
     }
 
     /// Whether this node holds the records that are addressed to other sites.

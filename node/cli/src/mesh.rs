@@ -18,6 +18,7 @@ use wattle_node_local::timestamp;
 use super::NodeArgs;
 use super::operator::{causal_context, put};
 use super::output::{print, print_outcome, rfc3339};
+use super::revoke::replacement::member_id;
 use super::rotate_mesh::Rotate;
 use super::survive::Survive;
 use super::units::{DAYS, duration, lifetime};
@@ -64,8 +65,8 @@ pub(super) struct Admit {
 
 #[derive(Args)]
 pub(super) struct Renew {
-    /// The node's id.
-    renewed: NodeId,
+    /// The node: its name, short id or id.
+    renewed: String,
     /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
@@ -78,8 +79,8 @@ pub(super) struct Renew {
 
 #[derive(Args)]
 pub(super) struct Renewer {
-    /// The node's id.
-    renewer: NodeId,
+    /// The node: its name, short id or id.
+    renewer: String,
     /// The mesh's private key: `mesh.key` in this folder, or else the one that `wattle up -d` created.
     #[arg(long, value_name = "FILE", default_value_os_t = usual_mesh_key())]
     key: PathBuf,
@@ -143,19 +144,19 @@ impl Admit {
 impl Renew {
     async fn run(self) -> Result<()> {
         let (authority, client) = (data_dir::read_authority(&self.key)?, self.node.client()?);
-        let known: CertificatesReply = client.get(&format!("/v1/papers/{}", self.renewed)).await?;
+        let renewed = member_id(&client, &self.renewed).await?;
+        let known: CertificatesReply = client.get(&format!("/v1/papers/{renewed}")).await?;
         let Some(earlier) = known.certificates.first() else {
             bail!(
-                "no certificate of {} is known to this node, so the terms of its admission are \
-                 unknown; use a node that knows it, or admit it again: wattle mesh admit {0}",
-                self.renewed
+                "no certificate of {renewed} is known to this node, so the terms of its admission are \
+                 unknown; use a node that knows it, or admit it again: wattle mesh admit {renewed}"
             );
         };
         let earlier = NodeCertificate::from_text(earlier)?;
         // The node may be compromised, so verify that this is the right node's certificate.
-        earlier.prove(authority.mesh(), self.renewed)?;
+        earlier.prove(authority.mesh(), renewed)?;
         // Use the node's clock, and a time after the renewals that it knows.
-        let known = moment(&causal_context(&client, &RecordKey::Renewed(self.renewed)).await?)?;
+        let known = moment(&causal_context(&client, &RecordKey::Renewed(renewed)).await?)?;
         let now = known.plus(Duration::from_millis(1));
         let certificate = NodeCertificate::issue_again(
             &authority,
@@ -168,8 +169,8 @@ impl Renew {
         let until = certificate.validity().map(|validity| validity.until.0);
         print_outcome(
             self.node.json,
-            &json!({ "node": self.renewed, "until": until }),
-            &format!("{} has a new certificate; the mesh delivers it to the node\n", self.renewed),
+            &json!({ "node": renewed, "until": until }),
+            &format!("{renewed} has a new certificate; the mesh delivers it to the node\n"),
         )
     }
 }
@@ -177,26 +178,27 @@ impl Renew {
 impl Renewer {
     async fn run(self) -> Result<()> {
         let authority = data_dir::read_authority(&self.key)?;
+        let client = self.node.client()?;
+        let renewer = member_id(&client, &self.renewer).await?;
         let issued = timestamp::now();
         let body = DelegationBody {
             mesh: authority.mesh(),
-            renewer: self.renewer,
+            renewer,
             certificate_lifetime: self.papers,
             issued,
             expires: issued.plus(self.expires),
         };
-        let outcome = json!({ "renewer": self.renewer, "until": body.expires.0 });
+        let outcome = json!({ "renewer": renewer, "until": body.expires.0 });
         let until = rfc3339(body.expires.0);
         let delegation = RecordBody::Renewer(Box::new(Delegation::sign(&authority, body)?));
-        let key = RecordKey::Renewer(self.renewer);
-        put(&self.node.client()?, authority.key(), key, delegation).await?;
+        let key = RecordKey::Renewer(renewer);
+        put(&client, authority.key(), key, delegation).await?;
         print_outcome(
             self.node.json,
             &outcome,
             &format!(
-                "{} renews the certificates of members until {until}; to revoke that: wattle \
-                 access revoke renewer/{}\n",
-                self.renewer, self.renewer
+                "{renewer} renews the certificates of members until {until}; to revoke that: wattle \
+                 access revoke renewer/{renewer}\n"
             ),
         )
     }

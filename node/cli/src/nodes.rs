@@ -10,8 +10,8 @@ use wattle_contracts::id::CellName;
 use wattle_mesh_core::membership::duplicates::REMEDY;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{
-    Difference, MemberStatus, Names, NodeInfo, NodesReply, Reachability, RefusalInfo, TrafficReply,
-    Transport,
+    Difference, LinkWarning, MemberStatus, Names, NodeInfo, NodesReply, Reachability, RefusalInfo,
+    TrafficReply, Transport,
 };
 
 use super::NodeArgs;
@@ -65,7 +65,7 @@ impl Nodes {
             .map(|off| format!("\n{off}: correct the clock; see: wattle help wrong-clock\n"));
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
         let (duplicates, refusals) = (
-            duplicates(&reply) + &splits(&reply),
+            duplicates(&reply) + &splits(&reply) + &member_warnings(&reply),
             refusals(&reply) + &damage(&reply) + &link_warnings(&reply),
         );
         let partial = reply.partial_note().map(|note| format!("\n{note}\n")).unwrap_or_default();
@@ -96,6 +96,7 @@ fn keep_cell(reply: &mut NodesReply, cell: &CellName) -> Result<()> {
     );
     reply.nodes.retain(|node| node.cell == *cell);
     reply.differs.retain(|one| reply.nodes.iter().any(|node| node.id == one.of));
+    reply.moving.retain(|id, _| reply.nodes.iter().any(|node| node.id == *id));
     reply.split_cells.retain(|other, _| other == cell);
     reply.offline_sites.retain(|other, _| other == cell);
     Ok(())
@@ -174,6 +175,36 @@ pub(crate) fn failed_dials(reply: &NodesReply) -> Vec<String> {
 pub(crate) fn link_warnings(reply: &NodesReply) -> String {
     let warnings = reply.link_warnings.iter();
     warnings.map(|one| format!("\n{}; {}\n", shown(&one.text), shown(&one.remedy))).collect()
+}
+
+/// The moves that have not ended, and the renewers whose right ends.
+pub(crate) fn member_notices(reply: &NodesReply) -> Vec<LinkWarning> {
+    let names = reply.names();
+    let moves = reply.moving.iter().map(|(node, site)| LinkWarning {
+        text: format!("{} is moving to {site}, and still hands over its data", names.short(*node)),
+        remedy: "if that lasts, see its log, and: wattle store ls".into(),
+    });
+    let renewers = reply.ending_renewers.iter().map(|(node, until)| {
+        let ends = if reply.renewers.contains(node) { "ends" } else { "ended" };
+        let id = node.short();
+        LinkWarning {
+            text: format!(
+                "the right of {} to renew certificates {ends} at {}",
+                names.short(*node),
+                rfc3339(*until)
+            ),
+            remedy: format!(
+                "extend it with the mesh's key (wattle mesh renewer {id}), or withdraw it \
+                 (wattle access revoke renewer/{id})"
+            ),
+        }
+    });
+    moves.chain(renewers).collect()
+}
+
+fn member_warnings(reply: &NodesReply) -> String {
+    let notices = member_notices(reply).into_iter();
+    notices.map(|one| format!("\n{}; {}\n", shown(&one.text), one.remedy)).collect()
 }
 
 /// The nodes that have found damage on their disks.
@@ -290,7 +321,7 @@ fn versions(reply: &NodesReply) -> String {
     };
     let behind =
         reply.nodes.iter().filter(|node| node.reads < newest && node.status != MemberStatus::Left);
-    let behind = behind.filter(|node| !is_new(node));
+    let behind = behind.filter(|node| !is_new(node) && !node.is_only_on_roster());
     let behind: Vec<String> = behind
         .map(|node| match node.version.as_str() {
             "" => names.short(node.id),

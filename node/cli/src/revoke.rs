@@ -1,7 +1,7 @@
 //! `wattle access revoke`.
 
 pub(crate) mod replacement;
-mod stores;
+pub(crate) mod stores;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,10 +3,12 @@
 mod add;
 mod args;
 mod close;
+mod confirm;
 mod export;
 pub(crate) mod flag;
 mod import;
 mod ls;
+mod mv;
 mod rebuild;
 mod rename;
 mod roster;
@@ -46,6 +48,10 @@ pub(super) enum SiteVerb {
     Add(add::Add),
     /// Give a site another name. Its id, data and machines stay as they are.
     Rename(rename::Rename),
+    /// Move a machine to another site. It hands its replicas over first.
+    Move(mv::Move),
+    /// Bind the machines of a site to the labels that only they have stated so far.
+    Confirm(confirm::Confirm),
     /// Replace all machines of a site, as after a fire, and continue from the newest copy of its data.
     ///
     /// Revokes the old machines, and prints the invitation for new ones. Running it again never revokes those.
@@ -67,6 +73,8 @@ impl SiteVerb {
             Self::Export(verb) => verb.run().await,
             Self::Add(verb) => verb.run().await,
             Self::Rename(verb) => verb.run().await,
+            Self::Move(verb) => verb.run().await,
+            Self::Confirm(verb) => verb.run().await,
             Self::Rebuild(verb) => verb.run().await,
             Self::Close(verb) => verb.run().await,
         }

@@ -111,7 +111,11 @@ fn find_node<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo> {
         let id = node.id.to_string();
         id.starts_with(text) || id.ends_with(text)
     };
-    let found: Vec<&NodeInfo> = nodes.nodes.iter().filter(is_meant).collect();
+    let mut found: Vec<&NodeInfo> = nodes.nodes.iter().filter(is_meant).collect();
+    // A new machine may have the name of one that has left, and was never revoked.
+    if is_name && found.iter().any(|node| node.status != MemberStatus::Left) {
+        found.retain(|node| node.status != MemberStatus::Left);
+    }
     match found.as_slice() {
         [node] => Ok(node),
         [] => bail!("no node of this mesh matches `{text}`; see: wattle node ls"),

@@ -3,6 +3,7 @@
 mod credentials;
 mod launcher;
 mod lifecycle;
+mod own_site;
 mod signals;
 mod systemd;
 mod threads;

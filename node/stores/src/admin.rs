@@ -22,6 +22,7 @@ mod replica_sets;
 mod requests;
 mod restored_mesh;
 mod sessions;
+mod site_handover;
 mod sweep;
 mod take_over;
 mod transfer_protocol;

@@ -27,7 +27,7 @@ use futures::future::join_all;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use wattle_contracts::consensus::ReplicaStatus;
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{StoreEventKind, StoreInstance};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::consensus::Standing;
@@ -256,6 +256,15 @@ impl ReplicaHost {
     /// The stores of which this node has or had a replica, also as a tiebreaker.
     pub fn instances(&self) -> Vec<StoreInstance> {
         self.groups().by_instance.keys().cloned().collect()
+    }
+
+    /// The stores of other sites than `site` of which this node has or had a replica that is no tiebreaker.
+    pub(crate) fn instances_outside(&self, site: &CellName) -> Vec<StoreInstance> {
+        let groups = self.groups();
+        let outside = groups.by_storage.values().filter(|group| {
+            group.name.storage == group.name.store && group.instance.is_of_other_cell(site.as_str())
+        });
+        outside.map(|group| group.instance.clone()).collect()
     }
 
     /// Begins a comparison of the replicas' checksums, if this node leads `instance`.

@@ -7,10 +7,10 @@ use wattle_contracts::id::{CellName, MeshId, NodeId};
 use wattle_contracts::record::{Hlc, Record, RecordKey};
 use wattle_contracts::trust::{NodeCertificate, NodeCertificateError, UnixMillis};
 
-use super::selection::{bound_cell, tag_of};
+use super::selection::tag_of;
 use super::{Route, Tags};
 use crate::clock;
-use crate::rights::{NotAMember, Rights, Verifier};
+use crate::rights::{BoundLabels, NotAMember, Rights, Verifier};
 
 /// The start of 2026, before which no clock that is right has packed a bundle.
 pub const EARLIEST_TIME: UnixMillis = UnixMillis(1_767_225_600_000);
@@ -181,12 +181,11 @@ impl Receiver<'_> {
         let verifier = Verifier { certificate: self.certificate, reaches_renewer: false };
         let expiry = rights.check_expiry(&effective, self.now, verifier);
         expiry.map_err(|why| BundleRefusal::Certificate(signer, Box::new(why)))?;
-        let invited = shown.invitation.as_ref().and_then(|by| by.body.labels.get(CellName::LABEL));
-        match bound_cell(rights, signer).or(invited.map(String::as_str)) {
-            Some(cell) if cell != index.from.as_str() => {
-                Err(BundleRefusal::ForeignSigner(signer, index.from.clone()))
-            }
-            _ => Ok(()),
+        let recorded = Some(rights.bound_labels(signer)).filter(|bound| bound.site().is_some());
+        if recorded.unwrap_or_else(|| BoundLabels::new(Some(shown), None)).admits(&index.from) {
+            Ok(())
+        } else {
+            Err(BundleRefusal::ForeignSigner(signer, index.from.clone()))
         }
     }
 }

@@ -199,18 +199,13 @@ pub fn recipients(
         Some(RecordBody::Cell(summary)) => summary.members.as_slice(),
         _ => &[],
     };
-    let invited = rights.recorded().filter(|node| bound_cell(rights, *node) == Some(cell.as_str()));
+    let invited =
+        rights.recorded().filter(|node| rights.bound_labels(*node).site().as_ref() == Some(cell));
     let all = listed.iter().map(|member| member.node).chain(invited).chain(known);
     let belongs = |node: &NodeId| {
         rights.is_recorded(*node)
             && !rights.is_revoked(*node)
-            && bound_cell(rights, *node).is_none_or(|bound| bound == cell.as_str())
+            && rights.bound_labels(*node).admits(cell)
     };
     all.map(|node| rights.present(node)).filter(belongs).collect()
-}
-
-/// The cell to which the invitation of `node` binds it.
-pub(super) fn bound_cell(rights: &Rights, node: NodeId) -> Option<&str> {
-    let invitation = rights.admitted(rights.first(node))?.first_certificate.invitation.as_ref()?;
-    invitation.body.labels.get(CellName::LABEL).map(String::as_str)
 }

@@ -46,8 +46,11 @@ const MAX_ABSENT_BYTES: usize = Summary::MAX_BYTES / 4;
 /// Total length of a summary's failure reasons above which they are shortened, in characters.
 const MAX_FAILURE_CHARS: usize = 8 * 1024;
 
-/// Maximum number of listed nodes that have left.
-const MAX_LEFT: usize = 16;
+/// Maximum number of listed nodes that have left. Each makes the summary larger, and so its changes slower.
+const MAX_LEFT: usize = 64;
+
+/// Number of those that keep their addresses. The others are listed only for their names and labels.
+const MAX_LEFT_WITH_ADDRESSES: usize = 16;
 
 /// Time for which a node that has just started waits for its cell's summary, before it writes the
 /// first one.
@@ -267,6 +270,9 @@ pub fn absent(mut nodes: Vec<ListedNode>, is_last: bool) -> Vec<ListedNode> {
             node.member.serves.clear();
         }
         listing::remove_details(&mut node.member.labels);
+    }
+    for node in nodes.iter_mut().skip(down + MAX_LEFT_WITH_ADDRESSES) {
+        node.member.addresses.clear();
     }
     nodes
 }

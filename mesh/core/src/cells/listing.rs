@@ -76,8 +76,7 @@ pub fn entries(summary: &Summary, written: UnixMillis) -> Vec<(Cow<'_, CellMembe
         entries.push((Cow::Borrowed(member), Sighting { presence, at: Some(written) }));
     }
     let mut listed: BTreeSet<_> = summary.members.iter().map(|member| member.node).collect();
-    let packed = summary.members.iter().filter_map(|member| member.labels.get(ABSENT));
-    let absent = packed.flat_map(|text| unpack(text).unwrap_or_default());
+    let absent = summary.members.iter().flat_map(|member| absent_in(&member.labels));
     for ListedNode { member, sighting } in absent.take(2 * Summary::MAX_MEMBERS) {
         if sighting.presence != Presence::Up && listed.insert(member.node) {
             let at = sighting.at.map(|at| at.min(written));
@@ -85,6 +84,11 @@ pub fn entries(summary: &Summary, written: UnixMillis) -> Vec<(Cow<'_, CellMembe
         }
     }
     entries
+}
+
+/// The absent nodes that [`add_absent`] has added to `labels`.
+pub fn absent_in(labels: &Labels) -> Vec<ListedNode> {
+    labels.get(ABSENT).and_then(|text| unpack(text)).unwrap_or_default()
 }
 
 fn unpack(text: &str) -> Option<Vec<ListedNode>> {

@@ -98,6 +98,8 @@ pub enum Cause {
     Lost,
     /// That node is revoked.
     Revoked,
+    /// That node belongs to another site.
+    OtherSite,
     /// That learner does not respond, and another node can replace it.
     Stalled,
 }
@@ -134,6 +136,7 @@ impl fmt::Display for Cause {
             Self::NeededAsReplica => "that tiebreaker is needed as a replica",
             Self::Lost => "that node has lost or given up its replica",
             Self::Revoked => "that node is revoked",
+            Self::OtherSite => "that node belongs to another site",
             Self::Stalled => "that learner does not respond, and another node can replace it",
         })
     }

@@ -83,7 +83,8 @@ impl Replica {
         let Some(after) = &self.members.placement else { return };
         let facts = |placement: &Placement| {
             let of = |one: &Member| {
-                (placement.candidate(one.node).cloned(), placement.revoked.contains(&one.node))
+                let is_revoked = placement.revoked.contains(&one.node);
+                (placement.candidate(one.node).cloned(), is_revoked, placement.has_moved(one))
             };
             let members: Vec<_> = self.membership.members.iter().map(of).collect();
             (members, placement.replicas, placement.has_tiebreaker, placement.pinned_to)
@@ -216,7 +217,9 @@ impl Replica {
     fn is_last_voter(&self) -> bool {
         let is_gone = |one: &Member| {
             let revoked = self.members.placement.iter().flat_map(|placement| &placement.revoked);
-            self.members.lost.contains(&one.id) || revoked.copied().any(|node| node == one.node)
+            self.members.lost.contains(&one.id)
+                || revoked.copied().any(|node| node == one.node)
+                || self.has_moved_out_of_reach(one)
         };
         let (me, others): (Vec<&Member>, Vec<_>) =
             self.membership.voters().partition(|one| one.id == self.meta.id);
@@ -232,6 +235,16 @@ impl Replica {
             && me.len() == 1
             && matches!(*others, [other] if is_gone(other))
             && !self.log().after(self.membership.index).any(dispenses)
+    }
+
+    /// Whether `other` has left the site without contact, while this replica stays. If both had left, each would go on
+    /// without the other.
+    pub(super) fn has_moved_out_of_reach(&self, other: &Member) -> bool {
+        self.members.placement.as_ref().is_some_and(|placement| {
+            placement.has_moved(other)
+                && !placement.is_alive(other.node)
+                && !placement.outside.contains(&self.node)
+        })
     }
 
     fn seen(&self, now: Time, changed: Time, member: Member) -> Seen {

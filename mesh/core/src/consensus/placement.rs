@@ -1,5 +1,6 @@
 //! The nodes on which a store should have replicas.
 
+use wattle_contracts::consensus::Member;
 use wattle_contracts::id::{LabelCondition as _, Labels, NodeId};
 use wattle_contracts::record::{ProviderSpec, StoreInstance};
 
@@ -45,6 +46,8 @@ pub struct Placement {
     /// The known nodes, the preferred ones first.
     pub(super) nodes: Vec<Candidate>,
     pub(super) revoked: Vec<NodeId>,
+    /// The nodes of members that belong to another site than the store. That is normal only for a tiebreaker.
+    pub(super) outside: Vec<NodeId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +93,27 @@ impl Placement {
             pinned_to: home.filter(|_| replication.is_none()),
             nodes,
             revoked: members.iter().copied().filter(|node| is_revoked(*node)).collect(),
+            outside: Vec::new(),
         }
+    }
+
+    /// Takes the seat of a replica from each node that `is_outside` the store's site. A node that is being moved still
+    /// has the site's labels, and one that has moved to another leaf is not among the known nodes.
+    pub fn within_site(mut self, members: &[NodeId], is_outside: impl Fn(NodeId) -> bool) -> Self {
+        for candidate in &mut self.nodes {
+            candidate.seat.take_if(|seat| *seat == Seat::Replica && is_outside(candidate.node));
+        }
+        self.outside = members.iter().copied().filter(|node| is_outside(*node)).collect();
+        self
+    }
+
+    /// Whether `member` is a replica whose node no longer belongs to the store's site.
+    pub(super) fn has_moved(&self, member: &Member) -> bool {
+        !member.is_tiebreaker && self.outside.contains(&member.node)
+    }
+
+    pub(super) fn is_alive(&self, node: NodeId) -> bool {
+        self.candidate(node).is_some_and(|candidate| candidate.is_alive)
     }
 
     /// The seat in `instance` for which a node with `labels` is eligible.

@@ -78,6 +78,7 @@ impl Planner<'_> {
     fn fits(&self, one: &Seen) -> bool {
         let Member { node, is_tiebreaker, .. } = one.member;
         match self.placement.candidate(node) {
+            _ if self.placement.has_moved(&one.member) => false,
             Some(candidate) => candidate.seat == Some(Seat::of(is_tiebreaker)),
             None => self.placement.pinned_to.is_none_or(|home| home == node),
         }
@@ -92,9 +93,20 @@ impl Planner<'_> {
             Some(Cause::Revoked)
         } else if one.is_lost {
             Some(Cause::Lost)
+        } else if self.placement.has_moved(&one.member) && self.can_spare_moved(one) {
+            Some(Cause::OtherSite)
         } else {
             is_replaceable.then_some(Cause::Stalled)
         }
+    }
+
+    /// Whether a replica that has left the site goes now, although that leaves fewer than declared. It would stop the site
+    /// whenever the line is down. It stays while it is in contact and another node can still take its place.
+    fn can_spare_moved(&self, moved: &Seen) -> bool {
+        let staying = || self.kind(false).filter(|one| self.fits(one) && one.is_responsive);
+        let has_successor = self.best(false).is_some() || staying().any(|one| !one.member.is_voter);
+        staying().any(|one| one.member.is_voter && one.is_current)
+            && !(has_successor && self.placement.is_alive(moved.member.node))
     }
 
     fn promote(&self, one: &Seen) -> Option<Step> {
@@ -270,6 +282,60 @@ mod tests {
             target: None,
         };
         planner.steps().next()
+    }
+
+    /// The first step of the leader 1 beside the voter 2 and the tiebreaker 3. `known` are the live nodes of the site.
+    fn step_after_move(moved: &[u8], known: &[u8]) -> Option<Step> {
+        let candidate = |id: &u8| Candidate {
+            node: node(*id),
+            seat: Some(Seat::of(*id == 3)),
+            is_alive: true,
+            zone: None,
+        };
+        let nodes = known.iter().chain(&[3]).map(candidate).collect();
+        let is_outside = |other| moved.iter().chain(&[3]).any(|id| node(*id) == other);
+        let placement =
+            Placement { replicas: 2, has_tiebreaker: true, nodes, ..Default::default() }
+                .within_site(&[1, 2, 3].map(node), is_outside);
+        let members = [1, 2, 3].map(|id: u8| Seen {
+            member: Member {
+                id: id.into(),
+                node: node(id),
+                is_voter: true,
+                is_tiebreaker: id == 3,
+            },
+            is_responsive: id == 3 || known.contains(&id),
+            is_current: true,
+            is_lost: false,
+            is_stalled: false,
+        });
+        let planner = Planner {
+            placement: &placement,
+            me: 1,
+            members: &members,
+            ignoring: &[],
+            predecessor: 0,
+            target: None,
+        };
+        planner.steps().next()
+    }
+
+    #[test]
+    fn a_voter_that_has_left_the_site_is_replaced_if_possible_and_else_dropped() {
+        for known in [&[1, 2][..], &[1], &[1, 4]] {
+            let step = step_after_move(&[2], known);
+            let removal = Action::Remove(node(2));
+            assert!(matches!(step, Some(Step::Change(_, it, Cause::OtherSite)) if it == removal));
+        }
+
+        let step = step_after_move(&[2], &[1, 2, 4]);
+        assert_eq!(step, Some(Step::Invite(node(4), false, Cause::TooFewReplicas)));
+        assert_eq!(step_after_move(&[1], &[1, 2]), Some(Step::HandOver(Cause::LeaderNotSelected)));
+    }
+
+    #[test]
+    fn no_voter_is_dropped_if_none_stays_at_the_site() {
+        assert_eq!(step_after_move(&[1, 2], &[1, 2]), None);
     }
 
     #[test]

@@ -144,8 +144,13 @@ impl Replica {
     pub(super) fn outlive(&mut self, now: Time) {
         if self.has_data() {
             for other in self.others().into_iter().filter(|one| one.is_voter) {
-                let is_lost = self.members.lost.contains(&other.id);
-                let cause = if is_lost { Cause::Lost } else { Cause::Revoked };
+                let cause = if self.members.lost.contains(&other.id) {
+                    Cause::Lost
+                } else if self.has_moved_out_of_reach(&other) {
+                    Cause::OtherSite
+                } else {
+                    Cause::Revoked
+                };
                 self.note_decision(Action::Remove(other.node), cause);
             }
 

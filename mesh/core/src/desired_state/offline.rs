@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::{Record, RecordBody, RecordKey};
+use wattle_contracts::record::{MemberBinding, Record, RecordBody, RecordKey};
 use wattle_contracts::trust::UnixMillis;
 
 use super::DesiredState;
 use crate::cells::listing;
 use crate::offline::OfflineSites;
+use crate::rights::BoundLabels;
 use crate::time::Time;
 
 /// Time in which a node of an offline site finds the neighbours that were set up with it. No office introduces them.
@@ -45,8 +46,10 @@ impl DesiredState {
         }
         let invited_to = move |node| match &get(&RecordKey::Membership(node))?.body {
             RecordBody::Membership(record) => {
-                let invitation = record.first_certificate.invitation.as_ref()?;
-                let labels = &invitation.body.labels;
+                let binding =
+                    get(&MemberBinding::new(node, None).key()).and_then(MemberBinding::of);
+                let bound = BoundLabels::new(Some(&record.first_certificate), binding.as_ref());
+                let labels = bound.labels();
                 let is_bound = labels.contains_key(CellName::LABEL);
                 self.offline_sites.site_of(labels).filter(|cell| is_bound && matters(cell))
             }

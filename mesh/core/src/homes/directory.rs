@@ -7,11 +7,14 @@ use wattle_contracts::id::{
     CellName, ComponentId, LabelCondition as _, LabelSelector, Labels, NodeId,
 };
 use wattle_contracts::record::{
-    HomeClaims, HomeRole, ProviderSpec, RebuildSource, Record, RecordBody, RecordKey, Revoked,
-    SiteRebuild, SiteRecord as _, StoreInstance, StoreRebuild, StoreSite, Version,
+    HomeClaims, HomeRole, MemberBinding, ProviderSpec, RebuildSource, Record, RecordBody,
+    RecordKey, Revoked, SiteRebuild, SiteRecord as _, StoreInstance, StoreRebuild, StoreSite,
+    Version,
 };
+use wattle_contracts::trust::NodeCertificate;
 
 use super::{ElectedStore, HomeState, HomeWait};
+use crate::rights::BoundLabels;
 use crate::roster::rebuild;
 
 /// Maximum number of handovers that a follower retraces.
@@ -21,8 +24,8 @@ const MAX_HANDOVERS: usize = 8;
 #[derive(Debug, Default)]
 pub struct HomeDirectory {
     nodes: BTreeMap<NodeId, (Version, Arc<HomeClaims>)>,
-    /// The labels to which invitations bind nodes.
-    invited: BTreeMap<NodeId, Labels>,
+    /// The labels to which invitations and admins bind nodes.
+    invited: BTreeMap<NodeId, BoundLabels>,
     successors: BTreeMap<NodeId, NodeId>,
     revoked: BTreeSet<NodeId>,
     /// The orders of the rebuilds that are about the latest loss of their sites.
@@ -33,7 +36,8 @@ pub struct HomeDirectory {
 #[derive(Debug, Default)]
 pub struct HomeDirectoryBuilder<'a> {
     claims: Vec<(Version, &'a Arc<HomeClaims>)>,
-    invited: Vec<(NodeId, &'a Labels)>,
+    invited: BTreeMap<NodeId, &'a NodeCertificate>,
+    bindings: BTreeMap<NodeId, MemberBinding>,
     successors: BTreeMap<NodeId, NodeId>,
     revoked: BTreeSet<NodeId>,
     rebuilds: Vec<(CellName, SiteRebuild)>,
@@ -52,8 +56,12 @@ impl<'a> HomeDirectoryBuilder<'a> {
     pub fn add(&mut self, record: &'a Record) {
         match (&record.key, &record.body) {
             (RecordKey::Membership(node), RecordBody::Membership(admitted)) => {
-                let invitation = admitted.first_certificate.invitation.as_ref();
-                self.invited.extend(invitation.map(|invitation| (*node, &invitation.body.labels)));
+                let certificate = &admitted.first_certificate;
+                self.invited
+                    .extend(certificate.invitation.is_some().then_some((*node, certificate)));
+            }
+            (key, _) if MemberBinding::is_key(key) => {
+                self.bindings.extend(MemberBinding::of(record).map(|it| (it.member, it)));
             }
             (RecordKey::NodeKeyRotation(former), RecordBody::NodeKeyRotation(by)) => {
                 self.successors.insert(*former, by.rotation.body.successor);
@@ -77,8 +85,10 @@ impl<'a> HomeDirectoryBuilder<'a> {
     pub fn build(mut self) -> HomeDirectory {
         let (successors, revoked) = (self.successors, self.revoked);
         let mut this = HomeDirectory { successors, revoked, ..HomeDirectory::default() };
-        let invited = self.invited.into_iter();
-        this.invited = invited.map(|(node, labels)| (this.present(node), labels.clone())).collect();
+        for node in self.invited.keys().chain(self.bindings.keys()) {
+            let bound = BoundLabels::new(self.invited.get(node).copied(), self.bindings.get(node));
+            this.invited.insert(this.present(*node), bound);
+        }
         // Of one node's records, the last one stays: that of its present key, and else the newest.
         self.claims.sort_by_key(|(version, claims)| {
             (!this.successors.contains_key(&version.writer), claims.is_relabelled, *version)
@@ -88,10 +98,16 @@ impl<'a> HomeDirectoryBuilder<'a> {
             let mut claims = Arc::clone(claims);
             // A node can't claim its way into another site than the one that it was invited to. Its roles stay: after a
             // new invitation, it still has the data of its former site.
-            if let Some(bound) = this.invited.get(&node).filter(|it| !it.matches(&claims.labels)) {
-                let claims = Arc::make_mut(&mut claims);
-                claims.labels.extend(bound.clone());
-                (claims.is_introduced, claims.is_relabelled) = (false, true);
+            if let Some(bound) =
+                this.invited.get(&node).filter(|it| !it.labels().matches(&claims.labels))
+            {
+                let mut labels = claims.labels.clone();
+                bound.apply(&mut labels, &CellName::of(&claims.labels));
+                if labels != claims.labels {
+                    let claims = Arc::make_mut(&mut claims);
+                    claims.labels = labels;
+                    (claims.is_introduced, claims.is_relabelled) = (false, true);
+                }
             }
             this.nodes.insert(node, (version, claims));
         }
@@ -138,7 +154,7 @@ impl HomeDirectory {
     ) -> impl Iterator<Item = (NodeId, &'a Labels)> {
         let labelled = self.revoked.iter().filter_map(|node| {
             let claimed = self.nodes.get(node).map(|(_, claims)| &claims.labels);
-            Some((*node, claimed.or_else(|| self.invited.get(node))?))
+            Some((*node, claimed.or_else(|| self.invited.get(node).map(BoundLabels::labels))?))
         });
         labelled
             .filter(|(_, labels)| labels.get(CellName::LABEL).is_some_and(|it| it == id.as_str()))
@@ -327,7 +343,11 @@ impl HomeDirectory {
             claims: Some(claims),
         });
         let silent = self.invited.iter().filter(|(id, _)| !self.nodes.contains_key(id));
-        claiming.chain(silent.map(|(id, labels)| Claimant { id: *id, labels, claims: None }))
+        claiming.chain(silent.map(|(id, bound)| Claimant {
+            id: *id,
+            labels: bound.labels(),
+            claims: None,
+        }))
     }
 
     fn is_voter(&self, node: &Claimant<'_>, instance: &StoreInstance, on: &LabelSelector) -> bool {

@@ -14,7 +14,7 @@ use crate::cells::listing::{self, Presence, Sighting};
 use crate::cells::{CellPlan, Cells, Config, Near};
 use crate::live_nodes::{LiveNode, LiveNodes};
 use crate::membership::probe::Probed;
-use crate::membership::{self, Evidence, NodeStatus};
+use crate::membership::{self, Evidence, NodeStatus, clones};
 use crate::offline::OfflineSites;
 use crate::redial::{DialTarget, HintSource};
 use crate::statement::Runs;
@@ -176,6 +176,20 @@ impl<C: Copy + Ord> MeshNode<C> {
     /// The other cells that consist of two parts which don't reach each other.
     pub fn split_cells(&self) -> impl Iterator<Item = SplitCell> + '_ {
         self.cells.members.split_cells()
+    }
+
+    /// The nodes of other cells whose keys are used twice, as the live nodes of their own cells report.
+    pub fn remote_clones(&self) -> BTreeSet<NodeId> {
+        let members = &self.cells.members;
+        let mut cloned = BTreeSet::new();
+        for (_, reporter) in members.iter().filter(|(_, member)| member.is_current()) {
+            let is_neighbour =
+                |node: &NodeId| members.get(*node).is_some_and(|it| it.cell() == reporter.cell());
+            cloned.extend(
+                reporter.labels().into_iter().flat_map(clones::reported).filter(is_neighbour),
+            );
+        }
+        cloned
     }
 
     /// The labels of a node, as far as they are known.

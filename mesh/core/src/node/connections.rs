@@ -53,6 +53,11 @@ pub trait Host<C> {
     /// Whether a node belongs to the mesh, as far as this one can tell.
     fn is_member(&self, node: NodeId) -> bool;
 
+    /// Whether a node was admitted and is not revoked, although its certificate may have expired.
+    fn is_on_roster(&self, _: NodeId) -> bool {
+        false
+    }
+
     /// Whether other nodes accept records from this node.
     fn may_write_records(&self) -> bool;
 

@@ -15,6 +15,7 @@ use crate::cells::listing::{self, ListedNode, Presence, Sighting};
 use crate::cells::metered;
 use crate::cells::role::CellRole;
 use crate::membership::MemberState;
+use crate::membership::clones::SecondWriter;
 use crate::statement::Topic;
 use crate::time::Time;
 
@@ -35,6 +36,7 @@ pub(super) struct OwnSummary {
     record: Option<Arc<Record>>,
     sightings: BTreeMap<NodeId, Sighting>,
     for_older_author: Labels,
+    second_writer: SecondWriter,
 }
 
 impl OwnSummary {
@@ -44,6 +46,7 @@ impl OwnSummary {
             record: None,
             sightings: BTreeMap::new(),
             for_older_author: Labels::new(),
+            second_writer: SecondWriter::default(),
         }
     }
 
@@ -70,6 +73,16 @@ impl<C: Copy + Ord> MeshNode<C> {
         self.own_summary.sighting(node)?;
         let mut entries = self.own_summary.entries().into_iter();
         entries.find(|(member, _)| member.node == node).map(|(member, _)| member.into_owned())
+    }
+
+    /// Whether this node's cell has a summary. The only cell of a mesh needs none.
+    pub fn has_own_summary(&self) -> bool {
+        self.own_summary.record.is_some()
+    }
+
+    /// Whether another machine writes that summary with this node's key.
+    pub fn has_second_writer(&self, now: Time) -> bool {
+        self.own_summary.second_writer.exists(now)
     }
 
     /// The labels that this node adds to its own while an older release writes the summary, which
@@ -119,6 +132,11 @@ impl<C: Copy + Ord> MeshNode<C> {
         own.record = record.cloned();
         if let Some(record) = record {
             own.author.read(now, record.version.writer);
+            if let RecordBody::Cell(summary) = &record.body
+                && record.version.writer == self.config.id
+            {
+                own.second_writer.read(now, summary);
+            }
         }
         let is_metered =
             own.current().is_some_and(|one| metered::nodes(one.summary).next().is_some());
@@ -154,6 +172,7 @@ impl<C: Copy + Ord> MeshNode<C> {
         }
         if self.own_summary.author.is_due(now, wall, self.own_summary.current(), &mine, bytes) {
             self.own_summary.author.wrote(now);
+            self.own_summary.second_writer.wrote(&mine);
             self.out.push_back(Output::WriteSummary(mine));
         }
     }
@@ -169,8 +188,12 @@ impl<C: Copy + Ord> MeshNode<C> {
         });
         let mut nodes =
             self.own_summary.author.list((now, wall), self.own_summary.current(), mates);
-        nodes.retain(|ListedNode { member: CellMember { node, .. }, .. }| {
-            self.is_near(*node) && self.remote_member(*node).is_none() && host.is_member(*node)
+        nodes.retain(|ListedNode { member: CellMember { node, .. }, sighting }| {
+            // A member that is locked out keeps its name, so that an operator can renew or replace it.
+            let is_locked_out = || sighting.presence != Presence::Up && host.is_on_roster(*node);
+            self.is_near(*node)
+                && self.remote_member(*node).is_none()
+                && (host.is_member(*node) || is_locked_out())
         });
         nodes
     }

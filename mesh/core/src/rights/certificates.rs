@@ -2,12 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use wattle_contracts::id::{Fingerprint, NodeId};
 use wattle_contracts::record::{Hlc, RecordKey, Revoked, Version};
-use wattle_contracts::trust::{Delegation, KeyRotationChain, NodeCertificate, UnixMillis};
+use wattle_contracts::trust::{
+    Delegation, KeyRotationChain, NodeCertificate, UnixMillis, ValidityPeriod,
+};
 
 use super::{Rights, Unauthorized};
+
+/// Time before the end of a renewer's right from which operators are warned. A short right gets its last quarter.
+const RENEWER_NOTICE: Duration = Duration::from_secs(30 * 24 * 3600);
 
 impl Rights {
     /// The effective certificate of `node`: the one that supersedes the others, among the recorded
@@ -71,6 +77,16 @@ impl Rights {
         let all = self.renewers.keys().copied();
         all.filter(move |node| {
             self.renewer(*node).is_some_and(|delegation| now <= delegation.body.expires)
+        })
+    }
+
+    /// The renewers whose right ends soon or has ended at `now`, each with the time of that.
+    pub fn ending_renewers(&self, now: UnixMillis) -> impl Iterator<Item = (NodeId, UnixMillis)> {
+        self.renewers.keys().filter_map(move |node| {
+            let body = &self.renewer(*node)?.body;
+            let right = ValidityPeriod { from: body.issued, until: body.expires };
+            (right.is_late(now) && right.left(now) <= RENEWER_NOTICE)
+                .then_some((*node, right.until))
         })
     }
 

@@ -114,6 +114,10 @@ impl Host<ConnectionId> for HostState<'_> {
         self.registry.is_member(node, self.wall)
     }
 
+    fn is_on_roster(&self, node: NodeId) -> bool {
+        self.registry.rights().is_on_roster(node)
+    }
+
     fn may_write_records(&self) -> bool {
         // Peers reject the records of a node that has no membership record.
         self.registry.rights().is_recorded(self.registry.me())

@@ -20,12 +20,19 @@ pub(super) struct Duplicates {
     own_key: OwnKey,
     /// Duplicates that have been logged.
     told: BTreeSet<NodeId>,
+    /// Duplicates that other cells report.
+    pub(super) remote: BTreeSet<NodeId>,
 }
 
 impl Duplicates {
     /// Whether `node`'s key is known to be used by two nodes.
     pub(super) fn contains(&self, node: NodeId) -> bool {
-        self.told.contains(&node)
+        self.told.contains(&node) || self.remote.contains(&node)
+    }
+
+    /// The duplicates that this node has detected itself.
+    pub(super) fn near(&self) -> &BTreeSet<NodeId> {
+        &self.told
     }
 }
 
@@ -87,8 +94,9 @@ impl Driver {
 
     /// Logs changes to the set of duplicate keys.
     fn log_duplicates(&mut self) {
-        let Duplicates { heard, own_key, told } = &mut self.duplicates;
-        let own = own_key.is_used_twice().then_some(self.node);
+        let has_second_writer = self.machine.has_second_writer(self.now());
+        let Duplicates { heard, own_key, told, .. } = &mut self.duplicates;
+        let own = (own_key.is_used_twice() || has_second_writer).then_some(self.node);
         let duplicates: BTreeSet<NodeId> = heard.iter().copied().chain(own).collect();
         if duplicates == *told {
             return;
@@ -112,5 +120,6 @@ impl Driver {
         }
         *told = duplicates;
         self.is_view_stale = true;
+        self.publish_about();
     }
 }

@@ -12,7 +12,7 @@ use wattle_contracts::record::{RecordBody, RecordKey};
 use super::Driver;
 use crate::member_registry::MembershipEnded;
 use crate::records::Put;
-use crate::view::NodeView;
+use crate::view::{NodeStatus, NodeView};
 
 /// The state of evictions.
 #[derive(Debug, Default)]
@@ -83,11 +83,19 @@ impl Driver {
         }
     }
 
-    /// Overrides a member's own labels with those of its invitation.
+    /// Overrides a member's own labels with those that it is bound to.
     pub(super) fn bind(&self, node: &mut NodeView) {
-        let labels =
-            if node.is_self { self.registry.own_labels() } else { self.registry.labels(node.id) };
-        node.about.labels.extend(labels.unwrap_or_default());
+        let bound = self.registry.labels(node.id);
+        // Its old site would otherwise miss it for ever.
+        let is_absent = matches!(node.status, NodeStatus::Unreachable | NodeStatus::Left);
+        if is_absent
+            && !node.is_self
+            && bound.is_moved_from(&node.cell)
+            && let Some(site) = bound.site()
+        {
+            node.cell = site;
+        }
+        bound.apply(&mut node.about.labels, &node.cell);
     }
 }
 

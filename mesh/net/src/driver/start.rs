@@ -21,6 +21,7 @@ use wattle_mesh_core::time::Time;
 use super::clocks::Clocks;
 use super::connections::Connections;
 use super::contacts::ContactsFile;
+use super::descriptions::DescriptionsFile;
 use super::dialling::{Dialling, texts};
 use super::duplicates::Duplicates;
 use super::eviction::EvictionState;
@@ -165,6 +166,7 @@ pub(crate) async fn start(
         remote_views: RemoteViews::default(),
         split_cells: watch::channel(Vec::new()).0,
         contacts_file: ContactsFile::new(config.data.as_deref()),
+        descriptions_file: DescriptionsFile::new(config.data.as_deref()),
         logged_plan: CellPlan::default(),
         remember: watch::channel(Vec::new()).0,
         leaving: false,
@@ -183,6 +185,7 @@ pub(crate) async fn start(
         config,
     };
     driver.machine.restore_contacts(driver.contacts_file.read());
+    *registry.descriptions() = driver.descriptions_file.read();
     // Before any peer can connect: the records say which nodes were revoked.
     let config = &driver.config;
     let replicator = records::start(

@@ -10,6 +10,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::VERSION;
 use wattle_mesh_core::cells::{listing, metered};
 use wattle_mesh_core::line::Transport;
+use wattle_mesh_core::membership::clones;
 use wattle_mesh_core::node::{MeshNode, RemoteMember};
 use wattle_mesh_core::redial::{DialTarget, HintSource};
 use wattle_mesh_core::time::Time;
@@ -93,6 +94,7 @@ impl Driver {
             return;
         }
         let (now, wall) = (self.now(), self.config.clock.now());
+        self.duplicates.remote = self.machine.remote_clones();
         let before = Arc::clone(&self.view.borrow());
         let mut remote_views = std::mem::take(&mut self.remote_views);
         let (mut nodes, mut built) = (Vec::<(NodeId, Arc<NodeView>)>::new(), Vec::new());
@@ -221,14 +223,23 @@ impl Driver {
     /// Extracts each node's name, backlog and protocol version from its labels, and saves the versions.
     fn read_labels(&self, wall: UnixMillis, nodes: &mut [NodeView]) {
         let mut said = Vec::new();
+        let rights = self.registry.rights();
         for node in nodes.iter_mut() {
             let labels = &mut node.about.labels;
+            let mut descriptions = self.registry.descriptions();
+            descriptions.hear(node.id, labels);
+            descriptions.hear_of_absent(labels, |absent| rights.is_on_roster(absent));
+            let last_name = descriptions.get(node.id).and_then(|it| it.name.clone());
+            drop(descriptions);
+
             // A summary may list a new node before that has described itself.
             let has_spoken = !labels.is_empty() || !node.about.version.is_empty();
-            node.name = names::take(labels);
+            node.name =
+                names::take(labels).or(last_name.filter(|_| node.status != NodeStatus::Alive));
             node.backlog = backlog::take(labels);
             node.has_metered_link = metered::take(labels);
             listing::remove_details(labels);
+            clones::remove(labels);
             let reads = Versions::take(labels).or(has_spoken.then_some(VERSION));
             said.extend(reads.map(|reads| (node.id, reads)));
             self.bind(node);

@@ -4,13 +4,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use wattle_contracts::id::{Labels, NodeId};
+use wattle_contracts::id::NodeId;
 use wattle_contracts::record::RecordBody;
 use wattle_mesh_core::outbox::{SiteDirectory, Subscriptions};
-use wattle_mesh_core::rights::{NotAMember, Rights};
+use wattle_mesh_core::rights::Rights;
 
 use super::Messenger;
-use crate::config::WallClock;
 use crate::records::RecordSnapshot;
 use crate::view::View;
 
@@ -59,20 +58,7 @@ fn replace<T>(known: &mut Weak<T>, now: &Arc<T>) -> bool {
 
 /// The current id of a node, unless it was revoked. An expired certificate does not count, since it can be renewed.
 fn present(rights: &Rights, node: NodeId) -> Option<NodeId> {
-    let node = rights.present(node);
-    let admitted = rights.admitted(rights.first(node));
-    let now = WallClock::default().now();
-    let belongs =
-        admitted.map(|admitted| rights.belongs(node, &admitted.first_certificate, now, 0));
-    let is_revoked =
-        rights.is_revoked(node) || matches!(belongs, Some(Err(NotAMember::InvitationRevoked)));
-    (!is_revoked).then_some(node)
-}
-
-/// The labels to which a member's invitation binds it.
-fn invited_labels(rights: &Rights, node: NodeId) -> Option<&Labels> {
-    let invitation = rights.admitted(rights.first(node))?.first_certificate.invitation.as_ref()?;
-    Some(&invitation.body.labels)
+    Some(rights.present(node)).filter(|node| !rights.is_expelled(*node))
 }
 
 impl Messenger {
@@ -129,7 +115,10 @@ impl Messenger {
         }
         if has_new_rights && !view.is_partial {
             for node in rights.recorded().filter_map(|node| present(&rights, node)) {
-                invited_labels(&rights, node).inspect(|labels| directory.presume(node, labels));
+                let bound = rights.bound_labels(node);
+                if !bound.labels().is_empty() {
+                    directory.presume(node, bound.labels());
+                }
             }
         }
         self.inner.sites.updated.notify_one();
@@ -145,7 +134,7 @@ impl Messenger {
         for member in members.filter(|member| rights.admitted(rights.first(member.node)).is_some())
         {
             let mut labels = member.labels.clone();
-            labels.extend(invited_labels(rights, member.node).cloned().unwrap_or_default());
+            labels.extend(rights.bound_labels(member.node).labels().clone());
             present(rights, member.node).inspect(|node| directory.presume(*node, &labels));
         }
     }

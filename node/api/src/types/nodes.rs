@@ -1,6 +1,6 @@
 //! The nodes of a mesh, their counters, and the effects of their failure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,15 +15,27 @@ use crate::{MemberStatus, Names, Reachability, Transport};
 pub struct NodesReply {
     /// The id of the mesh.
     pub mesh: String,
-    /// Every known node, including those that have left.
+    /// Every member that is not revoked, including those that have left or are locked out.
     pub nodes: Vec<NodeInfo>,
     /// The cases in which another node sees a third one differently than the responding node.
     pub differs: Vec<Difference>,
     /// Whether the responding node is in a leaf, and so knows only its own cell and the hubs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub partial: bool,
+    /// The other cells that are known to be leaves.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub leaves: BTreeSet<CellName>,
+    /// The closed sites that still have members.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub closed_sites: BTreeSet<CellName>,
+    /// The nodes that still run at their old site, each with the one that an admin has moved it to.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub moving: BTreeMap<NodeId, CellName>,
     /// The nodes that may renew certificates.
     pub renewers: Vec<NodeId>,
+    /// The nodes whose right to that ends soon or has ended, each with the time, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ending_renewers: BTreeMap<NodeId, u64>,
     /// The error of the responding node's clock, if it is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_off: Option<String>,
@@ -219,6 +231,16 @@ pub struct NodeInfo {
     /// Its certificate, if that is known and expires.
     #[serde(rename = "paper")]
     pub certificate: Option<CertificateInfo>,
+}
+
+impl NodeInfo {
+    /// The value of [`Self::found_by`] for a member that the responding node knows only from the roster.
+    pub const FOUND_BY_ROSTER: &str = "roster";
+
+    /// Whether the responding node has no news of it, such as its release or its components.
+    pub fn is_only_on_roster(&self) -> bool {
+        self.found_by == Self::FOUND_BY_ROSTER
+    }
 }
 
 /// The effects of machine failures on the apps.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ConfigName, Labels, NodeId, SiteName};
-use wattle_contracts::record::{SiteValues, Version};
+use wattle_contracts::record::{MemberBinding, SiteValues, Version};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::roster::SiteNames;
 
@@ -72,6 +72,8 @@ pub struct MemberInfo {
     pub labels: Labels,
     /// The labels that only the node itself has stated.
     pub claimed: Labels,
+    /// The record that an admin changes and signs in order to confirm its labels, or to move it.
+    pub binding: MemberBinding,
 }
 
 /// Changes to sites, which are checked together: if one is refused, none is made.

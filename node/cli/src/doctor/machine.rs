@@ -56,7 +56,8 @@ pub(super) fn clocks(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> 
 
 pub(super) fn certificates(nodes: &NodesReply) -> Vec<Finding> {
     let names = nodes.names();
-    let expiring = || members(nodes).filter_map(|node| Some((node, node.certificate.as_ref()?)));
+    let expiring =
+        || nodes.nodes.iter().filter_map(|node| Some((node, node.certificate.as_ref()?)));
     let late = expiring().filter(|(_, one)| one.late || one.expired).map(|(node, certificate)| {
         let (name, until) = (names.short(node.id), rfc3339(certificate.until));
         let remedy = format!(
@@ -102,7 +103,7 @@ pub(super) fn stores(nodes: &NodesReply) -> Option<Finding> {
 
 pub(super) fn versions(nodes: &NodesReply) -> Finding {
     let mut by_version = BTreeMap::<&str, Vec<NodeId>>::new();
-    for node in members(nodes) {
+    for node in nodes.nodes.iter().filter(is_described) {
         let version = match node.version.as_str() {
             // The summaries of older releases don't name the release. A node that has just joined has no name yet.
             "" if node.name.is_some() && node.reads < Some(RELEASE_0_3) => "before 0.3",
@@ -127,6 +128,7 @@ pub(super) fn versions(nodes: &NodesReply) -> Finding {
     Finding { details: others.collect(), ..Finding::warning("versions", text, remedy) }
 }
 
-fn members(nodes: &NodesReply) -> impl Iterator<Item = &NodeInfo> {
-    nodes.nodes.iter().filter(|node| node.status != MemberStatus::Left)
+/// Whether the release that `node` runs can be known.
+fn is_described(node: &&NodeInfo) -> bool {
+    node.status != MemberStatus::Left && !node.is_only_on_roster()
 }

@@ -3,14 +3,21 @@
 use wattle_contracts::wire::RELEASE_0_3;
 use wattle_mesh_core::membership::duplicates::REMEDY;
 use wattle_node_api::{
-    Diagnosis, NameLookup, NodeInfo, NodesReply, PeerDiagnosis, ProbeInfo, Transport,
+    Diagnosis, MemberStatus, NameLookup, NodeInfo, NodesReply, PeerDiagnosis, ProbeInfo, Transport,
 };
 
 use super::Finding;
+use crate::nodes::member_notices;
+use crate::questions::first_few;
 
 /// The reachability of each tested peer and join address.
 pub(super) fn peers(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = diagnosis.peers.iter().map(|one| peer(nodes, one)).collect();
+    let is_closed = |tested: &PeerDiagnosis| {
+        let known = nodes.nodes.iter().find(|node| Some(node.id) == tested.node);
+        known.is_some_and(|node| nodes.closed_sites.contains(&node.cell))
+    };
+    let tested = diagnosis.peers.iter().filter(|one| !is_closed(one));
+    let mut findings: Vec<Finding> = tested.map(|one| peer(nodes, one)).collect();
     if diagnosis.untested > 0 {
         let text = format!("{} more peers were not tested", diagnosis.untested);
         findings.push(Finding::warning("network", text, "run wattle doctor on those nodes"));
@@ -149,9 +156,28 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
             "check its network; if they are in different places, give each its own label `cell`";
         Finding::warning("membership", text, remedy)
     });
-    let links = nodes.link_warnings.iter();
+    let notices = member_notices(nodes);
+    let links = nodes.link_warnings.iter().chain(&notices);
     let links = links.map(|one| Finding::warning("membership", one.text.clone(), &one.remedy));
-    refusals.chain(duplicates).chain(splits).chain(links).collect()
+    refusals.chain(duplicates).chain(splits).chain(links).chain(absent_members(nodes)).collect()
+}
+
+/// The members that no test of the network covers: those that have left, or that only the roster lists.
+fn absent_members(nodes: &NodesReply) -> Option<Finding> {
+    let names = nodes.names();
+    let absent = nodes.nodes.iter().filter(|node| {
+        let is_lost = node.is_only_on_roster() && node.status == MemberStatus::Unreachable;
+        (is_lost || node.status == MemberStatus::Left) && !nodes.closed_sites.contains(&node.cell)
+    });
+    let absent: Vec<String> = absent.map(|node| names.short(node.id)).collect();
+    if absent.is_empty() {
+        return None;
+    }
+
+    let text = format!("stopped or locked out, and still a member: {}", first_few(absent));
+    let remedy = "start it; if it is gone for good, replace it (wattle invite --replaces NODE) or \
+                  revoke it (wattle access revoke NODE)";
+    Some(Finding::warning("membership", text, remedy))
 }
 
 pub(super) fn mtu(diagnosis: &Diagnosis) -> Option<Finding> {

@@ -26,6 +26,8 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("site export", &["wattle site export > sites.csv"]),
     ("site add", &["wattle site add München --machines 2 --labels role=till"]),
     ("site rename", &["wattle site rename north Harbour"]),
+    ("site move", &["wattle site move north-2 south"]),
+    ("site confirm", &["wattle site confirm north"]),
     ("site rebuild", &["wattle site rebuild north --machines 2"]),
     ("site close", &["wattle site close north"]),
     ("access revoke", &["wattle access revoke NODE --key mesh.key --reason stolen"]),

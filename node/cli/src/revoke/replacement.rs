@@ -31,6 +31,14 @@ pub(crate) fn find<'n>(nodes: &'n NodesReply, text: &str) -> Result<&'n NodeInfo
     }
 }
 
+/// The id of the member that `text` names. A full id needs no lookup.
+pub(crate) async fn member_id(client: &Client, text: &str) -> Result<NodeId> {
+    match text.parse() {
+        Ok(id) => Ok(id),
+        Err(_) => Ok(find(&client.get("/v1/nodes").await?, text)?.id),
+    }
+}
+
 /// Whether `text` is the name, the short id or the id of `node`.
 pub(crate) fn is_named(node: &NodeInfo, text: &str) -> bool {
     node.name.as_deref() == Some(text) || node.id.short() == text || text.parse() == Ok(node.id)

@@ -16,7 +16,7 @@ use crate::site::declared_app;
 use crate::store::declared_stores;
 
 /// The declared stores of which a node has data.
-pub(super) struct Holdings {
+pub(crate) struct Holdings {
     /// The node, for messages.
     name: String,
     /// The stores without any other copy, each with whether its home is elected.
@@ -28,7 +28,7 @@ pub(super) struct Holdings {
 }
 
 impl Holdings {
-    pub(super) async fn of(client: &Client, node: NodeId) -> Result<Self> {
+    pub(crate) async fn of(client: &Client, node: NodeId) -> Result<Self> {
         let (apps, nodes): (AppsReply, NodesReply) =
             (client.get("/v1/apps").await?, client.get("/v1/nodes").await?);
         let (mut only_copies, mut replicas) = (Vec::new(), Vec::new());
@@ -61,6 +61,11 @@ impl Holdings {
             }
         }
         Ok(Self { name: shown(&nodes.names().short(node)), only_copies, replicas, rebuilds })
+    }
+
+    /// A store of which the node has the only copy.
+    pub(crate) fn only_copy(&self) -> Option<&ComponentId> {
+        self.only_copies.first().map(|(store, _)| store)
     }
 
     /// The reason not to revoke the node while it runs, with the remedy.

@@ -157,7 +157,15 @@ impl Replacement<'_> {
             let nodes: NodesReply = client.get("/v1/nodes").await?;
             // The node that the token revokes counts, whatever its name is by now.
             let meant = self.revoked().map_or(self.old.to_owned(), |id| id.to_string());
+            let has_listened = begun.elapsed() >= nodes.timeout(LISTEN_TIME);
             let refusal = match (find(&nodes, &meant), self.revoked()) {
+                // The roster lists a live node before this one has heard of it.
+                (Ok(node), _) if node.is_only_on_roster() && !has_listened => {
+                    anyhow!("nothing is known of {} yet", shown(self.old))
+                }
+                (Ok(node), Some(id)) if node.is_only_on_roster() && node.name.is_none() => {
+                    return Ok((id, self.identity_by_token(id)));
+                }
                 (Ok(node), _) => {
                     self.check_is_meant(node)?;
                     match check_dead(&nodes, node) {
@@ -168,10 +176,7 @@ impl Replacement<'_> {
                     }
                 }
                 // A node learns of a dead one in its own cell only from a neighbour that has met it.
-                (Err(_), Some(id)) if begun.elapsed() >= nodes.timeout(LISTEN_TIME) => {
-                    let is_name = is_name(self.old) && !id.to_string().ends_with(self.old);
-                    return Ok((id, (is_name.then(|| self.old.to_owned()), Labels::new())));
-                }
+                (Err(_), Some(id)) if has_listened => return Ok((id, self.identity_by_token(id))),
                 (Err(why), _) => anyhow!(
                     "{why}; if it is dead, use `wattle invite --replaces` on a node that lists it"
                 ),
@@ -181,6 +186,12 @@ impl Replacement<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// The identity of the old node `id`, if the mesh does not describe it. The token has its labels.
+    fn identity_by_token(&self, id: NodeId) -> Identity {
+        let is_name = is_name(self.old) && !id.to_string().ends_with(self.old);
+        (is_name.then(|| self.old.to_owned()), Labels::new())
     }
 
     /// The node that the token revokes.

@@ -53,6 +53,7 @@ mod history;
 mod lines;
 mod link_warnings;
 mod links;
+mod members;
 mod messages;
 mod notice;
 mod offline_sites;

@@ -195,14 +195,13 @@ fn recipients(mesh: &Mesh, turn: &Turn) -> BTreeMap<NodeId, Recipient> {
     };
     let roster = mesh.roster();
     let describe = |node: NodeId| {
-        let joined = &rights.admitted(rights.first(node))?.first_certificate;
+        rights.admitted(rights.first(node))?;
         let reported = view.node(node).map(|known| &known.about.labels);
         let reported =
             reported.or_else(|| Some(&listed.iter().find(|one| one.node == node)?.labels));
         let of_cell = || [(CellName::LABEL.into(), route.peer().to_string())].into();
         let mut labels: Labels = reported.cloned().unwrap_or_else(of_cell);
-        labels
-            .extend(joined.invitation.iter().flat_map(|invitation| invitation.body.labels.clone()));
+        rights.bound_labels(node).apply(&mut labels, route.peer());
         Some((node, Recipient { labels, bound_site: bound_site(&roster, node) }))
     };
     let members = turn.known.recipients.iter().copied().filter(|node| !rights.is_revoked(*node));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
 use tokio_util::sync::CancellationToken;
-use wattle_contracts::id::{Labels, NodeId, OperatorKey};
+use wattle_contracts::id::{NodeId, OperatorKey};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{Admin, OperatorsOnlyPolicy, RecordBody, RecordKey};
 use wattle_contracts::trust::{InvitationBody, Invited, NodeCertificate, Token, UnixMillis};
@@ -15,6 +15,7 @@ use wattle_node_local::data_dir::{self, DataDir};
 use wattle_node_local::timestamp::rfc3339;
 
 use super::lifecycle::UpOptions;
+use super::own_site::SavedSite;
 
 /// The credentials that make a node a member of its mesh.
 pub(super) struct NodeCredentials {
@@ -48,9 +49,12 @@ pub fn admit(options: &mut UpOptions) -> Result<NodeCertificate> {
 pub fn join_offline(data: &Path, token: &Token) -> Result<NodeCertificate> {
     let data_dir = DataDir::open(data)?;
     let _lock = data_dir.lock()?;
+    let now = WallClock::default().now();
+    let certificate = by_invitation(&data_dir, token, &data_dir.node_key()?, now)?;
     // The certificate comes last: a node that has it is not asked for the invitation again.
     data_dir.keep_invitation_key(&token.key()?)?;
-    by_invitation(&data_dir, token, &data_dir.node_key()?, WallClock::default().now())
+    data_dir.keep_certificate(&certificate)?;
+    Ok(certificate)
 }
 
 /// The node's certificate: a new one if the options name a source, otherwise the stored one. An invitation's join
@@ -72,7 +76,7 @@ pub(super) fn load_credentials(
                 && prove(old, id).is_ok()
         };
         let certificate = data_dir.certificate()?.filter(is_as_good).unwrap_or(certificate);
-        keep(data_dir, &certificate, &format!("{} is the key of", path.display()))?.into()
+        of_own_mesh(data_dir, certificate, &format!("{} is the key of", path.display()))?.into()
     } else if let Some(token) = options.invite.clone() {
         for address in token.join.iter().filter_map(|address| address.parse().ok()) {
             // An earlier start with this invitation has saved its addresses.
@@ -94,9 +98,7 @@ pub(super) fn load_credentials(
         let kept = data_dir.certificate()?.filter(goes_on);
         let offered = check(&certificate, id, now)
             .with_context(|| format!("can't use the certificate {}", path.display()));
-        let certificate = kept_or(kept, offered.map(|()| certificate), id, now)?;
-        data_dir.keep_certificate(&certificate)?;
-        certificate.into()
+        kept_or(kept, offered.map(|()| certificate), id, now)?.into()
     } else if let Some(certificate) = data_dir.certificate()? {
         if options.dev && !data_dir.is_dev(certificate.body.mesh) {
             bail!(
@@ -125,7 +127,14 @@ pub(super) fn load_credentials(
              node.paper\n  - or try it alone on this machine: wattle up --dev"
         );
     };
-    bind(&belonging.certificate, &mut options.labels)?;
+
+    // The certificate is kept last, so that a node whose labels are refused can start as before.
+    let site = SavedSite::read(data_dir);
+    site.bind(&belonging.certificate, &mut options.labels)?;
+    site.check_relabelling(data_dir, &options.labels)?;
+    if data_dir.certificate()?.as_ref() != Some(&belonging.certificate) {
+        data_dir.keep_certificate(&belonging.certificate)?;
+    }
     Ok(belonging)
 }
 
@@ -150,7 +159,7 @@ fn by_invitation(
     let certificate = NodeCertificate::by_invitation(invitation.clone(), &token.key()?, key, now)?;
     let offered = check(&certificate, id, now).with_context(|| unusable(&invitation.body, now));
     let certificate = kept_or(kept, offered.map(|()| certificate), id, now)?;
-    keep(data_dir, &certificate, "the invitation is to")
+    of_own_mesh(data_dir, certificate, "the invitation is to")
 }
 
 /// Chooses between the certificate in the data folder and the one that a flag offers. A node that was admitted before
@@ -183,8 +192,12 @@ fn unusable(invitation: &InvitationBody, now: UnixMillis) -> String {
     }
 }
 
-/// Saves a certificate for the next start, unless the folder belongs to another mesh.
-fn keep(data_dir: &DataDir, certificate: &NodeCertificate, what: &str) -> Result<NodeCertificate> {
+/// Returns `certificate`, unless the folder belongs to another mesh.
+fn of_own_mesh(
+    data_dir: &DataDir,
+    certificate: NodeCertificate,
+    what: &str,
+) -> Result<NodeCertificate> {
     if let Some(old) = data_dir.certificate()?
         && old.body.mesh != certificate.body.mesh
     {
@@ -196,8 +209,7 @@ fn keep(data_dir: &DataDir, certificate: &NodeCertificate, what: &str) -> Result
             certificate.body.mesh
         );
     }
-    data_dir.keep_certificate(certificate)?;
-    Ok(certificate.clone())
+    Ok(certificate)
 }
 
 /// Checks the signatures and the dates.
@@ -208,21 +220,6 @@ fn check(certificate: &NodeCertificate, id: NodeId, now: UnixMillis) -> Result<(
 /// Checks only the signatures.
 fn prove(certificate: &NodeCertificate, id: NodeId) -> Result<()> {
     Ok(certificate.prove(certificate.body.mesh, id)?)
-}
-
-/// Applies the invitation's labels. A conflicting label is an error, since other nodes would use the invitation's.
-fn bind(certificate: &NodeCertificate, labels: &mut Labels) -> Result<()> {
-    let bound = certificate.invitation.as_ref().map(|invitation| &invitation.body.labels);
-    for (key, value) in bound.into_iter().flatten() {
-        if let Some(said) = labels.get(key).filter(|said| *said != value) {
-            bail!(
-                "this node's invitation says {key}={value}, and --label says {key}={said}: ask for \
-                 another invitation, or leave the label out"
-            );
-        }
-        labels.insert(key.clone(), value.clone());
-    }
-    Ok(())
 }
 
 /// Makes the owner of the data folder the admin of a mesh that was made for this node alone.

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use wattle_contracts::audit::AuditEvent;
-use wattle_contracts::id::{Labels, NodeId, PublisherKey};
+use wattle_contracts::id::{CellName, Labels, NodeId, PublisherKey};
 use wattle_contracts::record::StoreDeletion;
 use wattle_contracts::trust::Token;
 use wattle_contracts::wire;
@@ -33,6 +33,7 @@ use wattle_node_stores::ProviderAccess as _;
 use wattle_node_stores::admin::StoreAdmin;
 
 use super::credentials::{self, NodeCredentials};
+use super::own_site::{SavedSite, SiteMover};
 use super::signals::StopSignals;
 use super::systemd;
 use super::threads::Threads;
@@ -122,7 +123,7 @@ pub struct UpOptions {
 pub enum Ended {
     /// It was told to stop.
     Stopped,
-    /// It is to start again, with a new program.
+    /// It is to start again, with a new program or at another site.
     Switching,
 }
 
@@ -153,6 +154,7 @@ async fn serve(
     let mut options = options;
     let NodeCredentials { certificate, throw_away } =
         credentials::load_credentials(&data_dir, &mut options, &key)?;
+    SavedSite::note_start(&data_dir, &options.labels);
 
     raise_file_limit();
     let folder = Folder::new(DataDir::audit_of(data_dir.root()));
@@ -270,14 +272,29 @@ async fn serve(
         socket: data_dir.socket(),
         own,
     };
+    let mover = SiteMover {
+        state: node.state.clone(),
+        stores: node.stores.clone(),
+        mesh: mesh.clone(),
+        messenger: messenger.clone(),
+        data_dir: data_dir.clone(),
+        lock: Arc::clone(&lock),
+        site: CellName::of(&options.labels),
+    };
+    let mut moved = None;
     let (signal, switch) = tokio::select! {
         signal = signals.next() => (signal, None),
         () = node.leave.notified() => ("wattle leave", None),
         Ok(Some(switch)) = tasks.spawn(upgrader.run()) => ("wattle upgrade", Some(switch)),
+        Ok(Some(binding)) = tasks.spawn(mover.clone().run()) => {
+            moved = Some(binding);
+            ("wattle site move", None)
+        }
     };
+    let restarts = switch.is_some() || moved.is_some();
     tracing::info!(signal, "stopping: draining calls in flight");
-    // For systemd, the service runs all through an upgrade.
-    if switch.is_none() {
+    // For systemd, the service runs all through an upgrade or a move.
+    if !restarts {
         systemd::stopping(options.drain);
     }
     audit.note(AuditEvent::Stopped { by: signal.into() });
@@ -316,7 +333,11 @@ async fn serve(
     }
     // The process ends only after its blocking tasks, and a compilation may take minutes.
     node.loader.stop_compiling();
-    let is_switching = switch.is_some() && node.leave.notified().now_or_never().is_none();
+    if let Some(binding) = moved {
+        mover.finish(&binding);
+    }
+    drop(mover);
+    let is_switching = restarts && node.leave.notified().now_or_never().is_none();
     drop(node);
     audit.close();
     if let Some((mut own, trial)) = switch

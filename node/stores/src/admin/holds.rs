@@ -122,7 +122,7 @@ impl StoreAdmin {
         let named = || StoreInstance { store: store.clone(), site: deletion.site.clone() };
         let instance = each_side.instance_of_data(store)?.unwrap_or_else(named);
         if self.is_ended_by(&deletion, &instance) {
-            each_side.end_deleted(&instance, replicas.asides()).await?;
+            each_side.end_replica(&instance, replicas.asides(), "was deleted").await?;
         }
 
         // A replica that is left belongs to another site.

@@ -1,4 +1,4 @@
-//! The end of a replica whose store was deleted while this node was away.
+//! The end of a replica whose store was deleted while this node was away, or whose node leaves the site.
 //!
 //! The replica is erased only once its data is readable without it. The head goes last, so a crash repeats the rest.
 
@@ -15,8 +15,14 @@ use super::{EachSideHost, enter};
 use crate::asides::{Asides, Purpose};
 
 impl EachSideHost {
-    /// Ends this node's replica of the deleted store `instance`, and keeps its data as a store that no app declares.
-    pub async fn end_deleted(&self, instance: &StoreInstance, asides: &Asides) -> Result<()> {
+    /// Ends this node's replica of `instance`, and keeps its data as a store that no app declares. `why` follows the
+    /// store's name in the log.
+    pub async fn end_replica(
+        &self,
+        instance: &StoreInstance,
+        asides: &Asides,
+        why: &str,
+    ) -> Result<()> {
         let id = &instance.store;
         let mut tasks = self.tasks.lock().await;
         if self
@@ -32,7 +38,7 @@ impl EachSideHost {
         let head = |step: &mut MergeStep<'_>| Ok(step.exists().then(|| step.head().clone()));
         match store.write(0, head).await? {
             Some(head) if head.site == instance.site => {
-                self.set_aside(&store, head.stage, instance, asides).await?;
+                self.set_aside(&store, head.stage, instance, asides, why).await?;
                 store.erase(false).await
             }
             // Only the remembered holders are left.
@@ -47,6 +53,7 @@ impl EachSideHost {
         stage: Stage,
         instance: &StoreInstance,
         asides: &Asides,
+        why: &str,
     ) -> Result<()> {
         let id = &instance.store;
         let blobs = self.blobs_of(id).await?;
@@ -79,7 +86,7 @@ impl EachSideHost {
         };
         if let Some(name) = kept {
             tracing::warn!(
-                "{instance} was deleted, and this node has kept its replica's data as `{name}`; see: wattle store ls"
+                "{instance} {why}, and this node has kept its replica's data as `{name}`; see: wattle store ls"
             );
         }
         Ok(())

@@ -89,8 +89,11 @@ impl Plan {
             });
             described.collect::<Vec<_>>()
         });
-        let replication =
-            spec.replication.as_ref().filter(|_| eligible.iter().any(|one| one.node == me));
+        // A node that is being moved to another site takes no more writes, and hands over those that it has.
+        let is_leaving =
+            rights.binding(me).is_some() && rights.bound_labels(me).is_outside(instance, None);
+        let is_selected = !is_leaving && eligible.iter().any(|one| one.node == me);
+        let replication = spec.replication.as_ref().filter(|_| is_selected);
         let elected = homes.holders().filter(|(held, _)| *held == instance).map(|(_, home)| home);
         let former_homes = spec.node.into_iter().chain(elected).map(|home| mesh.present(home));
         let former_homes: BTreeSet<_> =

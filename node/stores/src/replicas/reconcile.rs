@@ -203,7 +203,15 @@ impl ReplicaHost {
         })?;
         let home = home_of(desired, instance).map(|home| mesh.first(home));
         let is_revoked = |node| self.state.is_gone(node);
-        Some(Placement::new(instance, (spec, home), known.iter().copied(), members, is_revoked))
+        let placement =
+            Placement::new(instance, (spec, home), known.iter().copied(), members, is_revoked);
+
+        let rights = mesh.rights();
+        let view = mesh.view();
+        Some(placement.within_site(members, |node| {
+            let stated = view.node(rights.present(node)).map(|node| &node.about.labels);
+            rights.bound_labels(node).is_outside(instance, stated)
+        }))
     }
 
     /// Makes this node's data the first replica of `instance`, unless another node may have one.

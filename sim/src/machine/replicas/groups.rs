@@ -8,6 +8,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::consensus::{KnownNode, Output, Placement, Replica, Standing, Work, Worked};
 use wattle_mesh_core::membership::NodeStatus;
+use wattle_mesh_core::rights::BoundLabels;
 use wattle_mesh_core::stores::{
     FoundingWait, LISTEN_TIME, Sender, StoreFacts, Surroundings, declaration, earlier_declarations,
 };
@@ -283,13 +284,11 @@ impl Machine {
         });
         let members = own.into_iter().flat_map(|own| &own.members);
         let members: Vec<NodeId> = members.map(|one| one.member.node).collect();
-        Some(Placement::new(
-            instance,
-            (spec, self.instance_home(instance)),
-            known,
-            &members,
-            |_| false,
-        ))
+        let home = self.instance_home(instance);
+        let placement = Placement::new(instance, (spec, home), known, &members, |_| false);
+        let is_outside =
+            |node| BoundLabels::default().is_outside(instance, Some(self.node.labels(node)));
+        Some(placement.within_site(&members, is_outside))
     }
 
     fn store_facts<'a>(&'a self, instance: &'a StoreInstance) -> StoreFacts<'a> {

@@ -44,8 +44,10 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
     let is_offline = state.is_at_offline_site();
     let failed_dials = mesh.failed_dials().into_iter().map(describe_dial);
     let failed_dials = failed_dials.filter(|dial| !is_offline || dial.misconfigured);
-    Some(NodesReply {
+    let view = mesh.view();
+    let mut reply = NodesReply {
         mesh: mesh.mesh_id().to_string(),
+        ending_renewers: mesh.rights().ending_renewers(now).map(|(id, at)| (id, at.0)).collect(),
         renewers: mesh.rights().renewers(now).collect(),
         clock_off: mesh.wrong_clock().map(|off| off.to_string()),
         refused_by: mesh.refusals().into_iter().map(describe_refusal).collect(),
@@ -61,8 +63,10 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
             .filter_map(Site::of)
             .map(|(id, site)| (id, site.name))
             .collect(),
-        ..MeshSnapshot::describe_nodes(&mesh.view(), state.id(), &certificate)
-    })
+        ..MeshSnapshot::describe_nodes(&view, state.id(), &certificate)
+    };
+    super::members::complete(&mut reply, mesh, &view, state.desired().closed_sites(), now);
+    Some(reply)
 }
 
 impl MeshSnapshot<'_> {
@@ -84,7 +88,11 @@ impl MeshSnapshot<'_> {
             nodes: view.nodes.values().map(of).collect(),
             differs: differences(view, me),
             partial: view.is_partial,
+            leaves: view.leaves.clone(),
+            closed_sites: BTreeSet::new(),
+            moving: BTreeMap::new(),
             renewers: Vec::new(),
+            ending_renewers: BTreeMap::new(),
             clock_off: None,
             refused_by: Vec::new(),
             handshake_rtt_millis: None,
@@ -117,7 +125,11 @@ fn describe_dial(FailedDial { address, failure }: FailedDial) -> FailedDialInfo 
     FailedDialInfo { address, reason, misconfigured }
 }
 
-fn describe_certificate(mesh: &Mesh, node: NodeId, now: UnixMillis) -> Option<CertificateInfo> {
+pub(super) fn describe_certificate(
+    mesh: &Mesh,
+    node: NodeId,
+    now: UnixMillis,
+) -> Option<CertificateInfo> {
     let certificate = mesh.certificate(node)?;
     let validity = mesh.rights().validity(&certificate)?;
     Some(CertificateInfo {
@@ -153,7 +165,7 @@ fn differences(view: &View, me: NodeId) -> Vec<Difference> {
 }
 
 /// Describes a node. `ids` has all nodes, by the short ids that reports use.
-fn describe(
+pub(super) fn describe(
     node: &NodeView,
     ids: &BTreeMap<u64, NodeId>,
     certificate: Option<CertificateInfo>,

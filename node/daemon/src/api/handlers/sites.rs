@@ -11,6 +11,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{SiteRecord as _, SiteValues};
+use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::{RosterMember, SiteState};
 use wattle_mesh_net::View;
 use wattle_node_api::{
@@ -37,12 +38,16 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
         return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
     };
     let roster = mesh.roster();
+    let rights = mesh.rights();
     let view = mesh.view();
     let desired = state.desired();
 
     let mut members: BTreeMap<CellName, Vec<MemberInfo>> = BTreeMap::new();
     for (node, member) in roster.members() {
-        members.entry(member.site()).or_default().push(describe_member(&view, node, member));
+        members
+            .entry(member.site())
+            .or_default()
+            .push(describe_member(&view, &rights, node, member));
     }
 
     let records = mesh.records();
@@ -75,7 +80,12 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
         .into_response()
 }
 
-fn describe_member(view: &View, node: NodeId, member: &RosterMember) -> MemberInfo {
+fn describe_member(
+    view: &View,
+    rights: &Rights,
+    node: NodeId,
+    member: &RosterMember,
+) -> MemberInfo {
     let seen = view.node(node).or_else(|| view.departed.get(&node));
     MemberInfo {
         id: node,
@@ -84,6 +94,7 @@ fn describe_member(view: &View, node: NodeId, member: &RosterMember) -> MemberIn
         last_contact: seen.and_then(|seen| seen.last_contact).map(|at| at.0),
         labels: member.bound.clone(),
         claimed: member.claimed.clone(),
+        binding: rights.binding_to_change(node),
     }
 }
 

@@ -1,0 +1,196 @@
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use proptest::prelude::*;
+use wattle_contracts::id::{InviteKey, MeshId};
+use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{
+    CellMember, Hlc, MemberBinding, MembershipRecord, Revocation, Revoked, Summary,
+};
+use wattle_contracts::trust::{
+    Delegation, DelegationBody, Invitation, InvitationBody, Invited, KeyRotationChain,
+    NodeCertificate,
+};
+
+use super::*;
+
+const AUTHORITY: u8 = 1;
+const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+fn key(number: u8) -> SigningKey {
+    SigningKey::from_seed([number; 32]).unwrap()
+}
+
+fn node(number: u8) -> NodeId {
+    NodeId::from_bytes(key(number).public())
+}
+
+fn mesh() -> MeshId {
+    MeshId::from_bytes(key(AUTHORITY).public())
+}
+
+fn cell(id: &str) -> CellName {
+    id.parse().unwrap()
+}
+
+fn labels(pairs: &[(&str, &str)]) -> Labels {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+fn sign(writer: u8, about: RecordKey, body: RecordBody) -> Record {
+    Record::sign(&key(writer), about, Hlc { millis: NOW.0, counter: 0 }, body).unwrap()
+}
+
+/// The admission of `member` by the invitation with the key `invitation`.
+fn admission(member: u8, invitation: u8, bound: &[(&str, &str)]) -> Record {
+    let body = InvitationBody {
+        mesh: mesh(),
+        key: InviteKey::from_bytes(key(invitation).public()),
+        invited: Invited::Node,
+        labels: labels(bound),
+        uses: 9,
+        issued: NOW,
+        expires: NOW.plus(DAY),
+        certificate_lifetime: Some(DAY),
+    };
+    let signed = Invitation::sign(&key(AUTHORITY), body).unwrap();
+    let first_certificate =
+        NodeCertificate::by_invitation(signed, &key(invitation), &key(member), NOW).unwrap();
+    let body = RecordBody::Membership(Box::new(MembershipRecord { first_certificate }));
+    sign(member, RecordKey::Membership(node(member)), body)
+}
+
+fn summary(site: &str, member: u8, name: &str) -> Record {
+    let labels = labels(&[("cell", site), ("role", "till"), ("wattle.name", name)]);
+    let listed =
+        CellMember { node: node(member), addresses: Vec::new(), labels, serves: BTreeMap::new() };
+    sign(member, RecordKey::Cell(cell(site)), RecordBody::Cell(Summary { members: vec![listed] }))
+}
+
+fn revocation(what: Revoked) -> Record {
+    let body = Revocation { reason: String::new(), retained: BTreeSet::new() };
+    sign(AUTHORITY, RecordKey::Revocation(what), RecordBody::Revocation(body))
+}
+
+fn rights(records: &[Record]) -> Rights {
+    Rights::of(mesh(), KeyRotationChain::default(), records)
+}
+
+fn roster(records: &[Record]) -> Roster {
+    Roster::of(records, &rights(records), [])
+}
+
+/// The binding that moves `member` from north to south, signed by `writer`.
+fn move_south(records: &[Record], writer: u8, member: u8) -> Record {
+    let mut binding: MemberBinding = rights(records).binding_to_change(node(member));
+    binding.move_between(&cell("north"), &cell("south"));
+    sign(writer, binding.key(), binding.to_body())
+}
+
+fn site_ids(roster: &Roster) -> Vec<&str> {
+    roster.sites().map(|(id, _)| id.as_str()).collect()
+}
+
+#[test]
+fn labels_that_no_invitation_binds_are_only_claimed() {
+    let roster = roster(&[admission(2, 40, &[("cell", "north")]), summary("north", 2, "till-1")]);
+
+    let expected = RosterMember {
+        name: Some("till-1".into()),
+        bound: labels(&[("cell", "north")]),
+        claimed: labels(&[("role", "till")]),
+    };
+    assert_eq!(roster.member(node(2)), Some(&expected));
+    assert_eq!(roster.site(&cell("north")).unwrap().state, SiteState::Open);
+}
+
+#[test]
+fn a_member_stays_until_it_or_its_invitation_is_revoked_and_its_site_stays_longer() {
+    let admitted = admission(2, 40, &[("cell", "north")]);
+    assert!(roster(std::slice::from_ref(&admitted)).member(node(2)).is_some());
+
+    let invitation = InviteKey::from_bytes(key(40).public());
+    for revoked in [Revoked::Node(node(2)), Revoked::Invitation(invitation)] {
+        let records = [admitted.clone(), revocation(revoked)];
+        assert_eq!(roster(&records).members().count(), 0);
+        assert_eq!(rights(&records).roster().count(), 0);
+        assert_eq!(site_ids(&roster(&records)), ["north"]);
+    }
+}
+
+#[test]
+fn neither_an_abandoned_summary_nor_an_undescribed_member_makes_a_site() {
+    let records = [admission(2, 40, &[]), admission(3, 40, &[]), summary("harbour", 2, "till-1")];
+    let described = Description { name: None, labels: labels(&[("cell", "north")]) };
+    let roster = Roster::of(&records, &rights(&records), [(node(2), described)]);
+
+    assert_eq!(site_ids(&roster), ["north"]);
+    assert_eq!(roster.members().count(), 2);
+}
+
+#[test]
+fn a_moved_member_belongs_to_its_new_site_and_is_still_admitted_at_the_old_one() {
+    let mut records = vec![admission(2, 40, &[("cell", "north"), ("role", "till")])];
+    records.push(move_south(&records, AUTHORITY, 2));
+    assert_eq!(roster(&records).member(node(2)).unwrap().site(), cell("south"));
+
+    let bound = rights(&records).bound_labels(node(2));
+    assert_eq!(["north", "south", "west"].map(|id| bound.admits(&cell(id))), [true, true, false]);
+    for (runs_at, counts_at) in [("north", "north"), ("south", "south"), ("west", "south")] {
+        let mut stated = labels(&[("cell", runs_at), ("role", "office")]);
+        bound.apply(&mut stated, &cell(runs_at));
+        assert_eq!(stated, labels(&[("cell", counts_at), ("role", "till")]));
+    }
+}
+
+#[test]
+fn a_member_cannot_move_itself_and_a_new_invitation_ends_a_binding() {
+    let north = [admission(2, 40, &[("cell", "north")])];
+    let site = |records: &[Record]| roster(records).member(node(2)).unwrap().site();
+    assert_eq!(site(&[north[0].clone(), move_south(&north, 2, 2)]), cell("north"));
+
+    let west = admission(2, 41, &[("cell", "west")]);
+    assert_eq!(site(&[west, move_south(&north, AUTHORITY, 2)]), cell("west"));
+}
+
+#[test]
+fn the_right_of_a_renewer_is_reported_from_a_month_before_its_end_until_it_is_withdrawn() {
+    let body = DelegationBody {
+        mesh: mesh(),
+        renewer: node(2),
+        certificate_lifetime: 90 * DAY,
+        issued: NOW,
+        expires: NOW.plus(365 * DAY),
+    };
+    let delegation = Delegation::sign(&key(AUTHORITY), body).unwrap();
+    let body = RecordBody::Renewer(Box::new(delegation));
+    let mut records = vec![sign(AUTHORITY, RecordKey::Renewer(node(2)), body)];
+    let ending =
+        |records: &[Record], day: u32| rights(records).ending_renewers(NOW.plus(day * DAY)).count();
+    assert_eq!([334, 335, 400].map(|day| ending(&records, day)), [0, 1, 1]);
+
+    records.push(revocation(Revoked::Renewer(node(2))));
+    assert_eq!(ending(&records, 400), 0);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn the_order_of_the_records_does_not_change_the_roster(
+        order in Just((0..6).collect::<Vec<usize>>()).prop_shuffle(),
+    ) {
+        let mut records = vec![
+            admission(2, 40, &[("cell", "north")]),
+            admission(3, 41, &[]),
+            admission(4, 41, &[]),
+            summary("west", 3, "till-3"),
+            revocation(Revoked::Node(node(4))),
+        ];
+        records.push(move_south(&records, AUTHORITY, 2));
+
+        let shuffled: Vec<Record> = order.iter().map(|place| records[*place].clone()).collect();
+        prop_assert_eq!(roster(&shuffled), roster(&records));
+    }
+}

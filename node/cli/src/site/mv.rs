@@ -1,0 +1,223 @@
+//! `wattle site move`.
+//!
+//! The command only signs the node's binding. The node does the rest whenever it hears of that.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::wire::RELEASE_0_4;
+use wattle_node_api::{Client, DeclaredStore, MemberStatus, NodeInfo, NodesReply, RosterSiteInfo};
+
+use super::ls::PARTIAL;
+use super::roster::{Consent, SiteRef, fetch_roster, quoted};
+use crate::NodeArgs;
+use crate::operator::{Signer, put};
+use crate::output::{print_outcome, shown};
+use crate::questions::first_few;
+use crate::revoke::replacement::find;
+use crate::revoke::stores::Holdings;
+use crate::store::declared_stores;
+
+/// Maximum wait for a node that is in contact to hand its replicas over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Maximum wait for it to come back from its restart.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(20);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Args)]
+pub(crate) struct Move {
+    /// The node: its name, short id or id.
+    #[arg(value_name = "NODE")]
+    moved: String,
+    /// Its new site: the name, or the id.
+    site: SiteRef,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    signer: Signer,
+    #[command(flatten)]
+    node: NodeArgs,
+}
+
+impl Move {
+    pub(super) async fn run(self) -> Result<()> {
+        let client = self.node.client()?;
+        let roster = fetch_roster(&client).await?;
+        ensure!(!roster.partial, "nothing was moved: {PARTIAL}");
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let node = find(&nodes, &self.moved)?;
+        let name = shown(&nodes.names().short(node.id));
+        let to = self.site.find_open(&roster)?;
+
+        let mut members =
+            roster.sites.iter().flat_map(|at| at.members.iter().map(move |it| (at, it)));
+        let (from, member) =
+            members.find(|(_, member)| member.id == node.id).with_context(|| {
+                format!("the site of {name} is not known yet: start that node first")
+            })?;
+        if from.id != to.id {
+            let signer = self.signer.read(&self.node)?;
+            let plan = MovePlan { node, name: &name, from, to };
+            plan.check_releases(&nodes)?;
+            let stores = plan.check_stores(&client).await?;
+            self.consent.ask(&plan.consequences(&stores))?;
+
+            let mut binding = member.binding.clone();
+            binding.move_between(&from.id, &to.id);
+            put(&client, &signer, binding.key(), binding.to_body()).await?;
+        }
+
+        let has_arrived = await_arrival(&client, node.id, &name, &to.id).await?;
+        let text = if has_arrived {
+            format!("{name} runs at {}\n", to.name)
+        } else {
+            format!(
+                "{name} belongs to {}; it is not in contact, and moves by itself once it has heard \
+                 of that (see: wattle site show {})\n",
+                to.name,
+                quoted(&to.name)
+            )
+        };
+        let outcome = json!({ "node": node.id, "id": to.id, "arrived": has_arrived });
+        print_outcome(self.node.json, &outcome, &text)
+    }
+}
+
+struct MovePlan<'a> {
+    node: &'a NodeInfo,
+    /// The node, for messages.
+    name: &'a str,
+    from: &'a RosterSiteInfo,
+    to: &'a RosterSiteInfo,
+}
+
+impl MovePlan<'_> {
+    /// Checks the nodes that the moved one can meet. An older one would go by its invitation, and refuse it.
+    fn check_releases(&self, nodes: &NodesReply) -> Result<()> {
+        let is_involved = |other: &&NodeInfo| {
+            let is_at_end = other.cell == self.from.id || other.cell == self.to.id;
+            let is_apart = nodes.leaves.contains(&other.cell)
+                || nodes.offline_sites.contains_key(&other.cell)
+                || nodes.closed_sites.contains(&other.cell);
+            is_at_end || !is_apart
+        };
+        let is_old = |other: &&NodeInfo| match other.reads {
+            Some(reads) => reads < RELEASE_0_4,
+            None => other.id == self.node.id,
+        };
+        let names = nodes.names();
+        let old = nodes.nodes.iter().filter(is_involved).filter(is_old);
+        let old: Vec<String> = old.map(|other| shown(&names.short(other.id))).collect();
+        ensure!(
+            old.is_empty(),
+            "a move needs Wattle 0.4 at both sites and at the central ones, so nothing was changed. \
+             These nodes are not known to have it: {}; upgrade them (wattle mesh upgrade), or revoke \
+             those that are gone for good (wattle access revoke NODE)",
+            first_few(old)
+        );
+        Ok(())
+    }
+
+    /// Refuses a move that would take data from the old site. Returns that site's stores of which the node has a replica.
+    async fn check_stores(&self, client: &Client) -> Result<Vec<String>> {
+        let Self { node, name, from, .. } = self;
+        let site = format!("{}={}", CellName::LABEL, from.id);
+        let mut stores = declared_stores(client, &[("site", &site)]).await?;
+        stores
+            .retain(|it| it.instance.site.is_some() && it.per.as_deref() == Some(CellName::LABEL));
+        let listed = |is_meant: &dyn Fn(&DeclaredStore) -> bool| -> Vec<String> {
+            stores
+                .iter()
+                .filter(|it| is_meant(it))
+                .map(|it| it.instance.store.to_string())
+                .collect()
+        };
+
+        let with_data = listed(&|it| !it.homes.is_empty() || it.replication.is_some());
+        if from.members.len() == 1 && !with_data.is_empty() {
+            let site = quoted(&from.name);
+            bail!(
+                "{name} is the last machine of `{}`, which has data in {}, so nothing was changed. \
+                 If the site has only got another name: wattle site rename {site} NAME. If it has \
+                 ended: wattle site close {site}, and join the machine as a new node",
+                from.name,
+                with_data.join(", ")
+            );
+        }
+        if let Some(store) = Holdings::of(client, node.id).await?.only_copy() {
+            bail!(
+                "{name} has the only copy of {store}, so nothing was changed: move that to a node \
+                 that stays (wattle store mv {store} --to NODE), and repeat this command"
+            );
+        }
+
+        Ok(listed(&|it| {
+            it.replication.iter().flat_map(|set| &set.members).any(|it| it.node == node.id)
+        }))
+    }
+
+    fn consequences(&self, stores: &[String]) -> String {
+        let Self { name, from, to, .. } = self;
+        let mut text =
+            format!("The node {name} will move from `{}` to `{}`.\n", from.name, to.name);
+        if !stores.is_empty() {
+            let _ = writeln!(text, "It first hands over its replicas of {}.", stores.join(", "));
+        }
+        let _ = writeln!(
+            text,
+            "It then restarts by itself with the label {}={}, and gets the data and secrets of `{}`.",
+            CellName::LABEL,
+            to.id,
+            to.name
+        );
+        let staying = from.members.len().saturating_sub(1);
+        let _ = writeln!(
+            text,
+            "Its undelivered messages still count for `{}`, where {staying} of {} machines stay.",
+            from.name,
+            from.members.len()
+        );
+        if from.offline {
+            text.push_str(
+                "It hears of the move from the next bundle, so keep it at that site until then.\n",
+            );
+        }
+        text
+    }
+}
+
+/// Waits until `node` runs at `site`. Returns false if it is out of contact.
+async fn await_arrival(client: &Client, node: NodeId, name: &str, site: &CellName) -> Result<bool> {
+    let begun = Instant::now();
+    let mut last_alive: Option<Instant> = None;
+    loop {
+        // The node that responds may be the one that restarts.
+        let nodes = match client.get::<NodesReply>("/v1/nodes").await {
+            Ok(reply) => reply.nodes,
+            Err(error) if last_alive.is_none() => return Err(error.into()),
+            Err(_) => Vec::new(),
+        };
+        match nodes.iter().find(|one| one.id == node && one.status == MemberStatus::Alive) {
+            Some(alive) if alive.cell == *site => return Ok(true),
+            Some(_) => last_alive = Some(Instant::now()),
+            None if last_alive.is_none_or(|at| at.elapsed() >= RESTART_TIMEOUT) => {
+                return Ok(false);
+            }
+            None => {}
+        }
+
+        ensure!(
+            begun.elapsed() < HANDOVER_TIMEOUT,
+            "{name} is still handing over its data, and moves by itself after that. Its log says \
+             what it waits for (see also: wattle store ls); to wait again, repeat this command"
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,93 @@
+//! Hands a node's data of a site's stores over, once the node belongs to another site.
+
+use anyhow::Result;
+use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::record::StoreInstance;
+use wattle_mesh_core::stores::Handover;
+use wattle_mesh_net::{Mesh, NodeStatus};
+
+use super::StoreAdmin;
+use super::requests::is_replicated;
+
+impl StoreAdmin {
+    /// Takes the next step for each store of another site than `site`. Returns what this node still waits for.
+    pub async fn hand_over_other_sites(&self, mesh: &Mesh, site: &CellName) -> Result<Vec<String>> {
+        let mut waits = Vec::new();
+        for instance in self.providers.replicas().instances_outside(site) {
+            waits.extend(self.hand_over_replica(mesh, &instance).await?);
+        }
+
+        let each_side = self.providers.each_side();
+        for replica in each_side.all() {
+            let instance = &replica.instance;
+            if !instance.is_of_other_cell(site.as_str()) {
+                continue;
+            }
+            match each_side.has_unmerged_writes(&instance.store) {
+                None => {}
+                Some(false) if replica.plan().layout.is_none() && !replica.serves() => {
+                    let asides = self.providers.replicas().asides();
+                    each_side.end_replica(instance, asides, "stays at its site").await?;
+                }
+                Some(_) => waits.push(format!("another replica of {instance} to get its writes")),
+            }
+        }
+
+        let desired = self.state.published();
+        let homes = desired.elected_stores().filter(|store| {
+            store.home == Some(self.state.id())
+                && store.instance.is_of_other_cell(site.as_str())
+                && !is_replicated(&desired, &store.instance.store)
+        });
+        waits.extend(homes.map(|store| {
+            let instance = &store.instance;
+            format!("another home of {instance} (wattle store mv {} --to NODE)", instance.store)
+        }));
+        Ok(waits)
+    }
+
+    async fn hand_over_replica(
+        &self,
+        mesh: &Mesh,
+        instance: &StoreInstance,
+    ) -> Result<Option<String>> {
+        let replicas = self.providers.replicas();
+        if !replicas.has(&instance.store) {
+            // While the node is still at that site, its note keeps it from founding the store again.
+            if !self.state.with_labels(|labels| instance.is_used_by(labels)) {
+                replicas.end_replica(instance).await?;
+            }
+            return Ok(None);
+        }
+        let local = replicas.statuses().into_iter().find(|local| local.instance == *instance);
+        let Some(local) = local else {
+            return Ok(Some(format!("its replica of {instance} to load")));
+        };
+
+        let roster = mesh.roster();
+        let view = mesh.view();
+        let stays = |node: NodeId| {
+            let member = roster.member(mesh.present(node));
+            member.is_some_and(|member| !instance.is_of_other_cell(member.site().as_str()))
+        };
+        let is_in_contact = |node: NodeId| {
+            let status = view.node(mesh.present(node)).map(|node| node.status);
+            matches!(status, Some(NodeStatus::Alive | NodeStatus::Suspect))
+        };
+        let members: Vec<_> = local.status.members.iter().map(|one| one.member).collect();
+        let me = mesh.first(self.state.id());
+
+        Ok(Some(match Handover::of(me, &members, self.state.uptime(), stays, is_in_contact) {
+            Handover::AwaitRemoval => {
+                format!("the other replicas of {instance} to continue without it")
+            }
+            Handover::AwaitCopy => {
+                format!("another node of the site to get a replica of {instance}")
+            }
+            Handover::SetAside => {
+                replicas.end_replica(instance).await?;
+                format!("its data of {instance} to be set aside, since it reaches no other replica")
+            }
+        }))
+    }
+}
