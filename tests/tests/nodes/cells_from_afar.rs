@@ -85,5 +85,5 @@ async fn a_dead_till_stays_listed_with_its_last_contact_and_one_that_stops_has_l
     assert!(dead.cell == "east" && dead.http.is_some(), "{dead:?}");
     assert!(dead.last_contact.is_some_and(|at| at >= lost), "{dead:?} before {lost}");
     let nodes: Nodes = office.nodes().await;
-    assert!(["left", "unknown"].contains(&nodes.status(one.id())), "{nodes:?}");
+    assert_eq!(nodes.status(one.id()), "left", "{nodes:?}");
 }

@@ -68,6 +68,7 @@ mod logs;
 mod machine;
 mod manifests;
 mod manual;
+mod members;
 mod messages;
 mod messages_at_sites;
 mod metered;
