@@ -49,6 +49,7 @@ mod timer_runs;
 mod update;
 mod update_verdicts;
 mod upgrade;
+mod value_revisions;
 mod window;
 
 pub use adapter::AdapterSpec;
@@ -94,7 +95,7 @@ pub use site::{Site, SiteClosing, SiteRecord};
 pub use site_inputs::{InvalidValue, SiteInputs, ValueKind, ValuePlace, ValueUse};
 pub use site_rebuild::{RebuildSource, SiteRebuild, StoreRebuild};
 pub use site_update::{
-    PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
+    FailedVersion, PilotVerdict, PilotVerdicts, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
 };
 pub use site_values::SiteValues;
 pub use store_deletion::StoreDeletion;
@@ -108,6 +109,7 @@ pub use upgrade::{
     ReleaseFile, ReleaseVersion, Upgrade, UpgradeOutcome, UpgradePlace, UpgradeReport,
     UpgradeState, WindowWaiver,
 };
+pub use value_revisions::{TrialSubject, ValueRevisions};
 pub use window::{Window, WindowOverrides, WindowWait};
 
 use open_app::ReadApp;

@@ -19,6 +19,9 @@ pub struct SiteInputs {
     /// The places that are filled in.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub uses: BTreeSet<ValueUse>,
+    /// The providers for which a node's site lacks a setting. Only that node's own copy of an app has any.
+    #[serde(skip)]
+    pub unserved: BTreeSet<LocalName>,
 }
 
 /// One `{ from_site = "NAME" }`.

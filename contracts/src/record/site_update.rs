@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::num::NonZeroU64;
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, UpdatePolicy, WindowOverrides,
-    WindowWait,
+    Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, TrialSubject, UpdatePolicy,
+    ValueRevisions, WindowOverrides, WindowWait,
 };
-use crate::id::{AppName, LocalName, NodeId};
+use crate::id::{AppName, ConfigName, LocalName, NodeId};
 
 /// The nodes that prove a version together, and roll back together: a site, or the nodes of the shared components.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -115,12 +116,29 @@ pub struct SiteVersion {
     pub since: Hlc,
     /// Like `since`, but of the last version that gave the unit anything to prove.
     pub proven: Hlc,
+    /// The revisions of the site's values that it uses. Needs Wattle 0.4, like the fields below.
+    #[serde(default, skip_serializing_if = "ValueRevisions::is_empty")]
+    pub values: ValueRevisions,
+    /// The [rank](ValueRevisions::rank) of the last values that gave the unit anything to prove.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proven_values: Option<NonZeroU64>,
+    /// What its trial changes.
+    #[serde(default, skip_serializing_if = "TrialSubject::is_version")]
+    pub subject: TrialSubject,
 }
 
 impl SiteVersion {
     /// The version with this id, which was declared at `since`.
     pub fn new(id: String, since: Hlc) -> Self {
-        Self { id, retries: 0, since, proven: since }
+        Self {
+            id,
+            retries: 0,
+            since,
+            proven: since,
+            values: ValueRevisions::default(),
+            proven_values: None,
+            subject: TrialSubject::Version,
+        }
     }
 
     /// The id of a version that was declared at `since`, and did not go site by site.
@@ -130,8 +148,27 @@ impl SiteVersion {
 
     /// The id of its trial in `unit`, which the verdicts of that unit name as their update.
     pub fn trial(&self, unit: &RolloutUnit) -> String {
-        unit.trial(&self.id, self.retries)
+        let Self { id, retries, values, .. } = self;
+        match self.subject {
+            TrialSubject::Values => format!("{id}.{retries}.values-{}@{}", values.tag(), unit.0),
+            _ if values.is_empty() => unit.trial(id, *retries),
+            _ => format!("{id}.{retries}.{}@{}", values.tag(), unit.0),
+        }
     }
+
+    /// Whether `other` is the same version with the same values.
+    pub fn is_same_as(&self, other: &Self) -> bool {
+        self.id == other.id && self.values == other.values
+    }
+}
+
+/// A version that has failed in a unit, with all values that it could be tried with.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedVersion {
+    /// The version, as it was tried last.
+    pub version: SiteVersion,
+    /// The reason.
+    pub why: String,
 }
 
 /// The part of a node's verdict that concerns its unit.
@@ -157,6 +194,12 @@ pub struct SiteVerdict {
     /// The node's wait for its maintenance window, if the unit has a later trial to begin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<WindowWait>,
+    /// The failure of the version that the unit is to run. The unit may have tried new values with its own version since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub setback: Option<FailedVersion>,
+    /// The site's values that the node needs for that version, and that are missing or invalid.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub lacks: BTreeSet<ConfigName>,
 }
 
 /// A node's reports as a pilot. Unlike its other verdicts, they reach every site.
@@ -217,6 +260,28 @@ mod tests {
             assert_eq!(RolloutUnit::of_trial(&unit.trial("0f", 2)), Some(unit));
         }
         assert_eq!(RolloutUnit::of_trial("0f"), None);
+    }
+
+    #[test]
+    fn each_revision_of_a_value_has_a_trial_of_its_own() {
+        let north = RolloutUnit::of_site("north");
+        let plain = SiteVersion::new("0f".into(), Hlc::default());
+        let with_tax = |since, subject| {
+            let values = [("tax".parse().unwrap(), crate::trust::UnixMillis(since))];
+            SiteVersion { values: values.into_iter().collect(), subject, ..plain.clone() }
+                .trial(&north)
+        };
+        assert_eq!(with_tax(0, TrialSubject::Version), "0f.0@north");
+
+        let all = [
+            with_tax(0, TrialSubject::Version),
+            with_tax(0, TrialSubject::Values),
+            with_tax(1, TrialSubject::Version),
+            with_tax(1, TrialSubject::Values),
+            with_tax(2, TrialSubject::Values),
+        ];
+        assert!(all.iter().all(|trial| RolloutUnit::of_trial(trial).as_ref() == Some(&north)));
+        assert_eq!(BTreeSet::from(all).len(), 5);
     }
 
     #[test]

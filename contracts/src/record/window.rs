@@ -92,6 +92,11 @@ impl WindowOverrides {
         self.units.get(unit).copied().max(self.all)
     }
 
+    /// Whether `unit` has an override for a change at the time `changed`. An earlier command was not about that change.
+    pub fn covers(&self, unit: &RolloutUnit, changed: UnixMillis) -> bool {
+        self.at(unit).is_some_and(|at| at >= changed)
+    }
+
     /// Whether every unit waits for its window.
     pub fn is_empty(&self) -> bool {
         self.all.is_none() && self.units.is_empty()

@@ -51,6 +51,8 @@ pub enum Reason<'a> {
     MigrationFailed,
     /// A new version failed although its migrations were applied. It follows the name of the component.
     Migrated,
+    /// A component does not start, because its site lacks a value.
+    LacksValue,
     /// The backend of this provider failed its check when the app was applied.
     BackendFailed(&'a LocalName),
     /// A manifest is refused because of the entry at this position.
@@ -95,6 +97,7 @@ impl fmt::Display for Reason<'_> {
             Self::Migrating => f.write_str("migrating: "),
             Self::MigrationFailed => f.write_str("migration failed: "),
             Self::Migrated => f.write_str("after its migrations, which stay: "),
+            Self::LacksValue => f.write_str("its site has no valid value for "),
             Self::BackendFailed(provider) => write!(f, "provider `{provider}`: "),
             Self::InManifest { file, line, column } => write!(f, "{file}:{line}:{column}: "),
             Self::NoSuchPath => f.write_str("the API has no such path"),
@@ -132,6 +135,7 @@ impl Reason<'_> {
             | Self::LogFailed
             | Self::Migrating
             | Self::MigrationFailed
+            | Self::LacksValue
             | Self::BackendFailed(_)
             | Self::InManifest { .. }
             | Self::UnreadableRequest => text.starts_with(&fixed),

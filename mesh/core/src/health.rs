@@ -28,7 +28,7 @@ pub enum ServiceState {
     Failing,
     /// No node of the site is reachable, so its state is unknown.
     NoContact,
-    /// No machine has the labels of a component or provider.
+    /// No machine has the labels of a component or provider, or the site lacks a value.
     Waiting,
     /// A component or store is about to start.
     Starting,
@@ -54,7 +54,7 @@ impl ServiceState {
 pub enum FindingLevel {
     /// The site fails.
     Failure,
-    /// The site waits for machines.
+    /// The site waits for machines or for values.
     Waiting,
     /// The site is starting.
     Starting,
@@ -103,6 +103,8 @@ pub struct SiteHealth<'a> {
     pub backlog: Backlog,
     /// The reasons for its state and its warnings, worst first.
     pub findings: BTreeSet<HealthFinding>,
+    /// Whether it lacks a value that the newest version needs.
+    pub lacks_values: bool,
     /// The homes of its stores.
     pub stores: BTreeMap<ComponentId, NodeId>,
 }

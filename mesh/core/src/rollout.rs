@@ -16,6 +16,7 @@
 //!
 //! An app with sites is divided into units, and all of this happens in each of them separately: from the version
 //! that the unit ran, with its own deadline and its own rollback (`site`). Only the pilots' reports cross units.
+//! A changed value of a site starts such a trial there (`values`).
 //!
 //! Bounds: one update of each app, two records of verdicts of each node, and [`MAX_KEPT_VERSIONS`] of each app with
 //! sites.
@@ -25,6 +26,7 @@ mod begin;
 mod gate;
 mod in_force;
 mod kept;
+mod kept_values;
 mod other_versions;
 mod outcome;
 mod pilots;
@@ -34,6 +36,7 @@ mod report;
 mod site;
 mod trial;
 mod unit;
+mod values;
 mod verdicts;
 mod window;
 
@@ -55,7 +58,9 @@ pub use kept::{KeptVersions, MAX_KEPT_VERSIONS};
 pub use outcome::{LATE_AFTER, Outcome, RolloutProgress, in_words};
 pub use plan::UpdateRequest;
 pub use probe::{ProbeError, ProbeRequest, StartupProbe};
-pub use report::{SiteReport, SiteUpdate, SitesOverview, SitesPhase, UnitNode, UnitStatus};
+pub use report::{
+    LackingValues, SiteReport, SiteUpdate, SitesOverview, SitesPhase, UnitNode, UnitStatus,
+};
 use site::SiteTrial;
 pub use trial::replicas_on_trial;
 use trial::{FinalProbe, Placed, Trial};
@@ -327,7 +332,12 @@ impl Rollouts {
                 other_versions::serve(&mut in_force.app, other, *is_newest, &site.labels)
             };
             let others = site.others.iter().filter_map(serve).collect();
-            in_force.site = Some(SiteVersions { tried: app.clone(), at: site.at, others });
+            in_force.site = Some(SiteVersions {
+                tried: app.clone(),
+                at: site.at,
+                zones_at: site.zones_at,
+                others,
+            });
         }
         Some(in_force)
     }

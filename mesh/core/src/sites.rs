@@ -2,17 +2,23 @@
 //!
 //! A node belongs to at most one site for each label, so it needs only its own instance. Its desired state therefore
 //! holds the app as it applies there ([`localize`]), under the same names at every site.
+//!
+//! The values of a site are filled in before that ([`fill_values`]), by the rollout, which knows the ones that are proven.
 
+mod supply;
 mod values;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use wattle_contracts::id::{ConfigName, LabelCondition, LabelSelector, Labels};
+use wattle_contracts::id::{CellName, ConfigName, LabelCondition, LabelSelector, Labels};
 use wattle_contracts::record::{App, ComponentSpec};
+use wattle_contracts::wire::reasons::Reason;
 
+pub use supply::SiteSupply;
 pub use values::{
     ValueProblem, check_values, declared_values, fill_values, lacking_values, reads_values,
+    unfit_values,
 };
 
 /// The site of a node's own instance of a component or provider. A shared one has all nodes in it.
@@ -58,12 +64,18 @@ pub fn depends_on_labels(app: &App) -> bool {
 }
 
 /// Confines the per-site components and providers of `app` to the site of a node with `labels`, and fills in the
-/// configuration that comes from labels. A node without the label has no instance of them.
+/// configuration that comes from labels. A node without the label has no instance of them, and neither has a site
+/// that lacks a setting of a provider.
 pub fn localize(app: &mut App, labels: &Labels) {
     let components = app.components.values_mut().map(|spec| (&spec.per, &mut spec.on));
     let providers = app.providers.values_mut().map(|spec| (&spec.per, &mut spec.on));
     for (per, on) in components.chain(providers) {
         confine(on, per.as_deref(), labels);
+    }
+    for name in &app.site.unserved {
+        if let Some(spec) = app.providers.get_mut(name) {
+            spec.on.narrow(CellName::LABEL, None);
+        }
     }
     for ComponentSpec { config, from_node, .. } in app.components.values_mut() {
         from_node.labels.retain(|name, label| {
@@ -95,21 +107,34 @@ pub fn nodes_by_site<'a, N>(
     sites
 }
 
-/// A configuration value that comes from a label which the node lacks.
+/// A value that a component needs, and can't get on this node.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "its configuration value `{name}` comes from the label `{label}`, which this node does not have: start the node \
-     with --label {label}=VALUE, or exclude it with `on`"
-)]
-pub struct MissingLabel {
-    name: ConfigName,
-    label: String,
+pub enum MissingValue {
+    /// It comes from a label which the node lacks.
+    #[error(
+        "its configuration value `{name}` comes from the label `{label}`, which this node does not have: start the \
+         node with --label {label}=VALUE, or exclude it with `on`"
+    )]
+    Label {
+        /// The name of the configuration value.
+        name: ConfigName,
+        /// The label.
+        label: String,
+    },
+    /// The node's site has not set it, or it is invalid.
+    #[error("{reason}`{0}`: wattle site set SITE {0}=VALUE", reason = Reason::LacksValue)]
+    OfSite(ConfigName),
 }
 
-/// Checks that the node had all labels for the configuration of a [localized](localize) component.
-pub fn check_config(spec: &ComponentSpec) -> Result<(), MissingLabel> {
+/// Checks that the node had all labels and site values for a [localized](localize) component.
+pub fn check_config(spec: &ComponentSpec) -> Result<(), MissingValue> {
+    if let Some(name) = spec.from_node.lacking.first() {
+        return Err(MissingValue::OfSite(name.clone()));
+    }
     match spec.from_node.labels.first_key_value() {
-        Some((name, label)) => Err(MissingLabel { name: name.clone(), label: label.clone() }),
+        Some((name, label)) => {
+            Err(MissingValue::Label { name: name.clone(), label: label.clone() })
+        }
         None => Ok(()),
     }
 }

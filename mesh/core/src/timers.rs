@@ -137,7 +137,11 @@ impl Timers {
 
     /// Loads the timers of the desired state.
     pub fn handle_desired(&mut self, desired: &DesiredState, out: &mut Vec<Output>) {
-        let declared_at = |app: &App| Some(desired.version(&app.name)?.at.written());
+        // A new time zone is a new schedule, whose times before that were never missed.
+        let declared_at = |app: &App| {
+            let zones_at = desired.update(&app.name).and_then(|update| update.zones_at());
+            Some(desired.version(&app.name)?.at.written()).max(zones_at)
+        };
         self.handle_apps(desired.apps().filter_map(|app| Some((app, declared_at(app)?))), out);
         let is_shared = |id: &ComponentId| {
             let spec = desired.app(&id.app).and_then(|app| app.components.get(&id.name));

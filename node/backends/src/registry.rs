@@ -1,9 +1,9 @@
 //! The lookup of the backend that a manifest names, among those of this build.
 
 use futures::future::BoxFuture;
-use wattle_contracts::id::SubjectPattern;
-use wattle_contracts::record::Backend;
-use wattle_node_providers::backends::{Kind, Settings, listed};
+use wattle_contracts::id::{LocalName, SubjectPattern};
+use wattle_contracts::record::{Backend, ProviderKind, SiteInputs};
+use wattle_node_providers::backends::{Kind, Setting, Settings, listed};
 use wattle_node_providers::error::SettingsError;
 
 use crate::catalog::{self, CatalogEntry};
@@ -47,20 +47,49 @@ pub fn kind_named(backend: &Backend) -> Option<&'static Kind> {
 /// Looks up the kind that `backend` names, and validates its settings.
 pub fn kind_of(backend: &Backend) -> Result<&'static Kind, SettingsError> {
     let kind = catalog::find(kinds_serving(backend), backend)?;
-    let setting = |name: &str| {
-        let setting = kind.settings.iter().find(|setting| setting.name == name);
-        setting.ok_or_else(|| SettingsError::Unknown {
-            backend: kind.name,
-            name: name.into(),
-            known: listed(kind.settings()),
-        })
-    };
+    let setting = |name: &str| setting_of(kind, name);
 
     backend.secrets.keys().try_for_each(|name| setting(name.as_str()).map(drop))?;
     for (name, value) in &backend.settings {
         (setting(name)?.check)(value).map_err(|why| SettingsError::invalid(name, why))?;
     }
     Ok(kind)
+}
+
+/// Checks the settings that `provider` takes from each site: that its backend has them, and accepts their defaults.
+pub fn check_site_settings(
+    site: &SiteInputs,
+    provider: &LocalName,
+    kind: &ProviderKind,
+) -> Result<(), SettingsError> {
+    let ProviderKind::Backend(backend) = kind else { return Ok(()) };
+    for (name, value) in site.settings_of(provider) {
+        check_setting(backend, name, site.default_of(value))?;
+    }
+    Ok(())
+}
+
+/// Checks that `backend` has the setting `name`, and accepts `value` for it. A process, and a backend that this build
+/// lacks, accept any.
+pub fn check_setting(
+    backend: &Backend,
+    name: &str,
+    value: Option<&str>,
+) -> Result<(), SettingsError> {
+    let Some(kind) = kind_named(backend) else { return Ok(()) };
+    let setting = setting_of(kind, name)?;
+    value.map_or(Ok(()), |value| {
+        (setting.check)(value).map_err(|why| SettingsError::invalid(name, why))
+    })
+}
+
+fn setting_of(kind: &'static Kind, name: &str) -> Result<&'static Setting, SettingsError> {
+    let setting = kind.settings.iter().find(|setting| setting.name == name);
+    setting.ok_or_else(|| SettingsError::Unknown {
+        backend: kind.name,
+        name: name.into(),
+        known: listed(kind.settings()),
+    })
 }
 
 /// The check of a backend's server before an app is declared, if `kind` has one.

@@ -130,10 +130,11 @@ fn row(info: &ConfigInfo, names: &Names) -> [String; 6] {
     [
         info.component.to_string(),
         info.name.clone(),
-        match (&info.from_node, &info.from_label) {
-            (Some(of), _) => format!("value {of} of its node"),
-            (None, Some(label)) => format!("label {} of its node", shown(label)),
-            (None, None) => short(&info.value),
+        match (&info.from_node, &info.from_label, &info.from_site) {
+            (Some(of), ..) => format!("value {of} of its node"),
+            (None, Some(label), _) => format!("label {} of its node", shown(label)),
+            (None, None, Some(of)) => format!("value {} of its site", shown(of)),
+            (None, None, None) => short(&info.value),
         },
         said_by,
         names.short(info.writer),

@@ -22,7 +22,9 @@ use wattle_node_api::from_manifest::{self, ArtifactProperties};
 use wattle_node_api::{
     AppsReply, Client, HistoryReply, MemberStatus, Names, NodesReply, UpdateState,
 };
-use wattle_node_backends::{can_share_data, kind_named, kind_of, shared_data_warnings};
+use wattle_node_backends::{
+    can_share_data, check_site_settings, kind_named, kind_of, shared_data_warnings,
+};
 use wattle_node_local::data_dir;
 use wattle_project::{MANIFEST, Project};
 
@@ -297,7 +299,9 @@ fn invalid_settings(manifest: &Manifest) -> Vec<String> {
     let invalid = manifest.providers.iter().filter_map(|(name, declared)| {
         let ProviderKind::Backend(backend) = &declared.kind else { return None };
         kind_named(backend)?;
-        Some(format!("provider `{name}`: {}", kind_of(backend).err()?))
+        let checked = kind_of(backend)
+            .and_then(|_| check_site_settings(&manifest.site, name, &declared.kind));
+        Some(format!("provider `{name}`: {}", checked.err()?))
     });
     invalid.collect()
 }

@@ -106,7 +106,7 @@ impl SnapshotSources {
         homes.retain(|instance, _| !desired.closed_sites().owns(instance));
         let at_sites = |app: &App| {
             let at = desired.version(&app.name)?.at;
-            Some((app.name.clone(), site_findings(updates, &view, (app, at))?))
+            Some((app.name.clone(), site_findings(updates, (&*view, &*records), (app, at))?))
         };
         let at_sites: BTreeMap<_, _> = apps.iter().filter_map(at_sites).collect();
         let served = (!view.across_gap.is_empty()).then(|| bundles.served_sites(false).ok());

@@ -4,7 +4,8 @@ use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::NodeId;
 use wattle_contracts::record::{
-    Hlc, HomeClaims, OfflineSite, Record, RecordBody, RecordKey, StoreEpochs,
+    Hlc, HomeClaims, OfflineSite, Record, RecordBody, RecordKey, Site, SiteRecord as _, SiteValues,
+    StoreEpochs,
 };
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::outbox::Subscriptions;
@@ -231,6 +232,7 @@ impl Machine {
                     let is_tombstone = current.is_some_and(|record| record.is_tombstone());
                     declares |= matches!(key, RecordKey::App(_) | RecordKey::Link(_));
                     declares |= HomeClaims::is_key(&key) || OfflineSite::cell_of(&key).is_some();
+                    declares |= SiteValues::site_of(&key).or_else(|| Site::site_of(&key)).is_some();
                     has_new_summaries |= matches!(key, RecordKey::Cell(_));
                     if matches!(key, RecordKey::Other(_)) {
                         reports.push(key.clone());

@@ -126,3 +126,50 @@ async fn a_site_switches_only_in_its_own_window_or_when_it_is_told_to() {
     let audit = office.verb(["audit", "query", "--what", "window-overridden", "--json"]).await.ok();
     assert!(audit.contains("window-overridden"), "{audit}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_site_waits_for_a_required_value_and_rolls_a_bad_one_back() {
+    let mesh = TestMesh::new().await;
+    let office = mesh.node("office").label("cell", "hq").start().await;
+    let till = |cell| mesh.node(cell).label("cell", cell).label("role", "till").http();
+    let [_north, mut south] = Up::start_all([till("north"), till("south")]).await;
+    let version = async |number: u32| {
+        let manifest = counter(number, "{ from_site = \"bucket\" }");
+        let manifest = manifest.and("[site]\nbucket = { required = true }\n");
+        manifest.write(&mesh, &format!("{number}.toml")).await
+    };
+    let set = async |site: &str, bucket: &str| {
+        office.verb(["site", "set", site, &format!("bucket={bucket}"), "--yes"]).await.ok();
+    };
+
+    let first = version(1).await;
+    office.apply(&first).await.ok();
+    reaches(&office, "lacks-values lacks-values").await;
+    set("north", "visits").await;
+    let said = office.apply(&first).await.ok();
+    let advice = "wattle site set south bucket=VALUE";
+    assert!(said.starts_with("declared") && said.contains(advice), "{said}");
+    eventually("south is waiting", PATIENCE, async || {
+        let status = office.verb(["status", "counter"]).await.stdout;
+        holds(status.contains("waiting for values at south") && status.contains(advice), status)
+    })
+    .await;
+
+    set("south", "visits").await;
+    reaches(&office, "done done").await;
+
+    // The probe fails with any other bucket, also at the pilot.
+    set("north", "others").await;
+    set("south", "others").await;
+    reaches(&office, "values-went-back values-went-back").await;
+    let status = office.verb(["status", "counter"]).await.stdout;
+    assert!(status.contains("values were rolled back") && status.contains("503"), "{status}");
+    south.kill();
+    south.restart().await;
+    served(south.http().await, "a", "/tea").await;
+
+    set("south", "visits").await;
+    let said = office.apply(&version(2).await).await.ok();
+    assert!(said.contains("north runs version 2 with its previous values"), "{said}");
+    reaches(&office, "values-went-back done").await;
+}

@@ -8,6 +8,7 @@ use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName};
 use wattle_contracts::record::{
     App, ComponentSpec, Declaration, Hlc, Link, LinkKey, Update, Version,
 };
+use wattle_contracts::trust::UnixMillis;
 
 use super::{ConfigOverrides, DesiredState, artifacts_of};
 use crate::links::Links;
@@ -101,6 +102,11 @@ impl AppUpdate {
             return self.update().map(|update| update.since);
         }
         self.site.as_ref().map(|site| site.at)
+    }
+
+    /// The time at which the node's site last changed the time zone of a timer, if the app has sites.
+    pub fn zones_at(&self) -> Option<UnixMillis> {
+        self.site.as_ref().map(|site| site.zones_at)
     }
 
     fn of_other_units(&self) -> &[App] {

@@ -2,6 +2,7 @@
 
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::ReplicationMode::Majority;
+use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Starting, Waiting, Warning};
 use super::{HealthFinding, list};
@@ -93,6 +94,10 @@ pub(super) fn fails_on(id: &ComponentId, node: &ObservedNode<'_>, error: &str) -
     if ReplicaTrouble::of(error) == ReplicaTrouble::Migrating {
         return HealthFinding::new(Starting, format!("{id} is busy on {}", node.display_name()))
             .with_error(error);
+    }
+    if Reason::LacksValue.matches(error) {
+        let text = format!("{id} waits for a value on {}", node.display_name());
+        return HealthFinding::new(Waiting, text).with_error(error);
     }
     HealthFinding::new(Failure, format!("{id} fails on {}", node.display_name())).with_error(error)
 }

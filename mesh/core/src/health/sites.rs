@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::record::{App, ComponentSpec, Hlc};
 use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::wire::reasons::Reason;
 
 use super::FindingLevel::{Failure, Info, Starting, Waiting, Warning};
 use super::availability::{cut_off, fails_on, no_machine, obstacle};
@@ -90,7 +91,15 @@ pub(super) fn assess<'a>(
             health.findings = all.into_iter().map(behind_migrations).collect();
         }
         health.findings.extend(parked(health.backlog, ""));
-        health.findings.extend(health.site.and_then(observer.update));
+        let update = health.site.and_then(observer.update);
+        health.lacks_values = update.as_ref().is_some_and(|finding| finding.level == Waiting);
+        if health.lacks_values {
+            // That finding names all values, and the command that sets them.
+            health.findings.retain(|finding| {
+                !finding.error.as_deref().is_some_and(|why| Reason::LacksValue.matches(why))
+            });
+        }
+        health.findings.extend(update);
         health.state = match health.findings.first().map(|worst| worst.level) {
             _ if health.state.is_silent() => health.state,
             Some(Failure) => ServiceState::Failing,
@@ -120,6 +129,7 @@ impl<'d, 'a> Assessor<'d, 'a> {
                 last_contact: nodes.iter().filter_map(|node| node.last_contact).max(),
                 backlog: Backlog::default(),
                 findings: BTreeSet::new(),
+                lacks_values: false,
                 stores: BTreeMap::new(),
             }
         })

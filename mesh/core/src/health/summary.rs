@@ -47,14 +47,22 @@ pub(super) fn of(health: &AppHealth<'_>, titles: &SiteTitles) -> String {
     };
     let no_contact = format!("no contact with {}", named(&silent));
     let serves = format!("serves{}", at(&serving));
+    let waits = |for_values: bool| {
+        health.sites.iter().any(|site| site.state == Waiting && site.lacks_values == for_values)
+    };
+    let awaited = match (waits(false), waits(true)) {
+        (true, true) => "machines and values",
+        (false, true) => "values",
+        (_, false) => "machines",
+    };
     let (main, rest) = match health.state() {
         Failing => (format!("fails{}", at(&failing)), (!silent.is_empty()).then_some(no_contact)),
         NoContact if serving.is_empty() => (format!("has {no_contact}"), None),
         NoContact => (serves, Some(no_contact)),
         Waiting if serving.is_empty() || waiting.is_empty() => {
-            (format!("waits for machines{}", at(&waiting)), None)
+            (format!("waits for {awaited}{}", at(&waiting)), None)
         }
-        Waiting => (serves, Some(format!("waiting for machines at {}", named(&waiting)))),
+        Waiting => (serves, Some(format!("waiting for {awaited} at {}", named(&waiting)))),
         Starting if serving.is_empty() => (format!("is starting{}", at(&starting)), None),
         Starting => (serves, Some(format!("starting at {}", named(&starting)))),
         Offline => {

@@ -8,7 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::LocalName;
 use wattle_contracts::manifest::Process;
-use wattle_contracts::record::{App, ComponentSpec, Hlc, ProviderKind, ProviderSpec, Update};
+use wattle_contracts::record::{
+    App, ComponentSpec, Hlc, ProviderKind, ProviderSpec, SiteInputs, Update,
+};
+use wattle_contracts::trust::UnixMillis;
 
 use super::{Outcome, StartupProbe};
 
@@ -40,6 +43,8 @@ pub struct SiteVersions {
     pub tried: App,
     /// The time at which that version was declared.
     pub at: Hlc,
+    /// The time at which the site last changed the time zone of one of its timers; 0 if it never has.
+    pub zones_at: UnixMillis,
     /// The versions that other units run, each with only its links and routes to shared parts.
     pub others: Vec<App>,
 }
@@ -250,7 +255,10 @@ impl InForce {
             }),
             bridges: if leads { new.bridges.clone() } else { old.bridges.clone() },
             timers,
-            site: new.site.clone(),
+            site: SiteInputs {
+                unserved: &new.site.unserved | &old.site.unserved,
+                ..new.site.clone()
+            },
             update: None,
         }
     }

@@ -10,13 +10,15 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::trust::UnixMillis;
 
+use super::kept_values::ValueShelf;
+
 /// Maximum number of versions of one app that a node keeps.
 pub const MAX_KEPT_VERSIONS: usize = 32;
 
 /// The state of an app with sites that a node stores beside the records.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct KeptVersions {
-    /// The records that declared the versions which sites run, with their writers' signatures.
+    /// The records that declared the versions which sites run, and the values of the node's own, with their writers' signatures.
     pub records: Vec<Arc<Record>>,
     /// The node's verdict. Its record would not outlast a rotation of the node's key.
     pub verdict: Option<UpdateVerdict>,
@@ -35,6 +37,7 @@ pub(super) struct KnownVersion<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Shelf {
     records: BTreeMap<Version, Arc<Record>>,
+    pub(super) values: ValueShelf,
     /// The ids that the history lacked, and the versions of its records at that time.
     searched: (BTreeSet<String>, Vec<Version>),
     /// The records and the time of the verdict that were last handed to the driver.
@@ -49,8 +52,10 @@ impl Shelf {
         };
         let records = kept.records.iter().filter(is_genuine);
         let records: BTreeMap<_, _> = records.map(|one| (one.version, Arc::clone(one))).collect();
-        let saved = (records.keys().copied().collect(), kept.verdict.as_ref().map(|one| one.at));
-        Self { records, saved, ..Self::default() }
+        let mut shelf =
+            Self { records, values: ValueShelf::load(&kept.records), ..Self::default() };
+        shelf.saved = shelf.state(kept.verdict.as_ref());
+        shelf
     }
 
     /// Keeps `current` and the versions with the `wanted` ids, the most important first, and no others. Those that
@@ -96,18 +101,33 @@ impl Shelf {
 
     /// The state to store, if it has changed since the last call.
     pub(super) fn unsaved(&mut self, verdict: Option<&UpdateVerdict>) -> Option<KeptVersions> {
-        let state = (self.records.keys().copied().collect(), verdict.map(|verdict| verdict.at));
+        let state = self.state(verdict);
         if self.saved == state {
             return None;
         }
         self.saved = state;
-        let records = self.records.values().cloned().collect();
+        let records = self.all().cloned().collect();
         Some(KeptVersions { records, verdict: verdict.cloned() })
     }
 
     /// Makes the next call of [`Shelf::unsaved`] return the state again.
     pub(super) fn mark_unsaved(&mut self) {
         self.saved = Default::default();
+    }
+
+    /// Whether any kept version reads a value of its site.
+    pub(super) fn uses_values(&self) -> bool {
+        let uses = |app: &App| !app.site.uses.is_empty();
+        let mut apps = self.records.values().filter_map(|record| record.app());
+        apps.any(|app| uses(app) || app.update.as_ref().is_some_and(|one| uses(&one.previous)))
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Arc<Record>> {
+        self.records.values().chain(self.values.records())
+    }
+
+    fn state(&self, verdict: Option<&UpdateVerdict>) -> (Vec<Version>, Option<UnixMillis>) {
+        (self.all().map(|record| record.version).collect(), verdict.map(|verdict| verdict.at))
     }
 
     /// The newest record that has the version with this id.

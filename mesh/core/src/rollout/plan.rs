@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{
-    App, Hlc, Record, RolloutUnit, SitePlan, SiteVersion, Update, UpdatePolicy, VersionHealth,
-    WindowOverrides,
+    App, Hlc, Record, RolloutUnit, SitePlan, SiteVersion, TrialSubject, Update, UpdatePolicy,
+    VersionHealth, WindowOverrides,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -43,6 +43,8 @@ struct Tally {
     proven: usize,
     idle: usize,
     failed: BTreeSet<RolloutUnit>,
+    /// The units that run the version, and in which new values have failed.
+    failed_values: BTreeSet<RolloutUnit>,
 }
 
 impl Rollouts {
@@ -82,7 +84,7 @@ impl Rollouts {
     pub fn site_health(&self, app: &App) -> Option<VersionHealth> {
         let update = app.update.as_deref()?;
         let plan = update.sites.as_ref()?;
-        let Tally { proven, idle, failed } = self.tally(app, update, plan);
+        let Tally { proven, idle, failed, .. } = self.tally(app, update, plan);
         let is_released = SiteGate::of(&self.verdicts, &app.name, update, plan) == SiteGate::Open;
         let works = proven > 0 || (idle > 0 && !needs_trial(app, update));
         Some(if is_released && works && failed.is_empty() {
@@ -135,7 +137,7 @@ impl Rollouts {
         }
     }
 
-    /// The update of `declared` once more, with another trial in each unit of `only` in which it has failed.
+    /// The update of `declared` once more, with another trial in each unit of `only` in which it or a value has failed.
     fn repeat(
         &self,
         declared: &App,
@@ -147,8 +149,9 @@ impl Rollouts {
         let selected = nodes.iter().filter(|(labels, _)| only.matches(labels));
         let selected: BTreeSet<RolloutUnit> =
             selected.map(|(labels, _)| unit_of(declared, &plan.label, labels)).collect();
-        let failed = self.tally(declared, update, &plan).failed;
-        for unit in failed.into_iter().filter(|unit| only.is_empty() || selected.contains(unit)) {
+        let Tally { failed, failed_values, .. } = self.tally(declared, update, &plan);
+        let failed = failed.into_iter().chain(failed_values);
+        for unit in failed.filter(|unit| only.is_empty() || selected.contains(unit)) {
             let retries = plan.retries.entry(unit).or_default();
             *retries = retries.saturating_add(1);
             // The operator has asked for one trial outside the window, and not for every later one.
@@ -221,12 +224,24 @@ impl Rollouts {
         let mut tally = Tally::default();
         for unit in self.verdicts.units(&app.name) {
             let verdicts = self.verdicts.unit(&app.name, unit, plan.removed);
-            let trial = unit.trial(&update.id, plan.retries_at(unit));
-            if verdicts.has_failed(&trial) {
-                tally.failed.insert(unit.clone());
-            } else if verdicts.is_proven(&trial) {
+            let last = verdicts.last_trial(&update.id, plan.retries_at(unit));
+            let (trial, subject) = (&last.id, last.subject());
+            if verdicts.has_failed(trial) {
+                match subject {
+                    TrialSubject::Version => _ = tally.failed.insert(unit.clone()),
+                    TrialSubject::Values => _ = tally.failed_values.insert(unit.clone()),
+                    TrialSubject::Both => {}
+                }
+                if subject != TrialSubject::Values {
+                    continue;
+                }
+            }
+
+            if verdicts.has_proven_version(trial) {
                 tally.proven += 1;
-            } else if verdicts.on(&trial).any(|(_, _, site)| site.is_idle) {
+            } else if subject == TrialSubject::Values
+                || verdicts.on(trial).any(|(_, _, site)| site.is_idle)
+            {
                 tally.idle += 1;
             }
         }

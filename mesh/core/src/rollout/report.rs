@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use wattle_contracts::id::{ComponentId, LabelCondition as _, Labels, LocalName, NodeId};
-use wattle_contracts::record::{App, Hlc, RolloutUnit, SitePlan, Update, Window};
+use wattle_contracts::id::{
+    CellName, ComponentId, ConfigName, LabelCondition as _, Labels, LocalName, NodeId,
+};
+use wattle_contracts::record::{App, Hlc, RolloutUnit, SitePlan, TrialSubject, Update, Window};
 use wattle_contracts::trust::UnixMillis;
 
 use super::Rollouts;
@@ -12,6 +14,8 @@ use super::gate::SiteGate;
 use super::kept::version_id;
 use super::unit::{UnitVerdicts, can_run, is_host, site_label, unit_of};
 use super::window::NextSwitch;
+use crate::health::list;
+use crate::sites::{SiteSupply, ValueProblem, lacking_values};
 use crate::statement::Runs;
 
 /// Maximum number of sites that a summary names.
@@ -24,6 +28,10 @@ pub enum SiteUpdate {
     RolledBack(String),
     /// It has failed there for this reason, and the app leaves the rollback to the operators.
     Stopped(String),
+    /// The unit runs it, but its new values have failed for this reason, and it has the proven ones again.
+    ValuesRolledBack(String),
+    /// The unit keeps what it runs until it has these values.
+    LacksValues(LackingValues),
     /// It can't start there for this reason, and the unit keeps trying.
     Obstructed(String),
     /// It is on trial there.
@@ -42,11 +50,45 @@ pub enum SiteUpdate {
     Done,
 }
 
+/// The values that a site needs for a version, and that are missing or invalid.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LackingValues {
+    /// The site, as an argument of a command.
+    site: String,
+    /// The values, each with the reason if it is invalid.
+    values: BTreeMap<ConfigName, Option<String>>,
+}
+
+/// Continues a sentence that begins with the name of the site.
+impl fmt::Display for LackingValues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let described = self.values.iter().map(|(name, why)| match why {
+            Some(why) => format!("a valid `{name}` ({why})"),
+            None => format!("the value `{name}`"),
+        });
+        write!(
+            f,
+            "waits for {}: wattle site set {}",
+            list(&described.collect::<Vec<_>>()),
+            self.site
+        )?;
+        self.values.keys().try_for_each(|name| write!(f, " {name}=VALUE"))
+    }
+}
+
 impl SiteUpdate {
+    /// Whether the unit runs the version, and has nothing left to try.
+    pub fn runs(&self) -> bool {
+        matches!(self, Self::Done | Self::ValuesRolledBack(_))
+    }
+
     /// The error, which only the app's deployers may read.
     pub fn reason(&self) -> Option<&str> {
         match self {
-            Self::RolledBack(why) | Self::Stopped(why) | Self::Obstructed(why) => Some(why),
+            Self::RolledBack(why)
+            | Self::Stopped(why)
+            | Self::ValuesRolledBack(why)
+            | Self::Obstructed(why) => Some(why),
             _ => None,
         }
     }
@@ -66,6 +108,8 @@ impl fmt::Display for SiteUpdate {
         f.write_str(match self {
             Self::RolledBack(_) => "rolled back",
             Self::Stopped(_) => "the update has stopped",
+            Self::ValuesRolledBack(_) => "the new values were rolled back",
+            Self::LacksValues(values) => return write!(f, "{values}"),
             Self::Obstructed(_) => "the new version can't start",
             Self::Updating => "updating",
             Self::Unseen => "has not seen the update yet",
@@ -162,16 +206,19 @@ pub struct SiteReport<'a> {
     id: String,
     label: &'a str,
     staged: Option<(&'a Update, &'a SitePlan)>,
+    supplies: &'a dyn Fn(CellName) -> Option<SiteSupply>,
     gate: SiteGate,
 }
 
 impl Rollouts {
-    /// The report on `app`, as its record from the time `at` declares it; `None` if it has no sites.
+    /// The report on `app`, as its record from the time `at` declares it; `None` if it has no sites. `supplies`
+    /// returns the values of a site, unless this node does not get them.
     pub fn site_report<'a>(
         &'a self,
         app: &'a App,
         at: Hlc,
         now: UnixMillis,
+        supplies: &'a dyn Fn(CellName) -> Option<SiteSupply>,
     ) -> Option<SiteReport<'a>> {
         let label = site_label(app)?;
         let staged =
@@ -187,6 +234,7 @@ impl Rollouts {
             id: version_id(app, at),
             label,
             staged,
+            supplies,
             gate,
         })
     }
@@ -211,6 +259,16 @@ impl SiteReport<'_> {
         units.iter().map(|(unit, hosts)| self.of_unit(unit, hosts)).min()
     }
 
+    /// The reason why the new values of the site `id` have failed with the version that it runs, if they have. That need
+    /// not be the newest version.
+    pub fn failed_values(&self, id: &str) -> Option<String> {
+        let removed = self.staged.map(|(_, plan)| plan.removed).unwrap_or_default();
+        let verdicts =
+            self.rollouts.verdicts.unit(&self.app.name, &RolloutUnit::of_site(id), removed);
+        let latest = verdicts.latest().filter(|one| one.subject == TrialSubject::Values)?;
+        verdicts.failure_of(latest).map(Into::into)
+    }
+
     /// The state over all known `nodes`. In a leaf cell, which knows no other leaf, that view `is_partial`.
     pub fn overview(&self, nodes: &[UnitNode<'_>], is_partial: bool) -> SitesOverview {
         let mut units = BTreeMap::<_, Vec<_>>::new();
@@ -231,8 +289,9 @@ impl SiteReport<'_> {
         let selector = self.staged.map(|(update, _)| {
             if update.only.is_empty() { &update.policy.first } else { &update.only }.to_string()
         });
-        let has_window =
-            units.iter().any(|one| one.is_selected && self.window_at(&one.unit).is_some());
+        let has_window = units
+            .iter()
+            .any(|one| one.is_selected && self.window_at(&one.unit, UnixMillis(0)).is_some());
         let mut overview = SitesOverview {
             phase: SitesPhase::Done,
             units,
@@ -249,16 +308,31 @@ impl SiteReport<'_> {
         let plan = self.staged.map(|(_, plan)| plan);
         let removed = plan.map(|plan| plan.removed).unwrap_or_default();
         let verdicts = self.rollouts.verdicts.unit(&self.app.name, unit, removed);
-        let trial = unit.trial(&self.id, plan.map_or(0, |plan| plan.retries_at(unit)));
-        if let Some(failure) = verdicts.failure(&trial) {
-            let is_manual = self.staged.is_some_and(|(update, _)| update.policy.is_manual);
-            let state = if is_manual { SiteUpdate::Stopped } else { SiteUpdate::RolledBack };
-            return state(failure.why.clone());
+        let supply = self.supply_of(unit);
+        let lacking = supply.as_ref().and_then(|supply| self.lacking_at(supply, hosts));
+        if let Some(values) = lacking.filter(|_| self.is_selected(hosts)) {
+            return SiteUpdate::LacksValues(values);
         }
-        let begun = verdicts.on(&trial).filter(|(of, ..)| hosts.iter().any(|(node, _)| node == of));
+
+        let last = verdicts.last_trial(&self.id, plan.map_or(0, |plan| plan.retries_at(unit)));
+        let (trial, subject) = (last.id.as_str(), last.subject());
+        let current = supply.as_ref().map(|supply| supply.revisions_for(self.app));
+        let changed = supply.zip(current.as_ref()).map(|(supply, all)| supply.changed_by(all));
+        let changed = changed.unwrap_or(UnixMillis(0));
+        let is_outdated = last.version.zip(current).is_some_and(|(tried, now)| tried.values != now);
+        let is_manual = self.staged.is_some_and(|(update, _)| update.policy.is_manual);
+        match (last.version.and_then(|tried| verdicts.failure_of(tried)), subject) {
+            (Some(why), _) if is_manual => return SiteUpdate::Stopped(why.into()),
+            (Some(why), TrialSubject::Version) => return SiteUpdate::RolledBack(why.into()),
+            _ if is_outdated => return self.before_trial(&verdicts, changed),
+            (Some(why), TrialSubject::Values) => return SiteUpdate::ValuesRolledBack(why.into()),
+            (Some(_), TrialSubject::Both) => return self.before_trial(&verdicts, changed),
+            (None, _) => {}
+        }
+
+        let begun = verdicts.on(trial).filter(|(of, ..)| hosts.iter().any(|(node, _)| node == of));
         let begun: Vec<_> = begun.map(|(_, _, site)| site).collect();
-        if verdicts.is_proven(&trial) || (!begun.is_empty() && begun.iter().all(|one| one.is_idle))
-        {
+        if verdicts.is_proven(trial) || (!begun.is_empty() && begun.iter().all(|one| one.is_idle)) {
             return SiteUpdate::Done;
         }
         if let Some(why) = begun.iter().find_map(|site| site.obstacle.clone()) {
@@ -273,13 +347,36 @@ impl SiteReport<'_> {
             SiteGate::Confined if !self.is_selected(hosts) => SiteUpdate::Excluded,
             SiteGate::Waiting(_) if !is_pilot => SiteUpdate::AwaitsPilots,
             SiteGate::Closed(..) if !is_pilot => SiteUpdate::Withheld,
-            _ => self.before_trial(&verdicts),
+            _ => self.before_trial(&verdicts, changed),
         }
     }
 
-    /// The state of a unit that may take the version, and has not begun.
-    fn before_trial(&self, verdicts: &UnitVerdicts<'_>) -> SiteUpdate {
-        let next = self.window_at(verdicts.unit()).and_then(|window| {
+    /// The values of the site that `unit` is, if the app reads any and this node gets them.
+    fn supply_of(&self, unit: &RolloutUnit) -> Option<SiteSupply> {
+        let site = unit.site().filter(|_| !self.app.site.uses.is_empty())?;
+        (self.supplies)(site.parse().ok()?)
+    }
+
+    /// The values that any of `hosts` needs, and that `supply` lacks.
+    fn lacking_at(
+        &self,
+        supply: &SiteSupply,
+        hosts: &[(NodeId, &Labels)],
+    ) -> Option<LackingValues> {
+        let values = supply.values_for(self.app);
+        let problems =
+            hosts.iter().flat_map(|(_, labels)| lacking_values(self.app, &values, labels));
+        let values = problems.map(|problem| match problem {
+            ValueProblem::Invalid { name, why } => (name, Some(why.to_string())),
+            other => (other.name().clone(), None),
+        });
+        let values: BTreeMap<_, _> = values.collect();
+        (!values.is_empty()).then(|| LackingValues { site: supply.as_argument(), values })
+    }
+
+    /// The state of a unit that may take the version, and has not begun. Its values last `changed` at that time.
+    fn before_trial(&self, verdicts: &UnitVerdicts<'_>, changed: UnixMillis) -> SiteUpdate {
+        let next = self.window_at(verdicts.unit(), changed).and_then(|window| {
             NextSwitch::earliest(
                 verdicts.waits().map(|wait| NextSwitch::of(window, wait, self.now)),
             )
@@ -292,9 +389,9 @@ impl SiteReport<'_> {
         }
     }
 
-    /// The maintenance window for which `unit` waits before it begins the version.
-    fn window_at(&self, unit: &RolloutUnit) -> Option<&Window> {
-        let (update, _) = self.staged.filter(|(_, plan)| plan.overrides.at(unit).is_none())?;
+    /// The maintenance window for which `unit` waits before it begins the version, with values that `changed` then.
+    fn window_at(&self, unit: &RolloutUnit, changed: UnixMillis) -> Option<&Window> {
+        let (update, _) = self.staged.filter(|(_, plan)| !plan.overrides.covers(unit, changed))?;
         update.policy.window.as_ref()
     }
 
@@ -358,7 +455,7 @@ impl SiteReport<'_> {
 impl SitesOverview {
     /// The number of units that run the newest version.
     pub fn done(&self) -> usize {
-        self.units.iter().filter(|one| one.update == SiteUpdate::Done).count()
+        self.units.iter().filter(|one| one.update.runs()).count()
     }
 
     /// Describes the state for operators. The reasons of failures appear only `with_reasons`.
@@ -369,6 +466,9 @@ impl SitesOverview {
         let mut parts = vec![match (self.phase, &self.gate) {
             (SitesPhase::Done, _) => return "updated".into(),
             (_, SiteGate::Closed(pilot, why)) => {
+                // A pilot's report to all sites may leave the reason out.
+                let own = self.units.iter().find(|one| one.unit == *pilot);
+                let why = own.and_then(|one| one.update.reason()).unwrap_or(why);
                 let head =
                     if self.phase == SitesPhase::RolledBack { "rolled back" } else { "stopped" };
                 return format!(
@@ -387,6 +487,9 @@ impl SitesOverview {
                         Some(one) if !one.is_reachable => format!("no contact with {pilot}"),
                         Some(UnitStatus { update: SiteUpdate::AwaitsWindow(next), .. }) => {
                             format!("{pilot} {next}")
+                        }
+                        Some(UnitStatus { update: SiteUpdate::LacksValues(_), .. }) => {
+                            format!("{pilot} lacks a value")
                         }
                         Some(_) => format!("{pilot} has not proven it"),
                     }
@@ -418,10 +521,24 @@ impl SitesOverview {
         let is_named = matches!(self.gate, SiteGate::Waiting(_));
         parts.extend(silent.filter(|_| !is_named).map(|sites| format!("no contact with {sites}")));
         parts.extend(self.describe_windows().filter(|_| !is_named));
+        parts.extend(self.describe_lacking());
         let waits = |(name, labels)| format!("{name} waits for nodes with {labels}");
         parts.extend(self.unplaced.iter().map(waits));
         parts.retain(|part| !part.is_empty());
         parts.join("; ")
+    }
+
+    /// Describes the units that wait for values, if there are any.
+    fn describe_lacking(&self) -> Option<String> {
+        let lacking =
+            self.units.iter().filter(|one| matches!(one.update, SiteUpdate::LacksValues(_)));
+        match lacking.collect::<Vec<_>>().as_slice() {
+            [only] => Some(format!("{} {}", only.unit, only.update)),
+            all => {
+                let sites = named(all.iter().map(|one| one.unit.to_string()).collect())?;
+                Some(format!("{sites} wait for values"))
+            }
+        }
     }
 
     /// Describes the units that wait for their maintenance window, if there are any.
@@ -443,7 +560,7 @@ impl SitesOverview {
             one.is_reachable && matches!(one.update, SiteUpdate::Updating | SiteUpdate::Unseen)
         });
         let is_rolled_back = any(|one| matches!(one.update, SiteUpdate::RolledBack(_)))
-            && !any(|one| matches!(one.update, SiteUpdate::Done | SiteUpdate::Stopped(_)));
+            && !any(|one| one.update.runs() || matches!(one.update, SiteUpdate::Stopped(_)));
         let is_unknown = |pilot: &RolloutUnit| self.units.iter().all(|one| one.unit != *pilot);
         let is_scheduled = any(|one| one.update.next_switch().is_some());
         let is_on_schedule = |pilot: &RolloutUnit| {
@@ -460,7 +577,9 @@ impl SitesOverview {
             SiteGate::Open if is_scheduled => SitesPhase::Scheduled,
             _ if is_rolled_back => SitesPhase::RolledBack,
             SiteGate::Confined => SitesPhase::Confined,
-            _ if self.done() == self.units.len() && self.unplaced.is_empty() => SitesPhase::Done,
+            _ if !any(|one| one.update != SiteUpdate::Done) && self.unplaced.is_empty() => {
+                SitesPhase::Done
+            }
             SiteGate::Waiting(_) | SiteGate::Closed(..) => SitesPhase::Blocked,
             SiteGate::Open => SitesPhase::Partial,
         }

@@ -3,10 +3,14 @@
 //! The node rewrites the declared update into one of its own unit: from the version that the unit ran to the one that
 //! it may take, under an id that only this unit uses. Waves, probes and rollback then work as in an app without sites.
 
-use wattle_contracts::id::{AppName, LabelCondition as _, LabelSelector, Labels, NodeId};
+use std::collections::BTreeSet;
+
+use wattle_contracts::id::{
+    AppName, ConfigName, LabelCondition as _, LabelSelector, Labels, NodeId,
+};
 use wattle_contracts::record::{
-    App, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit, SitePlan, SiteVerdict, SiteVersion,
-    Update, UpdatePolicy, UpdateVerdict, Window,
+    App, FailedVersion, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit, SitePlan, SiteVerdict,
+    SiteVersion, TrialSubject, Update, UpdatePolicy, UpdateVerdict, ValuePlace, Window,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -14,21 +18,29 @@ use super::begin::affected;
 use super::gate::SiteGate;
 use super::in_force::with_homes;
 use super::kept::{KnownVersion, Shelf, version_id};
-use super::unit::{UnitVerdicts, is_host, site_label, unit_of};
+use super::kept_values::KnownValues;
+use super::unit::{UnitVerdicts, is_host, precedence, site_label, unit_of};
+use super::values::{Choice, ValueChooser, affected_by_values};
 use super::verdicts::{Fact, Verdicts};
 use super::window::{Postponed, zone_of};
 use super::{Declared, Outcome, Rollouts, on_trial};
+use crate::sites::{SiteSupply, fill_values};
 
 /// Number of failed trials that a verdict remembers.
 const MAX_FAILED_TRIALS: usize = 8;
 
+/// The failure that a pilot reports to all sites, if the real one may contain one of its values.
+const WITHHELD_REASON: &str = "run `wattle status` at a central site for the reason";
+
 /// The trial in this node's unit.
 #[derive(Debug)]
 pub(super) struct SiteTrial {
-    /// The version on trial, with the unit's own update.
+    /// The version on trial, with the site's values and the unit's own update.
     pub(super) app: App,
     /// The time of its declaration.
     pub(super) at: Hlc,
+    /// The time at which the site last changed the time zone of one of its timers.
+    pub(super) zones_at: UnixMillis,
     pub(super) unit: RolloutUnit,
     /// The labels of this node.
     pub(super) labels: Labels,
@@ -48,6 +60,8 @@ pub(super) struct SiteTrial {
     /// If this node reports the trial to all sites: whether the record names its unit as a pilot.
     pilot: Option<bool>,
     abandoned: Option<String>,
+    setback: Option<FailedVersion>,
+    lacks: BTreeSet<ConfigName>,
 }
 
 /// The inputs of the choice of a unit's version.
@@ -60,6 +74,8 @@ struct Situation<'a> {
     unit: UnitVerdicts<'a>,
     /// The versions that the unit has run, each with whether this node ran it.
     held: Vec<(bool, SiteVersion)>,
+    /// Whether those are from the time when this node was in another unit.
+    has_moved: bool,
     /// The update with its plan and gate; `None` if all nodes take the version at once.
     staged: Option<(&'a Update, &'a SitePlan, SiteGate)>,
 }
@@ -85,30 +101,41 @@ impl Rollouts {
         let unit = unit_of(app, label, labels);
         let undivided = self.undivided.get(&app.name).copied();
         let at = record.version.at;
-        let situation = Situation::new(self.me, (app, at), labels, unit, &self.verdicts, undivided);
-        let opened = self.sites.get(&app.name).and_then(|site| site.opened.clone());
-        let (mut target, mut is_own_base) = situation.target();
-        let mut awaited = None;
-        if let Some((window, kept)) = situation.postponement(&target, opened.as_deref()) {
-            awaited = Some((target, window, zone_of(app, labels, &get)));
-            (target, is_own_base) = kept;
-        }
-        let held = situation.held.iter().map(|(_, version)| version.id.as_str());
-        let in_use = self.verdicts.marked(&app.name, Fact::InUse);
-        let wanted: Vec<&str> =
-            [target.id.as_str()].into_iter().chain(held).chain(in_use).collect();
+        let mut situation =
+            Situation::new(self.me, (app, at), labels, unit, &self.verdicts, undivided);
+        let version = situation.target();
+
         let shelf = self.shelves.entry(app.name.clone()).or_default();
-        shelf.stock(&app.name, record, &wanted, get);
-        let base = if is_own_base { Some(target.clone()) } else { situation.base(&target, shelf) };
-        let mut trial = situation.trial(self.me, label, (target, base), shelf);
+        let known = situation.stock(shelf, record, &version.0, &get);
+        let shelf = &*shelf;
+        situation.held = situation.usable_held(shelf, &known);
+        let chooser = situation.chooser(shelf, &known);
+        let mut choice = chooser.choose(version, situation.running());
+
+        let opened = self.sites.get(&app.name).and_then(|site| site.opened.clone());
+        let mut awaited = None;
+        if let Some((window, kept)) =
+            situation.postponement(&choice.target, &chooser, opened.as_deref())
+        {
+            awaited = Some((choice.target.clone(), window));
+            (choice.target, choice.is_own_base) = kept;
+        }
+
+        let base = if choice.is_own_base {
+            Some(choice.target.clone())
+        } else {
+            situation.base(&choice.target, &chooser)
+        };
+        let mut trial = situation.trial(self.me, label, (choice, base), &chooser);
         trial.opened = opened;
-        trial.postponed = awaited.and_then(|(version, window, zone)| {
+        trial.postponed = awaited.and_then(|(version, window)| {
+            let changed = (!version.values.is_empty()).then(|| known.current.declared_at());
             Some(Postponed {
                 trial: version.trial(&trial.unit),
                 app: shelf.find(&version.id)?.app.alone(),
-                declared: at,
+                declared: at.max(changed.unwrap_or_default()),
                 window: window.clone(),
-                zone,
+                zone: zone_of(app, labels, &get),
                 since: None,
             })
         });
@@ -138,15 +165,66 @@ impl<'a> Situation<'a> {
         let mut held = of_unit.held();
         // A neighbour's verdict may arrive before the declaration that it is about.
         held.retain(|(node, version)| *node == me || version.since <= at);
+        let mut has_moved = false;
         if held.is_empty() {
             // The node may have been in another unit.
             let own = verdicts.get(me, &app.name).map(|verdict| (me, verdict));
+            has_moved = own
+                .is_some_and(|(_, own)| RolloutUnit::of_trial(&own.update).as_ref() != Some(&unit));
             held = UnitVerdicts::new(unit, own, removed).held();
         }
         let undivided = undivided.filter(|since| *since >= removed);
         held.extend(undivided.map(|at| (me, SiteVersion::new(SiteVersion::id_at(at), at))));
         let held = held.into_iter().map(|(node, version)| (node == me, version)).collect();
-        Self { app, at, labels, verdicts, unit: of_unit, held, staged }
+        Self { app, at, labels, verdicts, unit: of_unit, held, has_moved, staged }
+    }
+
+    /// Has `shelf` keep the versions and values that the unit runs or tries, with `target`, and those versions that
+    /// other units run. `record` is the app's, and `get` looks up any other.
+    fn stock<'r>(
+        &self,
+        shelf: &mut Shelf,
+        record: &Record,
+        target: &SiteVersion,
+        get: impl Fn(&RecordKey) -> Option<&'r Record>,
+    ) -> KnownValues {
+        let held = self.held.iter().map(|(_, version)| version);
+        let own: Vec<&SiteVersion> =
+            [target].into_iter().chain(held).chain(self.unit.latest()).collect();
+        let in_use = self.verdicts.marked(&self.app.name, Fact::InUse);
+        let ids: Vec<&str> = own.iter().map(|version| version.id.as_str()).chain(in_use).collect();
+        shelf.stock(&self.app.name, record, &ids, &get);
+
+        let site = SiteSupply::site_of(self.labels);
+        let is_on_trial = shelf.uses_values() && self.unit.unit().site() == Some(site.as_str());
+        let revisions: Vec<_> = own.iter().map(|version| &version.values).collect();
+        shelf.values.stock((site, is_on_trial), &revisions, get)
+    }
+
+    fn chooser<'s>(&'s self, shelf: &'s Shelf, known: &'s KnownValues) -> ValueChooser<'s> {
+        ValueChooser { shelf, known, unit: &self.unit, labels: self.labels }
+    }
+
+    /// The held versions to which this node could return, given the values that it knows.
+    fn usable_held(&self, shelf: &Shelf, known: &KnownValues) -> Vec<(bool, SiteVersion)> {
+        let chooser = self.chooser(shelf, known);
+        let usable = |(is_own, version): &(bool, SiteVersion)| {
+            // The values of another site must not come back at this one.
+            let version = if self.has_moved {
+                SiteVersion { proven_values: None, ..chooser.with_current_values(version) }
+            } else {
+                version.clone()
+            };
+
+            // A neighbour's verdict may arrive before the values that it is about.
+            let current = chooser.with_current_values(&version);
+            let is_ahead = chooser.values(&version).is_none()
+                && shelf.find(&version.id).is_some()
+                && version.values.rank() > current.values.rank();
+            // A node that needs none of the values takes a version without them.
+            (!is_ahead && chooser.lacks(&version).is_empty()).then_some((*is_own, version))
+        };
+        self.held.iter().filter_map(usable).collect()
     }
 
     /// The version that the unit is to try, and whether it takes that without a trial.
@@ -155,7 +233,7 @@ impl<'a> Situation<'a> {
         let Some((update, plan, gate)) = &self.staged else { return (newest, true) };
         let newest = SiteVersion { retries: plan.retries_at(self.unit.unit()), ..newest };
         let previous = SiteVersion::new(plan.previous_id.clone(), update.since);
-        let is_admitted = self.unit.on(&newest.trial(self.unit.unit())).next().is_some()
+        let is_admitted = self.unit.last_trial(&newest.id, newest.retries).version.is_some()
             || match gate {
                 SiteGate::Open => true,
                 SiteGate::Confined => update.only.matches(self.labels),
@@ -189,7 +267,7 @@ impl<'a> Situation<'a> {
     /// The version that the unit runs, unless it is trying another.
     fn running(&self) -> Option<&SiteVersion> {
         let held = self.held.iter().map(|(_, version)| version);
-        held.max_by_key(|version| (version.proven, version.since))
+        held.max_by_key(|version| precedence(version))
     }
 
     /// The [target](Self::target) of a unit that runs `running`, and begins no other trial.
@@ -206,6 +284,7 @@ impl<'a> Situation<'a> {
     fn postponement(
         &self,
         target: &SiteVersion,
+        chooser: &ValueChooser<'_>,
         opened: Option<&str>,
     ) -> Option<(&'a Window, (SiteVersion, bool))> {
         let (update, plan) = self.staged.as_ref().map(|(update, plan, _)| (*update, *plan))?;
@@ -214,26 +293,34 @@ impl<'a> Situation<'a> {
         let running = self.running()?;
 
         let trial = target.trial(self.unit.unit());
-        let has_begun = running.id == target.id || self.unit.on(&trial).next().is_some();
-        let is_overridden = target.id == update.id && plan.overrides.at(self.unit.unit()).is_some();
+        let changes_nothing = running.id == target.id
+            && (running.values == target.values
+                || chooser.values(running) == chooser.values(target));
+        let has_begun = changes_nothing || self.unit.on(&trial).next().is_some();
+        let changed = chooser.known.current.changed_by(&target.values);
+        let is_overridden =
+            target.id == update.id && plan.overrides.covers(self.unit.unit(), changed);
         let may_begin = is_overridden || opened == Some(trial.as_str());
         (!has_begun && !may_begin).then(|| (window, self.unchanged(running)))
     }
 
     /// The version to which a failure of `target` rolls the unit back.
-    fn base(&self, target: &SiteVersion, shelf: &Shelf) -> Option<SiteVersion> {
+    fn base(&self, target: &SiteVersion, chooser: &ValueChooser<'_>) -> Option<SiteVersion> {
         let trial = target.trial(self.unit.unit());
         let mut bases = self.unit.on(&trial).filter_map(|(_, _, site)| site.base.as_ref());
-        if let Some(itself) = bases.find(|base| base.id == target.id) {
+        if let Some(itself) = bases.find(|base| base.is_same_as(target)) {
             return Some(itself.clone());
         }
-        let earlier = self
-            .held
-            .iter()
-            .filter(|(_, version)| version.id != target.id && version.since < target.since);
+        let earlier = self.held.iter().filter(|(_, version)| {
+            if version.id == target.id {
+                return version.values != target.values;
+            }
+            version.since < target.since
+        });
         // A node that had nothing to prove may be ahead of those that run the components.
         let best = earlier.max_by_key(|(is_own, version)| {
-            (shelf.find(&version.id).is_some(), version.proven, *is_own, version.since)
+            let (proven, proven_values, since, values) = precedence(version);
+            (chooser.values(version).is_some(), proven, proven_values, *is_own, since, values)
         });
         best.map(|(_, version)| version.clone())
     }
@@ -250,11 +337,13 @@ impl<'a> Situation<'a> {
         &self,
         me: NodeId,
         label: &str,
-        (target, base): (SiteVersion, Option<SiteVersion>),
-        shelf: &Shelf,
+        (choice, base): (Choice, Option<SiteVersion>),
+        chooser: &ValueChooser<'_>,
     ) -> SiteTrial {
+        let Choice { target, setback, lacks, .. } = choice;
+        let ValueChooser { shelf, known, .. } = *chooser;
         let (name, unit) = (&self.app.name, self.unit.unit().clone());
-        // A node that has no record of a version leaves it to the others of its unit.
+        // A node that has no record of a version or of its values leaves it to the others of its unit.
         let nothing = App::new(name.clone());
         let find = |version: Option<&SiteVersion>| {
             let at = version.map(|version| version.since).unwrap_or_default();
@@ -262,11 +351,22 @@ impl<'a> Situation<'a> {
             known.unwrap_or(KnownVersion { app: &nothing, at, policy: None })
         };
         let (new, old) = (find(Some(&target)), find(base.as_ref()));
-        let (app, previous) = (with_homes(new.app, self.app), with_homes(old.app, self.app));
+        let filled = |app: &App, version: Option<&SiteVersion>| {
+            let app =
+                version.and_then(|version| known.fill(&with_homes(app, self.app), &version.values));
+            app.unwrap_or_else(|| nothing.clone())
+        };
+        let (app, previous) = (filled(new.app, Some(&target)), filled(old.app, base.as_ref()));
         let newest = version_id(self.app, self.at);
-        let is_pilot = target.id == newest && self.is_pilot() && is_host(self.app, self.labels);
+        let is_at_newest =
+            target.id == newest || setback.as_ref().is_some_and(|one| one.version.id == newest);
+        let is_pilot = is_at_newest && self.is_pilot() && is_host(self.app, self.labels);
         let mut policy = new.policy.cloned().unwrap_or_default();
-        let affected = affected(&previous, &app, &policy, policy != UpdatePolicy::default());
+        let affected = if base.as_ref().is_some_and(|base| base.id == target.id) {
+            affected_by_values(&previous, &app, &policy)
+        } else {
+            affected(&previous, &app, &policy, policy != UpdatePolicy::default())
+        };
         policy.first = LabelSelector::new();
         if base.is_none() && !is_pilot {
             // Nothing could follow from a failure after the probe.
@@ -279,11 +379,15 @@ impl<'a> Situation<'a> {
         let update = Update { affected, ..Update::new(id, previous, old.at, policy, deadline) };
         let planned = self.staged.as_ref().and_then(|(_, plan, _)| plan.pilots.as_ref());
         let is_marked = |fact| self.verdicts.is_marked(name, fact, &newest);
+        let zones =
+            new.app.site.uses.iter().filter(|one| matches!(one.place, ValuePlace::TimerZone(_)));
+        let zones_at = zones.map(|one| target.values.of(&one.value)).max();
         SiteTrial {
             app: App { update: Some(Box::new(update)), ..app },
             at: new.at,
+            zones_at: zones_at.unwrap_or(UnixMillis(0)),
             labels: self.labels.clone(),
-            others: self.others(&newest, target.id == newest, shelf),
+            others: self.others(&newest, target.id == newest, chooser),
             postponed: None,
             opened: None,
             newest: self.app.clone(),
@@ -292,6 +396,8 @@ impl<'a> Situation<'a> {
             pilot: planned.filter(|_| is_pilot).map(|pilots| pilots.contains(&unit)),
             abandoned: (is_marked(Fact::Failed) && !is_marked(Fact::Proven))
                 .then(|| newest.clone()),
+            setback,
+            lacks,
             unit,
             target,
             base,
@@ -299,7 +405,12 @@ impl<'a> Situation<'a> {
     }
 
     /// The versions that any unit runs or is about to try. `is_current` tells whether this unit has begun the `newest`.
-    fn others(&self, newest: &str, is_current: bool, shelf: &Shelf) -> Vec<(App, bool)> {
+    fn others(
+        &self,
+        newest: &str,
+        is_current: bool,
+        chooser: &ValueChooser<'_>,
+    ) -> Vec<(App, bool)> {
         let Some((update, _, gate)) = &self.staged else { return Vec::new() };
         let in_use = |id: &str| self.verdicts.is_marked(&self.app.name, Fact::InUse, id);
         let is_expected = match gate {
@@ -310,7 +421,10 @@ impl<'a> Situation<'a> {
         };
         let earlier = self.verdicts.marked(&self.app.name, Fact::InUse).filter(|id| *id != newest);
         let ids = (is_expected || in_use(newest)).then_some(newest).into_iter().chain(earlier);
-        let other = |id: &str| Some((with_homes(shelf.find(id)?.app, self.app), id == newest));
+        let other = |id: &str| {
+            let app = with_homes(chooser.shelf.find(id)?.app, self.app);
+            Some((fill_values(&app, &chooser.known.current.values_for(&app)), id == newest))
+        };
         ids.filter_map(other).collect()
     }
 }
@@ -339,11 +453,12 @@ impl SiteTrial {
     pub(super) fn verdict(&self, last: Option<&UpdateVerdict>) -> SiteVerdict {
         let (base, abandoned) = (self.base.clone(), self.abandoned.clone());
         let waits = self.postponed.as_ref().and_then(Postponed::report);
+        let (setback, lacks) = (self.setback.clone(), self.lacks.clone());
         let known = last.and_then(|last| Some((last, last.site.as_deref()?)));
         let mut failed = Vec::new();
         if let Some((last, known)) = known {
             if last.update == self.target.trial(&self.unit) {
-                return SiteVerdict { base, abandoned, waits, ..known.clone() };
+                return SiteVerdict { base, abandoned, waits, setback, lacks, ..known.clone() };
             }
             failed.clone_from(&known.failed);
             if last.failure.is_some() && !failed.contains(&last.update) {
@@ -352,18 +467,50 @@ impl SiteTrial {
             failed.drain(..failed.len().saturating_sub(MAX_FAILED_TRIALS));
         }
         let target = self.target.clone();
-        SiteVerdict { target, base, is_idle: false, obstacle: None, failed, abandoned, waits }
+        SiteVerdict {
+            target,
+            base,
+            is_idle: false,
+            obstacle: None,
+            failed,
+            abandoned,
+            waits,
+            setback,
+            lacks,
+        }
     }
 
     /// The report of a pilot to all sites, if there is anything to report.
     pub(super) fn pilot_verdict(&self, rollouts: &Rollouts, app: &AppName) -> Option<PilotVerdict> {
         let (is_planned, update) = (self.pilot?, self.app.update.as_deref()?);
-        let mut report = PilotVerdict { trial: update.id.clone(), is_proven: false, failure: None };
-        match rollouts.outcome(app, update) {
+        // The other sites know neither the values of this one nor their revisions.
+        let version = self.setback.as_ref().map_or(&self.target, |setback| &setback.version);
+        let trial = self.unit.trial(&version.id, version.retries);
+        let mut report = PilotVerdict { trial, is_proven: false, failure: None };
+        if self.setback.is_some() {
+            return Some(PilotVerdict { failure: Some(WITHHELD_REASON.into()), ..report });
+        }
+
+        let outcome = match (self.target.subject, rollouts.outcome(app, update)) {
+            (TrialSubject::Values, _) => {
+                let verdicts = rollouts.verdicts.unit(app, &self.unit, Hlc::default());
+                if verdicts.has_proven_version(&update.id) {
+                    return Some(PilotVerdict { is_proven: true, ..report });
+                }
+                let stored = rollouts.verdicts.pilots.get(&rollouts.me)?.apps.get(app);
+                return stored.filter(|stored| stored.trial == report.trial).cloned();
+            }
+            // The trial with the proven values decides.
+            (TrialSubject::Both, Outcome::WentBack(_)) => Outcome::UnderWay,
+            (_, outcome) => outcome,
+        };
+        match outcome {
             Outcome::UnderWay if is_planned => return None,
             Outcome::UnderWay => {}
             Outcome::WentBack(failure) | Outcome::Stopped(failure) => {
-                report.failure = Some(failure.why);
+                let has_values = !self.newest.site.uses.is_empty();
+                report.failure =
+                    Some(if has_values { WITHHELD_REASON.into() } else { failure.why });
             }
             Outcome::Done => {
                 // A pilot without a reachable node for the changed components has proven nothing.

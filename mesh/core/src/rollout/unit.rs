@@ -1,10 +1,14 @@
 //! The units of an app with sites, and the history of one unit as its nodes' verdicts tell it.
 
-use wattle_contracts::id::{CellName, LabelCondition as _, Labels, NodeId};
+use std::num::NonZeroU64;
+
+use wattle_contracts::id::{CellName, ConfigName, LabelCondition as _, Labels, NodeId};
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, RolloutUnit, SiteVerdict, SiteVersion, UpdateFailure, UpdateVerdict,
-    WindowWait,
+    App, ComponentSpec, Hlc, RolloutUnit, SiteVerdict, SiteVersion, TrialSubject, UpdateFailure,
+    UpdateVerdict, WindowWait,
 };
+
+use crate::sites::{SiteSupply, reads_values};
 
 /// The label whose values are the sites that update `app` one by one; `None` if all its nodes update together.
 pub fn site_label(app: &App) -> Option<&str> {
@@ -12,8 +16,12 @@ pub fn site_label(app: &App) -> Option<&str> {
     planned.map(|plan| plan.label.as_str()).or_else(|| per_label(app))
 }
 
-/// The label of the app's `per`. Of several it is `cell`, or else that of the first component.
+/// The label of the app's `per`. Of several it is `cell`, or else that of the first component. An app that reads
+/// the values of its sites has `cell` in any case.
 pub(super) fn per_label(app: &App) -> Option<&str> {
+    if !app.site.uses.is_empty() {
+        return Some(CellName::LABEL);
+    }
     let components = app.components.values().map(|spec| &spec.per);
     let providers = app.providers.values().map(|spec| &spec.per);
     let labels = components.chain(providers).filter_map(Option::as_deref);
@@ -36,6 +44,10 @@ pub(super) fn unit_of(app: &App, label: &str, labels: &Labels) -> RolloutUnit {
     if let Some(unit) = offline_unit(app, labels) {
         return unit;
     }
+    // Only the nodes that have the same values can prove them together.
+    if reads_values(app, labels) {
+        return RolloutUnit::of_site(SiteSupply::site_of(labels).as_str());
+    }
     let runs = |is_shared: bool| {
         app.components.values().any(|spec| spec.per.is_none() == is_shared && can_run(spec, labels))
     };
@@ -50,6 +62,21 @@ fn offline_unit(app: &App, labels: &Labels) -> Option<RolloutUnit> {
     let offline = &app.update.as_ref()?.sites.as_ref()?.offline;
     let cell = labels.get(CellName::LABEL).map_or(CellName::DEFAULT, String::as_str);
     offline.contains(cell).then(|| RolloutUnit::of_site(cell))
+}
+
+/// The last trial of one version in a unit, whatever its values were.
+pub(super) struct LastTrial<'a> {
+    /// Its id.
+    pub(super) id: String,
+    /// The version with its values; `None` if the unit has begun no trial of it.
+    pub(super) version: Option<&'a SiteVersion>,
+}
+
+impl LastTrial<'_> {
+    /// What it changes.
+    pub(super) fn subject(&self) -> TrialSubject {
+        self.version.map(|version| version.subject).unwrap_or_default()
+    }
 }
 
 /// The verdicts of the nodes of one unit.
@@ -124,7 +151,53 @@ impl<'a> UnitVerdicts<'a> {
     /// The newest version that the unit has begun to try.
     pub(super) fn latest(&self) -> Option<&'a SiteVersion> {
         let targets = self.all.iter().map(|(_, _, site)| &site.target);
-        targets.max_by_key(|target| (target.since, target.retries))
+        targets.max_by_key(|target| self.order(target))
+    }
+
+    /// The last trial of the version `id` after `retries` failed ones.
+    pub(super) fn last_trial(&self, id: &str, retries: u32) -> LastTrial<'a> {
+        let targets = self.all.iter().map(|&(_, _, site)| &site.target);
+        let all = targets.chain(self.setbacks().map(|(version, _)| version));
+        let all = all.filter(|version| version.id == id && version.retries == retries);
+        let version = all.max_by_key(|version| self.order(version));
+        let id = version.map_or_else(|| self.unit.trial(id, retries), |one| one.trial(&self.unit));
+        LastTrial { id, version }
+    }
+
+    /// The reason why the trial of `version` has failed, if a node still reports it.
+    pub(super) fn failure_of(&self, version: &SiteVersion) -> Option<&'a str> {
+        let trial = version.trial(&self.unit);
+        let mut setbacks = self.setbacks().filter(|(failed, _)| failed.trial(&self.unit) == trial);
+        let current = self.failure(&trial).map(|failure| failure.why.as_str());
+        current.or_else(|| setbacks.next().map(|(_, why)| why))
+    }
+
+    /// The versions that have failed with all their values, each with the reason.
+    pub(super) fn setbacks(&self) -> impl Iterator<Item = (&'a SiteVersion, &'a str)> {
+        let setbacks = self.all.iter().filter_map(|&(_, _, site)| site.setback.as_ref());
+        setbacks.map(|setback| (&setback.version, setback.why.as_str()))
+    }
+
+    /// The values of the site that its nodes lack.
+    pub(super) fn lacks(&self) -> impl Iterator<Item = &'a ConfigName> {
+        self.all.iter().flat_map(|&(_, _, site)| &site.lacks)
+    }
+
+    /// Whether the unit has proven the version of `trial`, in that trial or before it tried other values.
+    pub(super) fn has_proven_version(&self, trial: &str) -> bool {
+        self.on(trial).any(|(_, verdict, site)| {
+            let base = site.base.as_ref().filter(|_| site.target.subject == TrialSubject::Values);
+            verdict.is_done
+                || base.is_some_and(|base| base.id == site.target.id && base.proven == base.since)
+        })
+    }
+
+    /// The position of `version` among the unit's trials. One of a version with new values is followed by another
+    /// with earlier values, if it fails.
+    fn order(&self, version: &SiteVersion) -> (Hlc, u32, bool, u64, TrialSubject) {
+        let is_followed =
+            version.subject == TrialSubject::Both && self.has_failed(&version.trial(&self.unit));
+        (version.since, version.retries, !is_followed, version.values.rank(), version.subject)
     }
 
     /// The versions that each node has seen the unit run, except those that have failed in it.
@@ -135,7 +208,9 @@ impl<'a> UnitVerdicts<'a> {
             if verdict.failure.is_none() && (verdict.is_done || site.is_idle) {
                 let unchanged = site.base.as_ref().filter(|_| !verdict.is_done);
                 let proven = unchanged.map_or(site.target.since, |base| base.proven);
-                held.push((*node, SiteVersion { proven, ..site.target.clone() }));
+                let own = NonZeroU64::new(site.target.values.rank());
+                let proven_values = unchanged.map_or(own, |base| base.proven_values);
+                held.push((*node, SiteVersion { proven, proven_values, ..site.target.clone() }));
             }
         }
         held.retain(|(_, version)| {
@@ -146,8 +221,7 @@ impl<'a> UnitVerdicts<'a> {
 
     /// The version that the unit runs, unless it is trying another.
     pub(super) fn running(&self) -> Option<SiteVersion> {
-        let held = self.held().into_iter().map(|(_, version)| version);
-        held.max_by_key(|version| (version.proven, version.since))
+        self.held().into_iter().map(|(_, version)| version).max_by_key(precedence)
     }
 
     /// The ids of the versions that its nodes report as [abandoned](SiteVerdict::abandoned).
@@ -158,4 +232,9 @@ impl<'a> UnitVerdicts<'a> {
     fn failed_earlier(&self) -> impl Iterator<Item = &'a str> {
         self.all.iter().flat_map(|(_, _, site)| &site.failed).map(String::as_str)
     }
+}
+
+/// The order of the versions that a unit has run, by which the last one counts as running.
+pub(super) fn precedence(version: &SiteVersion) -> (Hlc, Option<NonZeroU64>, Hlc, u64) {
+    (version.proven, version.proven_values, version.since, version.values.rank())
 }

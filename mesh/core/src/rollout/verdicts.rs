@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{AppName, NodeId};
 use wattle_contracts::record::{
-    Hlc, PilotVerdicts, RolloutUnit, SiteVersion, UpdateVerdict, UpdateVerdicts,
+    Hlc, PilotVerdicts, RolloutUnit, SiteVersion, TrialSubject, UpdateVerdict, UpdateVerdicts,
 };
 
 use super::unit::UnitVerdicts;
@@ -181,11 +181,15 @@ fn marks(verdicts: &UnitVerdicts<'_>) -> BTreeSet<Mark> {
     let Some(latest) = verdicts.latest() else { return marks };
     let trial = latest.trial(verdicts.unit());
     let is_site = verdicts.unit().site().is_some();
-    if verdicts.has_failed(&trial) {
+    // The failure of a value says nothing about the version.
+    if latest.subject == TrialSubject::Version && verdicts.has_failed(&trial) {
         marks.extend(is_site.then(|| mark(Fact::Failed, latest)));
     } else {
         marks.insert(mark(Fact::InUse, latest));
-        marks.extend((is_site && verdicts.is_proven(&trial)).then(|| mark(Fact::Proven, latest)));
+        let is_proven = is_site && verdicts.has_proven_version(&trial);
+        marks.extend(is_proven.then(|| mark(Fact::Proven, latest)));
     }
+    let passed_over = verdicts.setbacks().filter(|(failed, _)| is_site && failed.id != latest.id);
+    marks.extend(passed_over.map(|(failed, _)| mark(Fact::Failed, failed)));
     marks
 }

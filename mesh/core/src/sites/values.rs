@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{AppName, CellName, ConfigName, LabelCondition as _, Labels, LocalName};
+use wattle_contracts::id::{AppName, ConfigName, LabelCondition as _, Labels, LocalName};
 use wattle_contracts::record::{
     App, InvalidValue, SiteInputs, SiteValues, ValueKind, ValuePlace, ValueUse,
 };
@@ -101,6 +101,12 @@ pub fn lacking_values(
     by_name.into_values().collect()
 }
 
+/// The values that `app` uses on any node, and that are missing from `values` or invalid.
+pub fn unfit_values(app: &App, values: &BTreeMap<ConfigName, String>) -> BTreeSet<ConfigName> {
+    let unfit = app.site.uses.iter().filter(|one| value_of(app, one, values).is_err());
+    unfit.map(|one| one.value.clone()).collect()
+}
+
 /// `app` with a site's `values`, or their defaults, in the places that have `{ from_site = "NAME" }`.
 ///
 /// A value that is missing or invalid grants nothing: the components that need it don't start, and no node serves a
@@ -163,11 +169,7 @@ fn put(app: &mut App, place: &ValuePlace, value: String) {
 fn close(app: &mut App, place: &ValuePlace) {
     match place {
         ValuePlace::Config { .. } | ValuePlace::ProviderHost(_) => {}
-        ValuePlace::Setting { provider, .. } => {
-            if let Some(spec) = app.providers.get_mut(provider) {
-                spec.on.narrow(CellName::LABEL, None);
-            }
-        }
+        ValuePlace::Setting { provider, .. } => _ = app.site.unserved.insert(provider.clone()),
         ValuePlace::LinkHost { .. } => place.fill_link(&mut app.links, SiteInputs::NO_HOST.into()),
         ValuePlace::TimerZone(name) => app.timers.retain(|timer| timer.name != *name),
     }
@@ -299,7 +301,9 @@ zone = { from_site = "zone" }
     #[test]
     fn a_missing_or_invalid_value_grants_nothing() {
         for values in [values(""), values("plc=*:* zone=Nowhere")] {
-            let app = fill_values(&chain(), &values);
+            let mut app = fill_values(&chain(), &values);
+            assert!(app.providers[&name("carts")].on.matches(&node("till")), "as for its secrets");
+            crate::sites::localize(&mut app, &node("till"));
             assert_eq!(app.components[&name("till")].from_node.lacking.len(), 3);
             assert!(app.components[&name("office")].from_node.lacking.is_empty());
 

@@ -130,7 +130,7 @@ pub struct ConfigInfo {
     pub component: ComponentId,
     /// The name under which it is read.
     pub name: String,
-    /// The value; empty if it is read from the component's node.
+    /// The value; empty if it is read from the component's node or site.
     pub value: String,
     /// The node value that it is read from, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -138,6 +138,9 @@ pub struct ConfigInfo {
     /// The label of each node that it is read from, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub from_label: Option<String>,
+    /// The value of each site that it is read from, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from_site: Option<String>,
     /// The source of the value.
     pub origin: SettingOrigin,
     /// The node through which it was written.

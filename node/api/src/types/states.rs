@@ -192,6 +192,10 @@ open_enum! {
         Done = "done",
         /// It has failed there, and the site runs its own previous version again.
         RolledBack = "went-back",
+        /// The site runs it, but its new values have failed, and it has the previous ones again.
+        ValuesRolledBack = "values-went-back",
+        /// The site keeps what it runs until it has the values that the version needs.
+        LacksValues = "lacks-values",
         /// It has failed there, without a rollback.
         Stopped = "stopped",
         /// It can't start there, and the site keeps trying.

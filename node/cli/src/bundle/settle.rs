@@ -128,6 +128,11 @@ fn state(app: &AppInfo, me: NodeId) -> Option<(Progress, String)> {
         HealthState::Serving if is_obstructed => (Progress::Failing, format!("runs{version}")),
         HealthState::Starting if is_obstructed => (Progress::Failing, "can't start".into()),
         HealthState::Starting => (Progress::Busy, "is still starting".into()),
+        HealthState::Waiting
+            if unit.is_some_and(|unit| unit.state == SiteUpdateState::LacksValues) =>
+        {
+            (Progress::Settled, "waits for values of its site".into())
+        }
         HealthState::Waiting => (Progress::Settled, "waits for machines".into()),
         _ if is_updating => (Progress::Busy, "is still updating".into()),
         _ => (Progress::Settled, format!("runs{version}")),

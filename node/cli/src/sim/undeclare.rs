@@ -7,7 +7,7 @@ use wattle_contracts::id::{
     ComponentId, Digest, LabelCondition as _, LabelSelector, Labels, LocalName, NodeId,
 };
 use wattle_contracts::manifest::Manifest;
-use wattle_contracts::record::{App, LinkOptions, LinkSpec, ProviderSpec};
+use wattle_contracts::record::{App, LinkOptions, LinkSpec, ProviderSpec, ValuePlace};
 use wattle_node_api::{ConfigInfo, LinkInfo};
 
 use crate::deploy::manifest_of;
@@ -32,11 +32,17 @@ pub(super) fn undeclare(app: &App, around: &Around<'_>) -> (Manifest, Vec<String
     for ((name, component), spec) in manifest.components.iter_mut().zip(app.components.values()) {
         let id = id(name);
         let values = around.values.iter().filter(|value| value.component == id);
-        let said = values.filter(|value| value.from_node.is_none() && value.from_label.is_none());
+        let said = values.filter(|value| {
+            value.from_node.is_none() && value.from_label.is_none() && value.from_site.is_none()
+        });
         component.config = said.map(|value| (value.name.clone(), value.value.clone())).collect();
         // An override takes precedence over a node's value.
         component.from_node.config.retain(|name, _| !component.config.contains_key(name.as_str()));
         component.from_node.labels.retain(|name, _| !component.config.contains_key(name.as_str()));
+        manifest.site.uses.retain(|one| {
+            !matches!(&one.place, ValuePlace::Config { component: of, name: key }
+                if of == name && component.config.contains_key(key.as_str()))
+        });
         component.wasm = file_of(&id, spec.digest, around, &mut notes);
         let adapters = spec.artifacts().skip(1);
         component.adapters =
@@ -210,6 +216,7 @@ mod tests {
             value: "red".into(),
             from_node: None,
             from_label: None,
+            from_site: None,
             origin: SettingOrigin::Record,
             writer: NodeId::from_bytes([1; 32]),
             at: 0,

@@ -19,7 +19,7 @@ use wattle_mesh_core::links::Links;
 use wattle_mesh_core::stores::keep_groups;
 use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
-use wattle_node_backends::shared_data_warnings;
+use wattle_node_backends::{check_site_settings, shared_data_warnings};
 use wattle_node_base::change_error::Notes;
 use wattle_runtime::{Actor, ActorConfig, Component, Interface, is_host_contract};
 
@@ -175,6 +175,8 @@ impl Deployer {
                     let checked = check_provider_file(&self.loader, &id, backend).await;
                     checked.map_err(|error| error.to_string())?;
                 }
+                check_site_settings(&manifest.site, name, &declared.kind)
+                    .map_err(|error| error.to_string())?;
                 self.check_escapes(&manifest, name).await.map_err(|error| error.to_string())?;
                 let checked = self.check_provider_settings(&id, &declared.kind).await;
                 checked.map_err(|error| error.to_string())
@@ -255,7 +257,10 @@ impl Deployer {
         manifest: &Manifest,
         request: &ApplyRequest,
     ) -> Result<(), ApplyError> {
-        let checks = app.providers.iter().map(|(name, spec)| async move {
+        // The server of a backend with a setting from each site is not known here.
+        let shared =
+            app.providers.iter().filter(|(name, _)| app.site.settings_of(name).next().is_none());
+        let checks = shared.map(|(name, spec)| async move {
             let id = ComponentId::new(app.name.clone(), name.clone());
             self.providers.preflight(&id, spec).await.map_err(|why| {
                 let declared = manifest.providers.get(name);

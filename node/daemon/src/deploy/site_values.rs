@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, ConfigName, Labels};
-use wattle_contracts::record::{App, Record, SiteRecord as _, SiteValues, Version};
+use wattle_contracts::record::{App, ProviderKind, Record, SiteRecord as _, SiteValues, Version};
 use wattle_mesh_core::roster::Roster;
 use wattle_mesh_core::sites::{ValueProblem, check_values, declared_values, lacking_values};
 use wattle_mesh_net::RecordSnapshot;
 use wattle_node_api::{SiteChanges, SiteValuesReply, StoredValues};
+use wattle_node_backends::check_setting;
 use wattle_node_base::change_error::ChangeError;
 
 use super::Deployer;
@@ -89,7 +90,28 @@ impl<'a> ValuesCheck<'a> {
                 _ => findings.remaining.push(problem.to_string()),
             }
         }
+        for (name, value) in after.iter().filter(|(name, _)| is_changed(name)) {
+            findings.refusals.extend(self.refused_setting(name, value));
+        }
         findings
+    }
+
+    /// The reason why a backend refuses `value` for a setting that the site's value `name` fills, if one does.
+    fn refused_setting(&self, name: &ConfigName, value: &str) -> Option<String> {
+        for app in &self.apps {
+            for (provider, spec) in &app.providers {
+                let ProviderKind::Backend(backend) = &spec.kind else { continue };
+                for (setting, _) in app.site.settings_of(provider).filter(|(_, of)| *of == name) {
+                    if let Err(why) = check_setting(backend, setting, Some(value)) {
+                        return Some(format!(
+                            "the value `{name}` is invalid for {}/{provider}: {why}",
+                            app.name
+                        ));
+                    }
+                }
+            }
+        }
+        None
     }
 
     /// Whether a machine of `site` needs the value `name`, as the office does not need the address of a shop's PLC. A

@@ -205,12 +205,15 @@ impl ProviderHost {
         }
     }
 
-    /// Notes for the operator about the unresponsive backends of `app`, among those that this node may reach.
+    /// Notes for the operator about the unresponsive backends of `app`, among those that this node may reach. Those
+    /// with a setting from each site are checked there.
     pub(crate) async fn unresponsive_backends(&self, app: &App) -> Vec<String> {
         let backends = app.providers.iter().filter_map(|(name, spec)| match &spec.kind {
             // Checking an embedded store would create it, although the app may yet be refused or rolled back.
             ProviderKind::Backend(backend)
-                if !backend.is_embedded() && self.serves_call(ProviderCall::to(spec)) =>
+                if !backend.is_embedded()
+                    && app.site.settings_of(name).next().is_none()
+                    && self.serves_call(ProviderCall::to(spec)) =>
             {
                 Some((name, backend))
             }

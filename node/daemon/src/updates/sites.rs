@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::slice;
 
 use wattle_contracts::id::CellName;
-use wattle_contracts::record::{App, Hlc};
+use wattle_contracts::record::{App, Hlc, SiteRecord as _, SiteValues};
 use wattle_mesh_core::health::{FindingLevel, HealthFinding};
 use wattle_mesh_core::rollout::{NextSwitch, SiteUpdate, SitesPhase, UnitNode, UnitStatus};
 use wattle_mesh_core::roster::SiteTitles;
-use wattle_mesh_net::{NodeStatus, NodeView, View, WallClock};
+use wattle_mesh_core::sites::SiteSupply;
+use wattle_mesh_net::{NodeStatus, NodeView, RecordSnapshot, View, WallClock};
 use wattle_node_api::{
     SiteUpdateInfo, SiteUpdateState, SitesUpdateInfo, SwitchInfo, UpdateInfo, UpdateState,
 };
@@ -26,13 +27,14 @@ pub(crate) fn nodes_of_update<'a>(view: &'a View, app: &App) -> Vec<&'a NodeView
 /// failures is left out.
 pub(crate) fn describe_sites(
     updates: &Updates,
-    view: &View,
+    (view, records): (&View, &RecordSnapshot),
     titles: &SiteTitles,
     (app, at): (&App, Hlc),
     with_reasons: bool,
 ) -> Option<UpdateInfo> {
+    let supplies = |site: CellName| supply_of(site, view, records);
     let (label, overview) = updates.with(|rollouts| {
-        let report = rollouts.site_report(app, at, WallClock::default().now())?;
+        let report = rollouts.site_report(app, at, WallClock::default().now(), &supplies)?;
         let known = nodes_of_update(view, app).into_iter().map(|node| UnitNode {
             id: node.id,
             labels: &node.about.labels,
@@ -51,9 +53,12 @@ pub(crate) fn describe_sites(
         name: status.unit.site().map(Into::into),
         site_name: status.unit.site().and_then(|site| titles.name(&label, site)).cloned(),
         state: state_of(&status.update),
-        why: status.update.reason().or(status.failure.as_deref()).map(|why| {
-            if with_reasons { names.in_text(why) } else { "the new version has failed".into() }
-        }),
+        why: match &status.update {
+            SiteUpdate::LacksValues(values) => Some(values.to_string()),
+            update => update.reason().or(status.failure.as_deref()).map(|why| {
+                if with_reasons { names.in_text(why) } else { "the new version has failed".into() }
+            }),
+        },
         reachable: status.is_reachable,
         offline: status.is_offline,
         last_contact: status.last_contact.map(|at| at.0),
@@ -61,7 +66,7 @@ pub(crate) fn describe_sites(
         serves: status.serves,
         switch: status.update.next_switch().map(SwitchInfo::from),
     };
-    let done = overview.units.iter().filter(|status| status.update == SiteUpdate::Done);
+    let done = overview.units.iter().filter(|status| status.update.runs());
     Some(UpdateInfo {
         state: match overview.phase {
             SitesPhase::Updating => UpdateState::Updating,
@@ -89,12 +94,13 @@ pub(crate) fn describe_sites(
 /// cell that does not run that version; `None` if the app has no sites.
 pub(crate) fn site_findings(
     updates: &Updates,
-    view: &View,
+    (view, records): (&View, &RecordSnapshot),
     (app, at): (&App, Hlc),
 ) -> Option<BTreeMap<(String, String), HealthFinding>> {
+    let supplies = |site: CellName| supply_of(site, view, records);
     updates.with(|rollouts| {
-        let (report, names) =
-            (rollouts.site_report(app, at, WallClock::default().now())?, NodeNamer::new(view));
+        let report = rollouts.site_report(app, at, WallClock::default().now(), &supplies)?;
+        let names = NodeNamer::new(view);
         let mut sites = BTreeMap::<(&str, &str), Vec<&NodeView>>::new();
         for node in nodes_of_update(view, app) {
             sites.entry((CellName::LABEL, node.cell.as_str())).or_default().push(node);
@@ -114,7 +120,17 @@ pub(crate) fn site_findings(
                 None if state.next_switch().is_some_and(NextSwitch::needs_attention) => {
                     HealthFinding::new(FindingLevel::Warning, state.to_string())
                 }
-                None => HealthFinding::new(FindingLevel::Info, state.to_string()),
+                None if matches!(state, SiteUpdate::LacksValues(_)) => {
+                    HealthFinding::new(FindingLevel::Waiting, state.to_string())
+                }
+                None => match report.failed_values(site).filter(|_| label == CellName::LABEL) {
+                    Some(why) => {
+                        let text = format!("{state}; its last values were rolled back");
+                        HealthFinding::new(FindingLevel::Warning, text)
+                            .with_error(names.in_text(&why))
+                    }
+                    None => HealthFinding::new(FindingLevel::Info, state.to_string()),
+                },
             };
             findings.insert((label.to_owned(), site.to_owned()), finding);
         }
@@ -122,10 +138,19 @@ pub(crate) fn site_findings(
     })
 }
 
+/// The values of `site`, unless this node can't tell whether it has any: a leaf gets only its own.
+fn supply_of(site: CellName, view: &View, records: &RecordSnapshot) -> Option<SiteSupply> {
+    let is_own = || view.nodes.values().any(|node| node.is_self && node.cell == site);
+    let is_known = !view.is_partial || records.get(&SiteValues::key(&site)).is_some() || is_own();
+    is_known.then(|| SiteSupply::read(site, |key| records.get(key)))
+}
+
 fn state_of(update: &SiteUpdate) -> SiteUpdateState {
     match update {
         SiteUpdate::RolledBack(_) => SiteUpdateState::RolledBack,
         SiteUpdate::Stopped(_) => SiteUpdateState::Stopped,
+        SiteUpdate::ValuesRolledBack(_) => SiteUpdateState::ValuesRolledBack,
+        SiteUpdate::LacksValues(_) => SiteUpdateState::LacksValues,
         SiteUpdate::Obstructed(_) => SiteUpdateState::Failing,
         SiteUpdate::Updating => SiteUpdateState::Updating,
         SiteUpdate::Unseen => SiteUpdateState::NotSeen,

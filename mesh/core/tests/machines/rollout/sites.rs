@@ -1,6 +1,7 @@
 //! Updates that go site by site.
 
 mod chain;
+mod values;
 mod windows;
 
 use wattle_contracts::id::LabelSelector;

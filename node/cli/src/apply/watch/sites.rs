@@ -63,7 +63,7 @@ impl Watch {
             });
         }
         let lacking = sites().filter(|site| match site.state {
-            SiteUpdateState::Done => !site.serves,
+            SiteUpdateState::Done | SiteUpdateState::ValuesRolledBack => !site.serves,
             _ => site.state == SiteUpdateState::Failing,
         });
         let lacking: Vec<_> = lacking.collect();
@@ -77,7 +77,7 @@ impl Watch {
             return Ok(None);
         }
         let runs =
-            all.unplaced.is_empty() && sites().any(|site| site.state == SiteUpdateState::Done);
+            all.unplaced.is_empty() && sites().any(runs_version) && !sites().any(lacks_values);
         match update.state {
             UpdateState::Stopped | UpdateState::RolledBack
                 if self.is_over(now, waited > SETTLE_TIME) =>
@@ -107,7 +107,7 @@ pub(super) fn is_scheduled(update: &UpdateInfo) -> bool {
 pub(super) fn notes(all: &SitesUpdateInfo, version: Option<u64>, command: &str) -> Vec<String> {
     let version = version.map_or("this version".into(), |number| format!("version {number}"));
     let silent = all.sites.iter().filter(|site| site.selected && !site.reachable);
-    let silent: Vec<_> = silent.filter(|site| site.state != SiteUpdateState::Done).collect();
+    let silent: Vec<_> = silent.filter(|site| !runs_version(site) && !lacks_values(site)).collect();
     let note = |site: &&SiteUpdateInfo| {
         let since = site.last_contact.map(|at| format!(" since {}", rfc3339(at)));
         let then = match &site.why {
@@ -130,6 +130,7 @@ pub(super) fn notes(all: &SitesUpdateInfo, version: Option<u64>, command: &str) 
     if silent.len() > MAX_LINES {
         notes.push(format!("no contact with {} more sites", silent.len() - MAX_LINES));
     }
+    notes.extend(value_notes(all, &version));
     notes.extend(window_notes(all, &version, command));
     notes.extend(all.unplaced.iter().map(|(name, labels)| {
         format!("`{name}` does not run yet: it waits for nodes with {}", shown(labels))
@@ -189,6 +190,37 @@ fn window_notes(all: &SitesUpdateInfo, version: &str, command: &str) -> Vec<Stri
     notes
 }
 
+/// Notes about the sites that lack a value for `version`, or run it without their new values.
+fn value_notes(all: &SitesUpdateInfo, version: &str) -> Vec<String> {
+    let note = |site: &SiteUpdateInfo| {
+        let (title, why) = (site.title(), site.why.as_deref().unwrap_or_default());
+        match site.state {
+            SiteUpdateState::LacksValues => {
+                Some(format!("{title} does not run {version} yet, and {why}"))
+            }
+            SiteUpdateState::ValuesRolledBack => Some(format!(
+                "{title} runs {version} with its previous values, because the new ones have failed: {why}"
+            )),
+            _ => None,
+        }
+    };
+    let mut notes: Vec<String> =
+        all.sites.iter().filter_map(note).map(|note| shown(&note)).collect();
+    let more = notes.split_off(notes.len().min(MAX_LINES)).len();
+    if more > 0 {
+        notes.push(format!("{more} more sites lack values or have bad ones; see: wattle status"));
+    }
+    notes
+}
+
+fn runs_version(site: &SiteUpdateInfo) -> bool {
+    matches!(site.state, SiteUpdateState::Done | SiteUpdateState::ValuesRolledBack)
+}
+
+fn lacks_values(site: &SiteUpdateInfo) -> bool {
+    site.state == SiteUpdateState::LacksValues
+}
+
 fn has_failed(site: &SiteUpdateInfo) -> bool {
     matches!(site.state, SiteUpdateState::RolledBack | SiteUpdateState::Stopped)
 }
@@ -203,8 +235,7 @@ fn is_held(all: &SitesUpdateInfo) -> bool {
 
 /// The effect of a failure on the other sites, as a line.
 fn rest(all: &SitesUpdateInfo) -> String {
-    let done: Vec<_> =
-        all.sites.iter().filter(|site| site.state == SiteUpdateState::Done).collect();
+    let done: Vec<_> = all.sites.iter().filter(|site| runs_version(site)).collect();
     let held = if is_held(all) {
         "it failed at a pilot, so the other sites keep their version; "
     } else {
@@ -295,6 +326,14 @@ mod tests {
         assert_eq!(state, Ok(Some(State::Declared)));
         assert!(notes.starts_with("east, south: switches tonight\n"), "{notes}");
         assert!(notes.ends_with("again --now"), "{notes}");
+    }
+
+    #[test]
+    fn a_version_is_only_declared_while_a_site_lacks_a_value() {
+        let (state, notes) =
+            verdict("partial", &[("north", "done", true), ("south", "lacks-values", true)], 0);
+        assert_eq!(state, Ok(Some(State::Declared)));
+        assert!(notes.starts_with("south does not run version 3 yet"), "{notes}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use wattle_contracts::id::{ComponentId, IdError};
+use wattle_contracts::record::App;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_node_api::{ChangeReply, ConfigInfo, ConfigReply, ConfigRequest, SettingOrigin};
 use wattle_node_base::state::NodeState;
@@ -50,6 +51,12 @@ fn all(state: &NodeState) -> ConfigReply {
     for info in of_apps(&desired) {
         values.insert((info.component.clone(), info.name.clone()), info);
     }
+    // This node has filled in the values of its own site, which say nothing about the others.
+    for app in desired.updates().map(|update| &update.declared) {
+        for info in of_sites(&desired, app) {
+            values.insert((info.component.clone(), info.name.clone()), info);
+        }
+    }
     for (component, name, setting) in desired.settings().iter() {
         let info = ConfigInfo {
             component: component.clone(),
@@ -57,6 +64,7 @@ fn all(state: &NodeState) -> ConfigReply {
             value: setting.value.clone(),
             from_node: None,
             from_label: None,
+            from_site: None,
             origin: SettingOrigin::Record,
             writer: setting.version.writer,
             at: setting.version.at.written().0,
@@ -65,6 +73,25 @@ fn all(state: &NodeState) -> ConfigReply {
         values.insert((component.clone(), name.to_string()), info);
     }
     ConfigReply { values: values.into_values().collect() }
+}
+
+fn of_sites(desired: &DesiredState, app: &App) -> Vec<ConfigInfo> {
+    let Some(version) = desired.version(&app.name) else { return Vec::new() };
+    let all = app.components.keys().flat_map(|local| {
+        app.site.config_of(local).map(move |(name, of)| ConfigInfo {
+            component: ComponentId::new(app.name.clone(), local.clone()),
+            name: name.to_string(),
+            value: String::new(),
+            from_node: None,
+            from_label: None,
+            from_site: Some(of.to_string()),
+            origin: SettingOrigin::Manifest,
+            writer: version.writer,
+            at: version.at.written().0,
+            instead_of: None,
+        })
+    });
+    all.collect()
 }
 
 fn of_apps(desired: &DesiredState) -> impl Iterator<Item = ConfigInfo> {
@@ -89,6 +116,7 @@ fn of_apps(desired: &DesiredState) -> impl Iterator<Item = ConfigInfo> {
                         value,
                         from_node,
                         from_label,
+                        from_site: None,
                         origin: SettingOrigin::Manifest,
                         writer: version.writer,
                         at: version.at.written().0,

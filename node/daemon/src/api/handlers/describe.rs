@@ -329,8 +329,9 @@ fn describe_update(
     let (app, with_reasons) = (&update.declared, caller.covers(&update.declared.name));
     let desired = state.desired();
     let at = desired.version(&app.name)?.at;
+    let records = state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
     if let Some(info) =
-        describe_sites(updates, view, desired.site_titles(), (app, at), with_reasons)
+        describe_sites(updates, (view, &*records), desired.site_titles(), (app, at), with_reasons)
     {
         return Some(info);
     }

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use wattle_contracts::id::{LabelCondition as _, LabelSelector, Labels};
+use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels};
 use wattle_contracts::record::{AppVersion, PilotVerdicts};
 use wattle_mesh_core::offline::OfflineSites;
+use wattle_mesh_core::sites::SiteSupply;
 
 use super::*;
 
@@ -28,6 +29,18 @@ pub(super) fn chain(till: u64, office: u64) -> App {
 
 fn version_of(digest: Digest) -> u64 {
     (0..100).find(|version| spec(*version, 1).digest == digest).unwrap()
+}
+
+/// The number for a component that lacks a value of its site.
+pub(super) const LACKING: u64 = 99_999;
+
+/// A component's version with its tax rate, as one number: 1902 is version 2 with a rate of 19.
+fn variant_of(spec: &ComponentSpec) -> u64 {
+    if !spec.from_node.lacking.is_empty() {
+        return LACKING;
+    }
+    let tax: u64 = spec.config.get("tax").map_or(0, |tax| tax.parse().unwrap());
+    tax * 100 + version_of(spec.digest)
 }
 
 #[derive(Clone)]
@@ -201,6 +214,21 @@ impl Chain {
         }
     }
 
+    /// The record with this key, as the office has it.
+    pub(super) fn given(&self, about: &RecordKey) -> Option<&Record> {
+        self.nodes[0].history.get(about).map(Arc::as_ref)
+    }
+
+    /// The reports of pilots that a node holds.
+    pub(super) fn pilot_reports(&self, number: usize) -> Vec<&PilotVerdicts> {
+        let reports = self.nodes[number].reports.values();
+        let of_pilots = reports.filter_map(|(_, report)| match &**report {
+            Report::Pilot(report) => Some(report),
+            Report::Verdicts(_) => None,
+        });
+        of_pilots.collect()
+    }
+
     /// Replaces a machine with a new one, which gets the app's record before any verdict.
     pub(super) fn replace(&mut self, number: usize) {
         let ChainNode { record, history, .. } = &self.nodes[0];
@@ -219,10 +247,13 @@ impl Chain {
     pub(super) fn state(&self, cell: &str) -> SiteUpdate {
         let (office, nodes) = (&self.nodes[0], self.nodes.iter().enumerate());
         let record = office.record.as_ref().unwrap();
+        let get = |key: &RecordKey| office.history.get(key).map(Arc::as_ref);
+        let supplies = |site: CellName| Some(SiteSupply::read(site, get));
         let report = office.rollouts.as_ref().unwrap().site_report(
             record.app().unwrap(),
             record.version.at,
             self.wall(),
+            &supplies,
         );
         let nodes = nodes.filter(|(number, _)| CELLS[*number] == cell);
         report.unwrap().at(nodes.map(|(number, node)| (id(number), &node.labels))).unwrap()
@@ -269,7 +300,7 @@ impl Chain {
         rollouts.handle_record(&record, &labels[number], |key| history.get(key).map(Arc::as_ref));
         rollouts.handle_declared(app, |_| node.serving.is_some());
         let in_force = rollouts.in_force(app).unwrap();
-        let version_in = |app: &App| app.components.get(&name).map(|spec| version_of(spec.digest));
+        let version_in = |app: &App| app.components.get(&name).map(variant_of);
         let tried = &in_force.site.as_ref().unwrap().tried;
         let (wanted, target) = (version_in(&in_force.app), version_in(tried));
         let check = in_force.checks.get(&name).and_then(|check| check.update.clone());

@@ -1,0 +1,324 @@
+//! The trials of a site's values. A till that serves 1902 runs version 2 with a tax rate of 19.
+
+use wattle_contracts::id::{CellName, ConfigName};
+use wattle_contracts::record::{
+    HttpRoute, Site, SiteRecord as _, SiteValues, ValuePlace, ValueUse, Window,
+};
+
+use super::chain::LACKING;
+use super::*;
+
+fn reads(app: &mut App, value: &str, default: Option<&str>) {
+    let value: ConfigName = value.parse().unwrap();
+    let place = ValuePlace::Config { component: "till".parse().unwrap(), name: value.clone() };
+    app.site.declared.insert(value.clone(), default.map(Into::into));
+    app.site.uses.insert(ValueUse { place, value });
+}
+
+/// A version whose tills read the tax rate of their site.
+fn taxed(version: u64) -> App {
+    let mut app = chain(version, version);
+    reads(&mut app, "tax", Some("19"));
+    app
+}
+
+/// A version whose tills also need the address of a PLC.
+fn with_plc(version: u64) -> App {
+    let mut app = taxed(version);
+    reads(&mut app, "plc", None);
+    app
+}
+
+fn selling(seed: u64, first: LabelSelector) -> Chain {
+    let mut mesh = Chain::new(seed, first);
+    mesh.deploy(taxed(1), ALL, 10);
+    assert_eq!(shops(&mesh), [1901; 3]);
+    mesh
+}
+
+/// Sets a value of a site, and lets `seconds` pass.
+fn set(mesh: &mut Chain, cell: &str, (name, value): (&str, &str), seconds: u64) {
+    let key = SiteValues::key(&cell.parse().unwrap());
+    let current = mesh.given(&key).and_then(SiteValues::of).map(|(_, current)| current);
+    let mut values = current.clone().unwrap_or_default().values;
+    values.insert(name.parse().unwrap(), value.into());
+
+    let next = SiteValues::changed(current.as_ref(), values, mesh.wall());
+    mesh.give(cell, key, next.to_body());
+    mesh.run(seconds);
+}
+
+/// Has the tills of a site fail to start these variants.
+fn refuse(mesh: &mut Chain, cell: &str, variants: impl IntoIterator<Item = u64> + Clone) {
+    for node in mesh.nodes.iter_mut().filter(|node| node.labels["cell"] == cell) {
+        node.refuses.extend(variants.clone());
+    }
+}
+
+/// What the north, the south and the east serve. Both tills of each must agree.
+fn shops(mesh: &Chain) -> [u64; 3] {
+    let all = mesh.versions();
+    assert_eq!([all[1], all[3], all[5]], [all[2], all[4], all[6]]);
+    [all[1], all[3], all[5]]
+}
+
+/// The id of the trial on a node, and the components that are on trial in it.
+fn trial_on(mesh: &Chain, number: usize) -> (String, Vec<String>) {
+    let tried = &mesh.nodes[number].in_force.as_ref().unwrap().site.as_ref().unwrap().tried;
+    let update = tried.update.as_deref().unwrap();
+    (update.id.clone(), on_trial(tried, update).map(|(name, _)| name.to_string()).collect())
+}
+
+fn restart_all(mesh: &mut Chain) {
+    (0..CELLS.len()).for_each(|number| mesh.start(number));
+    mesh.run(20);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn no_fault_leaves_a_site_with_a_bad_value_or_keeps_a_good_one_from_it(
+        seed in any::<u64>(),
+        has_pilot in any::<bool>(),
+    ) {
+        let mut mesh = selling(seed, if has_pilot { cell("north") } else { LabelSelector::new() });
+        let mut version = 1;
+        for tax in 20..26 {
+            let shop = CELLS[mesh.rng.random_range(1..CELLS.len())];
+            if mesh.rng.random_bool(0.5) {
+                refuse(&mut mesh, shop, (1..10).map(|version| tax * 100 + version));
+            }
+            set(&mut mesh, shop, ("tax", &tax.to_string()), 0);
+            if mesh.rng.random_bool(0.3) {
+                version += 1;
+                mesh.deploy(taxed(version), ALL, 0);
+            }
+            (0..2).for_each(|_| disturb(&mut mesh, 1));
+        }
+
+        heal(&mut mesh);
+        restart_all(&mut mesh);
+        for (number, node) in mesh.nodes.iter().enumerate() {
+            let serves = node.serving.is_some_and(|variant| variant % 100 == version);
+            prop_assert!(serves, "node {} in {:?}, at version {}", number, mesh.versions(), version);
+        }
+
+        for shop in ["north", "south", "east"] {
+            set(&mut mesh, shop, ("tax", "7"), 15);
+            prop_assert_eq!(mesh.state(shop), SiteUpdate::Done);
+        }
+        prop_assert_eq!(shops(&mesh), [700 + version; 3]);
+    }
+}
+
+#[test]
+fn a_changed_value_is_tried_at_its_site_by_the_components_that_use_it() {
+    let mut mesh = selling(1, LabelSelector::new());
+    let others = [0, 3].map(|number| trial_on(&mesh, number));
+
+    set(&mut mesh, "north", ("tax", "20"), 0);
+    assert_eq!(mesh.state("north"), SiteUpdate::Unseen);
+    mesh.run(15);
+    assert_eq!((shops(&mesh), mesh.state("north")), ([2001, 1901, 1901], SiteUpdate::Done));
+    assert_eq!([0, 3].map(|number| trial_on(&mesh, number)), others);
+
+    let trial = trial_on(&mesh, 1);
+    assert_eq!(trial.1, ["till"]);
+    set(&mut mesh, "north", ("unused", "1"), 5);
+    assert_eq!((trial_on(&mesh, 1), mesh.state("north")), (trial, SiteUpdate::Done));
+}
+
+#[test]
+fn the_probed_component_is_on_trial_only_if_it_calls_one_with_a_changed_value() {
+    for (is_linked, expected) in [(false, vec!["till"]), (true, vec!["office", "till"])] {
+        let mut app = taxed(1);
+        let (office, till): (LocalName, LocalName) =
+            ("office".parse().unwrap(), "till".parse().unwrap());
+        app.links.extend(is_linked.then(|| LinkSpec::requests(office.clone(), till)));
+        app.http.push(HttpRoute {
+            host: None,
+            path: "/".into(),
+            component: office,
+            on: LabelSelector::new(),
+            is_pattern: false,
+        });
+
+        let mut mesh = Chain::new(2, LabelSelector::new());
+        mesh.policy.probe = Some("/health".into());
+        mesh.deploy(app, ALL, 10);
+        set(&mut mesh, "north", ("tax", "20"), 15);
+        assert_eq!(trial_on(&mesh, 1).1, expected);
+    }
+}
+
+#[test]
+fn bad_values_roll_back_to_the_last_proven_one_after_restarts_and_on_a_new_machine() {
+    let mut mesh = selling(3, LabelSelector::new());
+    set(&mut mesh, "north", ("tax", "20"), 15);
+    refuse(&mut mesh, "north", (30..60).map(|tax| tax * 100 + 1));
+    for tax in 30..34 {
+        set(&mut mesh, "north", ("tax", &tax.to_string()), 15);
+        assert!(matches!(mesh.state("north"), SiteUpdate::ValuesRolledBack(_)));
+    }
+    assert_eq!((shops(&mesh), health(&mesh)), ([2001, 1901, 1901], VersionHealth::Healthy));
+
+    mesh.replace(2);
+    refuse(&mut mesh, "north", (30..60).map(|tax| tax * 100 + 1));
+    mesh.run(20);
+    assert_eq!(shops(&mesh), [2001, 1901, 1901]);
+
+    // More changes than the site's record remembers.
+    for tax in 34..60 {
+        set(&mut mesh, "north", ("tax", &tax.to_string()), 1);
+    }
+    mesh.run(15);
+    restart_all(&mut mesh);
+    assert_eq!(shops(&mesh), [2001, 1901, 1901]);
+
+    set(&mut mesh, "north", ("tax", "21"), 15);
+    assert_eq!((shops(&mesh), mesh.state("north")), ([2101, 1901, 1901], SiteUpdate::Done));
+}
+
+#[test]
+fn declaring_the_app_again_retries_a_failed_value() {
+    let mut mesh = selling(4, LabelSelector::new());
+    refuse(&mut mesh, "south", [2001]);
+    set(&mut mesh, "south", ("tax", "20"), 15);
+    mesh.nodes.iter_mut().for_each(|node| node.refuses.clear());
+    mesh.run(15);
+    assert_eq!(shops(&mesh), [1901; 3]);
+
+    mesh.deploy(taxed(1), ALL, 15);
+    assert_eq!((shops(&mesh), mesh.state("south")), ([1901, 2001, 1901], SiteUpdate::Done));
+}
+
+#[test]
+fn a_bad_value_at_the_pilot_does_not_stop_the_next_version() {
+    let mut mesh = selling(5, cell("north"));
+    refuse(&mut mesh, "north", [6601, 6602]);
+    set(&mut mesh, "north", ("tax", "66"), 15);
+    mesh.deploy(taxed(2), ALL, 60);
+
+    assert_eq!((shops(&mesh), health(&mesh)), ([1902; 3], VersionHealth::Healthy));
+    assert!(matches!(mesh.state("north"), SiteUpdate::ValuesRolledBack(_)));
+    assert_eq!(mesh.state("south"), SiteUpdate::Done);
+}
+
+#[test]
+fn a_bad_version_stays_at_the_pilot_and_does_not_hold_up_its_values() {
+    let mut mesh = selling(6, cell("north"));
+    refuse(&mut mesh, "north", [1902, 2002]);
+    mesh.deploy(taxed(2), ALL, 20);
+    set(&mut mesh, "north", ("tax", "20"), 40);
+    set(&mut mesh, "south", ("tax", "7"), 15);
+
+    for _ in 0..2 {
+        assert_eq!((shops(&mesh), health(&mesh)), ([2001, 701, 1901], VersionHealth::Failed));
+        assert!(mesh.state("north").reason().unwrap().contains("no room"));
+        assert!(matches!(mesh.state("north"), SiteUpdate::RolledBack(_)));
+        assert_eq!(mesh.state("south"), SiteUpdate::Withheld);
+        restart_all(&mut mesh);
+    }
+
+    let reports = format!("{:?}", mesh.pilot_reports(3));
+    assert!(reports.contains("failure: Some") && !reports.contains("no room"), "{reports}");
+}
+
+#[test]
+fn a_version_that_failed_for_a_value_that_only_it_uses_recovers_with_a_good_one() {
+    let mut mesh = running(7, LabelSelector::new());
+    refuse(&mut mesh, "east", [6602]);
+    set(&mut mesh, "east", ("tax", "66"), 0);
+    mesh.deploy(taxed(2), ALL, 20);
+    assert_eq!(shops(&mesh), [1902, 1902, 1]);
+
+    set(&mut mesh, "east", ("tax", "7"), 15);
+    assert_eq!((shops(&mesh), health(&mesh)), ([1902, 1902, 702], VersionHealth::Healthy));
+}
+
+#[test]
+fn a_site_without_a_required_value_keeps_its_version_and_blocks_nobody() {
+    let mut mesh = selling(8, LabelSelector::new());
+    set(&mut mesh, "north", ("plc", "a"), 0);
+    set(&mut mesh, "east", ("plc", "b"), 0);
+    mesh.deploy(with_plc(2), ALL, 2 * DEADLINE / 1000);
+    assert_eq!((shops(&mesh), mesh.versions()[0]), ([1902, 1901, 1902], 2));
+    assert_eq!(
+        mesh.state("south").to_string(),
+        "waits for the value `plc`: wattle site set south plc=VALUE"
+    );
+
+    set(&mut mesh, "south", ("tax", "20"), 15);
+    assert_eq!(shops(&mesh), [1902, 2001, 1902]);
+    set(&mut mesh, "south", ("plc", "c"), 15);
+    assert_eq!((shops(&mesh), mesh.state("south")), ([1902, 2002, 1902], SiteUpdate::Done));
+}
+
+#[test]
+fn a_first_version_starts_once_its_site_has_the_required_value() {
+    let mut mesh = Chain::new(9, LabelSelector::new());
+    mesh.nodes.iter_mut().for_each(|node| _ = node.refuses.insert(LACKING));
+    mesh.deploy(with_plc(1), ALL, 20);
+    assert_eq!(mesh.versions(), [1, 0, 0, 0, 0, 0, 0]);
+    assert!(matches!(mesh.state("north"), SiteUpdate::LacksValues(_)));
+
+    set(&mut mesh, "north", ("plc", "a"), 15);
+    assert_eq!((shops(&mesh), mesh.state("north")), ([1901, 0, 0], SiteUpdate::Done));
+}
+
+#[test]
+fn a_value_waits_for_the_window_unless_a_later_command_overrides_it() {
+    let mut mesh = Chain::new(10, LabelSelector::new());
+    let cron = "0 2 * * *".into();
+    mesh.policy.window =
+        Some(Window { cron, open_seconds: 3600, zone: None, latest_seconds: None });
+    mesh.skips_window = true;
+    mesh.deploy(taxed(1), ALL, 10);
+
+    set(&mut mesh, "north", ("tax", "20"), 20);
+    assert_eq!(shops(&mesh), [1901; 3]);
+    assert!(matches!(mesh.state("north"), SiteUpdate::AwaitsWindow(_)));
+    mesh.run_at(2, 30);
+    assert_eq!(shops(&mesh), [2001, 1901, 1901]);
+
+    mesh.run_at(12, 0);
+    set(&mut mesh, "north", ("tax", "21"), 20);
+    restart_all(&mut mesh);
+    assert_eq!(shops(&mesh), [2001, 1901, 1901]);
+    mesh.deploy(taxed(1), ALL, 15);
+    assert_eq!(shops(&mesh), [2101, 1901, 1901]);
+}
+
+#[test]
+fn a_rename_reaches_the_components_that_read_the_name() {
+    let mut app = taxed(1);
+    reads(&mut app, SiteValues::NAME, None);
+    let mut mesh = Chain::new(11, LabelSelector::new());
+    mesh.deploy(app, ALL, 10);
+    let name = |mesh: &Chain| {
+        let app = &mesh.nodes[1].in_force.as_ref().unwrap().app;
+        app.components[&"till".parse().unwrap()].config["name"].clone()
+    };
+    assert_eq!(name(&mesh), "north");
+
+    let north: CellName = "north".parse().unwrap();
+    mesh.give("north", Site::key(&north), Site { name: "München".parse().unwrap() }.to_body());
+    mesh.run(15);
+    assert_eq!((name(&mesh).as_str(), mesh.state("north")), ("München", SiteUpdate::Done));
+}
+
+#[test]
+fn a_machine_that_moves_to_another_site_leaves_the_values_of_its_own_behind() {
+    let mut mesh = selling(12, LabelSelector::new());
+    set(&mut mesh, "north", ("tax", "20"), 15);
+    set(&mut mesh, "south", ("tax", "7"), 15);
+
+    // The office passes on the records of all sites with a declaration.
+    mesh.deploy(taxed(1), ALL, 5);
+    mesh.nodes[2].labels.insert("cell".into(), "south".into());
+    mesh.nodes[2].tried.clear();
+    mesh.start(2);
+    mesh.run(15);
+    assert_eq!(mesh.nodes[2].tried, BTreeSet::from([701]));
+}
