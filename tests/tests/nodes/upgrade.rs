@@ -132,3 +132,85 @@ async fn a_store_that_serves_without_its_tiebreaker_holds_up_no_upgrade() {
     assert_eq!(code, Some(0), "{said}");
     shows(&b, &["9.0.0 done", "9.0.0 done"]).await;
 }
+
+/// An office, and a till for each entry of `shops`. Every shop has a store with these `settings`.
+async fn chain<const N: usize>(
+    mesh: &TestMesh,
+    settings: &str,
+    shops: [&str; N],
+) -> (TestNode, [TestNode; N]) {
+    let no_discovery = ["--no-mdns", "--host-directory", "off"];
+    let office = mesh.node("office").label("cell", "hq").discovery(no_discovery).start().await;
+    let address = office.nodes().await.get(office.id()).unwrap().addresses[0].clone();
+
+    let tills = std::array::from_fn(|number| {
+        let till = mesh.node(&format!("till-{number}")).label("cell", shops[number]);
+        till.label("role", "till").discovery(no_discovery).args(["--join", &address])
+    });
+    let tills = Up::start_all(tills).await;
+    office.sees(&tills.each_ref(), PATIENCE).await;
+
+    let app = format!(
+        "app = \"chain\"\n[provider.books]\ncontract = \"wasi:keyvalue\"\non = {{ cell = \"hq\" }}\n\
+         [provider.shop]\ncontract = \"wasi:keyvalue\"\non = {{ role = \"till\" }}\nper = \"cell\"\n{settings}"
+    );
+    office.apply(&mesh.write("app.toml", app)).await.ok();
+    (office, tills)
+}
+
+/// Waits until the output of `words` on `node` contains `part`.
+async fn prints<const N: usize>(node: &TestNode, words: [&str; N], part: &str) {
+    eventually(part, PATIENCE, async || {
+        let answer = node.verb(words).await;
+        holds(answer.stdout.contains(part), answer)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_dark_shop_does_not_hold_up_the_office_that_has_its_tiebreaker() {
+    let mesh = TestMesh::new().await;
+    let settings = "replicas = 2\ntiebreaker = { cell = \"hq\" }";
+    let (office, mut tills) = chain(&mesh, settings, ["north", "north"]).await;
+    prints(&office, ["store", "ls", "chain", "--cell", "north"], "tiebreaker\n").await;
+    tills.iter_mut().for_each(TestNode::kill);
+    eventually("the shop is dark", PATIENCE, async || {
+        let status = office.api("/v1/upgrade").await;
+        let nodes = status["nodes"].as_array().unwrap();
+        holds(nodes.iter().filter(|node| node["is_reachable"] == true).count() == 1, &status)
+    })
+    .await;
+
+    let good = good_release(&mesh, "9.0.0").await;
+    let (code, said) = upgrade(&office, &good, mesh.key(), "--healthy-after 1").await;
+    assert!(code == Some(0) && said.contains("unreachable nodes upgrade when"), "{said}");
+    shows(&office, &["9.0.0 done", "old waiting", "old waiting"]).await;
+}
+
+#[tokio::test]
+async fn shops_wait_for_their_window_and_the_pilot_and_hear_of_a_rollback_in_another() {
+    let mesh = TestMesh::new().await;
+    let (office, [_north, south]) = chain(&mesh, "", ["north", "south"]).await;
+    eventually("south is a leaf", PATIENCE, async || {
+        let status = south.api("/v1/upgrade").await;
+        holds(status["partial"] == true, status)
+    })
+    .await;
+    office.verb(["site", "set", "north", "zone=Asia/Tokyo"]).await.ok();
+
+    let broken = release(&mesh, "9.0.0", "exit 0").await;
+    let mut declare = office.command(["upgrade".as_ref(), broken.as_os_str()]);
+    declare.arg("--key").arg(mesh.key());
+    declare.args(["--pilot", "north", "--window", "0 2 29 2 *", "--for", "1min", "--no-wait"]);
+    let (code, said) = finished(declare).await;
+    assert!(code == Some(0) && said.contains("is in UTC: hq, south;"), "{said}");
+    for part in ["outside its maintenance window", "-02-29 02:00 Asia/Tokyo", "the pilot has not"] {
+        prints(&office, ["upgrade", "status"], part).await;
+    }
+
+    let now = ["upgrade".as_ref(), "--now".as_ref(), "--key".as_ref(), mesh.key()];
+    let (code, said) = finished(office.command(now)).await;
+    assert!(code == Some(1) && said.contains("9.0.0 failed: it exited"), "{said}");
+    prints(&south, ["upgrade", "status"], "9.0.0 failed: it exited").await;
+    shows(&office, &["old rolled-back", "old waiting", "old waiting"]).await;
+}
