@@ -101,11 +101,14 @@ async fn a_bad_bundle_stick_or_clock_is_named_and_changes_nothing() {
     assert!(bundle(ship, "sync", disk.folder(), &[]).await.refused().contains("is read-only"));
 
     clock.set_unix_time(3600);
-    for verb in ["sync", "pack"] {
-        let refusal = bundle(ship, verb, stick, &[]).await.refused();
+    for (node, verb) in [(ship, "sync"), (office, "pack")] {
+        let refusal = bundle(node, verb, stick, &[]).await.refused();
         assert!(refusal.contains("this machine's clock says 1970-01-01"), "{refusal}");
     }
     clock.set_offset(0);
+    // The ship has answered all the same, with the reason.
+    let said = bundle(office, "sync", stick, &["--no-answer"]).await.ok();
+    assert!(said.contains("which it did not take: this machine's clock says 1970-01-01"), "{said}");
     assert!(ship.apps().await.component("hello/hello").is_none());
     assert_eq!(fs::read_dir(ship.data().join("artifacts")).unwrap().count(), 0);
 

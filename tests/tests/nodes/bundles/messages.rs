@@ -9,7 +9,7 @@ use wattle_tests::{TestMesh, TestNode};
 use super::{Gap, bundle, count, node_of};
 
 /// A message is a statement that its handler runs. Only the office has an inbox.
-const MANIFEST: &str = r#"app = "chain"
+pub(super) const MANIFEST: &str = r#"app = "chain"
 
 [component.till]
 wasm = "clerk.wasm"
@@ -50,13 +50,13 @@ subjects = ["prices"]
 group = "tills"
 "#;
 
-const BOOKED: &str = "SELECT group_concat(what, ' ') FROM booked";
+pub(super) const BOOKED: &str = "SELECT group_concat(what, ' ') FROM booked";
 
-fn book(what: &str) -> String {
+pub(super) fn book(what: &str) -> String {
     format!("INSERT INTO booked VALUES ('{what}')")
 }
 
-async fn becomes(node: &TestNode, store: &str, query: &str, expected: &str) {
+pub(super) async fn becomes(node: &TestNode, store: &str, query: &str, expected: &str) {
     eventually(&format!("`{query}` gives `{expected}`"), PATIENCE, async || {
         let found = node.verb(["sql", store, "--csv", query]).await.ok();
         holds(found.lines().nth(1) == Some(expected), found.clone())
@@ -65,7 +65,7 @@ async fn becomes(node: &TestNode, store: &str, query: &str, expected: &str) {
 }
 
 /// Waits until `count` messages of `group` wait on `node`, for a bundle to `cell` if there are any.
-async fn waits(node: &TestNode, group: &str, count: u64, cell: &str) {
+pub(super) async fn waits(node: &TestNode, group: &str, count: u64, cell: &str) {
     eventually(&format!("{count} wait on {}", node.name()), PATIENCE, async || {
         let listed: Value = node.verb(["outbox", "--here", "--json"]).await.json();
         let mut queues = listed["groups"].as_array().unwrap().iter();
