@@ -177,6 +177,11 @@ impl RosterMember {
         self.name.is_some() || !self.claimed.is_empty() || self.label(CellName::LABEL).is_some()
     }
 
+    /// All its labels, bound or claimed.
+    pub fn labels(&self) -> Labels {
+        self.claimed.clone().into_iter().chain(self.bound.clone()).collect()
+    }
+
     /// The id of its site.
     pub fn site(&self) -> CellName {
         self.label(CellName::LABEL).and_then(|id| id.parse().ok()).unwrap_or_default()

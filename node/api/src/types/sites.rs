@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{CellName, ConfigName, Labels, NodeId, SiteName};
+use wattle_contracts::id::{AppName, CellName, ConfigName, Labels, NodeId, SiteName};
 use wattle_contracts::record::{MemberBinding, SiteValues, Version};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::roster::SiteNames;
@@ -128,6 +128,8 @@ impl ValuesChange {
 pub struct SiteValuesReply {
     /// The names of the values that apps declare.
     pub declared: BTreeSet<ConfigName>,
+    /// The apps that read each value.
+    pub readers: BTreeMap<ConfigName, BTreeSet<AppName>>,
     /// The records that the responding node holds, by the site's id.
     pub sites: BTreeMap<CellName, StoredValues>,
 }

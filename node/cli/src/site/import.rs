@@ -51,7 +51,7 @@ impl Import {
         self.refuse(plan.problems.clone())?;
         let changed: Vec<&PlannedSite> = plan.sites.iter().filter(|it| it.is_changed()).collect();
         if changed.is_empty() {
-            return self.report(&plan, &plan.notes);
+            return self.report(&plan, &known, &plan.notes);
         }
 
         // The unchanged rows are checked too, since they may lack a required value.
@@ -67,7 +67,7 @@ impl Import {
         let differences: String = changed.iter().map(|site| site.difference() + "\n").collect();
         self.consent.ask(&(differences + &notes(&plan.notes)))?;
         let reply = known.submit(&client, &self.request(changed.into_iter(), &known)).await?;
-        self.report(&plan, &reply.notes)
+        self.report(&plan, &known, &reply.notes)
     }
 
     fn request<'a>(
@@ -95,7 +95,7 @@ impl Import {
         bail!("can't import {}, so nothing was changed:\n{}", self.file.display(), lines.join("\n"))
     }
 
-    fn report(&self, plan: &Plan, said: &[String]) -> Result<()> {
+    fn report(&self, plan: &Plan, known: &KnownValues, said: &[String]) -> Result<()> {
         let changed = plan.sites.iter().filter(|site| site.is_changed());
         let (added, changed): (Vec<_>, Vec<_>) = changed.partition(|site| site.is_new);
         let unchanged = plan.sites.len() - added.len() - changed.len();
@@ -109,10 +109,7 @@ impl Import {
         if !added.is_empty() {
             text += "to invite the machines of a new site: wattle site add NAME\n";
         }
-        if !changed.is_empty() {
-            text +=
-                "each site tries its change like an update; to see the rollout: wattle status\n";
-        }
+        text += &known.rollout_advice(changed.iter().flat_map(|site| site.changed_values()), "");
 
         let entries = |sites: &[&PlannedSite]| -> Vec<serde_json::Value> {
             sites.iter().map(|site| json!({ "id": site.id, "name": site.name })).collect()

@@ -81,7 +81,7 @@ impl Edit {
             let current = known.of(&site.id);
             let values = self.apply(site, &known)?;
             if values == current {
-                return self.report(site, None, node.json);
+                return self.report(site, &known, None, node.json);
             }
 
             let change = known.change(&site.id, values);
@@ -94,7 +94,7 @@ impl Edit {
                 is_complete: false,
             };
             let error = match known.submit(&client, &changes).await {
-                Ok(reply) => return self.report(site, Some(&reply.notes), node.json),
+                Ok(reply) => return self.report(site, &known, Some(&reply.notes), node.json),
                 Err(error @ ClientError::Refused(_)) if attempts < MAX_ATTEMPTS => error,
                 Err(error) => return Err(error.into()),
             };
@@ -132,7 +132,13 @@ impl Edit {
     }
 
     /// Prints the outcome. `said` has the node's notes, unless there was nothing to change.
-    fn report(&self, site: &RosterSiteInfo, said: Option<&[String]>, is_json: bool) -> Result<()> {
+    fn report(
+        &self,
+        site: &RosterSiteInfo,
+        known: &KnownValues,
+        said: Option<&[String]>,
+        is_json: bool,
+    ) -> Result<()> {
         let mut text = String::new();
         if let Some(said) = said {
             for (name, value) in &self.values {
@@ -141,7 +147,8 @@ impl Edit {
                     None => writeln!(text, "unset {name} for {}", site.name),
                 };
             }
-            let _ = writeln!(text, "{}{}", notes(said), next_step(site));
+            text += &notes(said);
+            text += &self.next_step(site, known);
         } else {
             let _ = writeln!(text, "the values of {} are unchanged", site.name);
         }
@@ -154,17 +161,17 @@ impl Edit {
         });
         print_outcome(is_json, &outcome, &text)
     }
-}
 
-/// How the change reaches `site`, since the command does not wait for that.
-fn next_step(site: &RosterSiteInfo) -> String {
-    let status = format!("to see the rollout: wattle status --site {}", quoted(&site.name));
-    if site.offline {
-        format!("the next bundle takes the change to the site; {status}")
-    } else if site.members.is_empty() {
-        "the site has no machine yet; its first one starts with these values".into()
-    } else {
-        format!("the site tries the change like an update; {status}")
+    /// How the change reaches `site`, since the command does not wait for that.
+    fn next_step(&self, site: &RosterSiteInfo, known: &KnownValues) -> String {
+        if site.members.is_empty() {
+            return "the site has no machine yet; its first one starts with these values\n".into();
+        }
+
+        let flags = format!(" --site {}", quoted(&site.name));
+        let way =
+            if site.offline { "the site gets it with its next bundle or contact\n" } else { "" };
+        way.to_owned() + &known.rollout_advice(self.values.keys(), &flags)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use http::Method;
-use wattle_contracts::id::{CellName, ConfigName};
+use wattle_contracts::id::{AppName, CellName, ConfigName};
 use wattle_contracts::record::{Site, SiteRecord as _, SiteValues};
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{
@@ -29,6 +29,24 @@ impl KnownValues {
     pub(super) fn names(&self) -> BTreeSet<&ConfigName> {
         let set = self.0.sites.values().flat_map(|stored| stored.record.values.keys());
         self.0.declared.iter().chain(set).collect()
+    }
+
+    /// A line with the commands that show the rollout of the values `names`, each followed by `flags`. It is empty if no
+    /// app reads them.
+    pub(super) fn rollout_advice<'a>(
+        &self,
+        names: impl Iterator<Item = &'a ConfigName>,
+        flags: &str,
+    ) -> String {
+        let apps: BTreeSet<&AppName> =
+            names.filter_map(|name| self.0.readers.get(name)).flatten().collect();
+        if apps.is_empty() {
+            return String::new();
+        }
+
+        let commands: Vec<String> =
+            apps.iter().map(|app| format!("wattle status {app}{flags}")).collect();
+        format!("the change is rolled out like an update; to follow it: {}\n", commands.join("; "))
     }
 
     /// The change that gives the site `id` these `values`, unless another change comes first.

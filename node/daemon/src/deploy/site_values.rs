@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::{CellName, ConfigName, Labels};
+use wattle_contracts::id::{AppName, CellName, ConfigName, Labels};
 use wattle_contracts::record::{App, ProviderKind, Record, SiteRecord as _, SiteValues, Version};
 use wattle_mesh_core::roster::Roster;
 use wattle_mesh_core::sites::{ValueProblem, check_values, declared_values, lacking_values};
@@ -44,9 +44,7 @@ impl<'a> ValuesCheck<'a> {
     ) -> Self {
         let mut members: BTreeMap<CellName, BTreeSet<Labels>> = BTreeMap::new();
         for (_, member) in roster.members() {
-            let mut labels = member.claimed.clone();
-            labels.extend(member.bound.clone());
-            members.entry(member.site()).or_default().insert(labels);
+            members.entry(member.site()).or_default().insert(member.labels());
         }
         Self { request, apps: records.iter().filter_map(Record::app).collect(), members }
     }
@@ -141,7 +139,14 @@ impl Deployer {
             Some((id, StoredValues { version: record.version, record: stored }))
         });
         let declared = declared_values(records.iter().filter_map(Record::app));
-        Ok(SiteValuesReply { declared, sites: sites.collect() })
+
+        let mut readers: BTreeMap<ConfigName, BTreeSet<AppName>> = BTreeMap::new();
+        for app in records.iter().filter_map(Record::app) {
+            for one in &app.site.uses {
+                readers.entry(one.value.clone()).or_default().insert(app.name.clone());
+            }
+        }
+        Ok(SiteValuesReply { declared, readers, sites: sites.collect() })
     }
 
     /// Accepts records that an operator has signed, unless the values of a site have changed since they were drafted.

@@ -20,13 +20,6 @@ pub(crate) fn bound_site(roster: &Roster, node: NodeId) -> Option<CellName> {
     roster.member(node)?.bound.get(CellName::LABEL)?.parse().ok()
 }
 
-/// Whether `member` has the labels that `owner` requires.
-fn may_run(owner: &Target<'_>, member: &RosterMember) -> bool {
-    let mut labels = member.claimed.clone();
-    labels.extend(member.bound.clone());
-    owner.may_run_on(&labels)
-}
-
 impl SecretService {
     /// The secret that `component` reads as `name` on this node: its site's own, or else the shared one. `None` if the
     /// name is that of a site's secret, which no component may ask for.
@@ -61,8 +54,8 @@ impl SecretService {
         let mut nodes = vec![self.state.id()];
         nodes.extend(self.custodians(mesh, &roster, reader.as_ref(), site));
         let readers = roster.members().filter(|(node, member)| {
-            reader.as_ref().is_some_and(|reader| may_run(reader, member))
-                && bound_site(&roster, *node).as_ref() == Some(site)
+            bound_site(&roster, *node).as_ref() == Some(site)
+                && reader.as_ref().is_some_and(|reader| reader.may_run_on(&member.labels()))
         });
         nodes.extend(readers.map(|(node, _)| node));
 
@@ -85,8 +78,9 @@ impl SecretService {
         // Before a mesh has leaves, other shops are hubs too.
         let is_office = |cell: &&CellName| {
             let mut members = roster.members().filter(|(_, member)| member.site() == **cell);
-            reader.is_some_and(|reader| !members.any(|(_, member)| may_run(reader, member)))
-                && !view.leaves.contains(*cell)
+            reader.is_some_and(|reader| {
+                !members.any(|(_, member)| reader.may_run_on(&member.labels()))
+            }) && !view.leaves.contains(*cell)
         };
         let own = self.state.cell();
         let office = if own == *site {
@@ -115,7 +109,7 @@ pub(crate) fn unbound_members<'a>(
     let unbound = roster.members().filter(|(node, member)| {
         member.site() == *site
             && bound_site(roster, *node).is_none()
-            && owner.is_none_or(|owner| may_run(owner, member))
+            && owner.is_none_or(|owner| owner.may_run_on(&member.labels()))
     });
     unbound.collect()
 }

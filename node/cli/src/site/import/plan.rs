@@ -148,16 +148,22 @@ impl PlannedSite {
         }
     }
 
+    /// The names of the values that are set, changed or removed.
+    pub(super) fn changed_values(&self) -> BTreeSet<&ConfigName> {
+        let names = self.before.keys().chain(self.after.keys());
+        names.filter(|name| self.before.get(*name) != self.after.get(*name)).collect()
+    }
+
     /// The change in one line.
     pub(super) fn difference(&self) -> String {
-        let names: BTreeSet<&ConfigName> = self.before.keys().chain(self.after.keys()).collect();
-        let describe = |name: &ConfigName| match (self.before.get(name), self.after.get(name)) {
-            (None, Some(new)) => Some(format!("{name}={new}")),
-            (Some(old), Some(new)) if old != new => Some(format!("{name}={new} (was {old})")),
-            (Some(old), None) => Some(format!("unset {name} (was {old})")),
-            _ => None,
+        let describe = |name: &ConfigName| {
+            let was = self.before.get(name).map(|old| format!(" (was {old})")).unwrap_or_default();
+            match self.after.get(name) {
+                Some(new) => format!("{name}={new}{was}"),
+                None => format!("unset {name}{was}"),
+            }
         };
-        let values: Vec<String> = names.into_iter().filter_map(describe).collect();
+        let values: Vec<String> = self.changed_values().into_iter().map(describe).collect();
         let verb = if self.is_new { "add" } else { "change" };
         let colon = if values.is_empty() { "" } else { ": " };
         format!("{verb} {}{colon}{}", self.name, values.join(", "))

@@ -25,7 +25,11 @@ impl Mesh {
             (id.parse().unwrap(), StoredValues { version: Version::LEAST, record })
         });
         let declared = ["tax-rate", "zip"].map(|name| name.parse().unwrap()).into();
-        let known = KnownValues(SiteValuesReply { declared, sites: stored.collect() });
+        let known = KnownValues(SiteValuesReply {
+            declared,
+            readers: BTreeMap::new(),
+            sites: stored.collect(),
+        });
         Self { roster: serde_json::from_value(roster).unwrap(), known }
     }
 
