@@ -17,6 +17,7 @@ macro_rules! pages {
 /// Each topic, and its page in Markdown.
 const PAGES: &[(&str, &str)] = pages![
     "dead-machine",
+    "lost-site",
     "no-quorum",
     "two-histories",
     "store-without-home",

@@ -29,6 +29,7 @@ pages! {
     a_chain_of_shops_runs_from_one_manifest: "docs/start/sites.md",
     the_first_commands_in_an_emergency_work: "docs/recover/index.md",
     a_dead_machine_is_replaced: "docs/recover/dead-machine.md",
+    a_lost_site_is_rebuilt_from_the_offices_copy: "docs/recover/lost-site.md",
     a_store_with_no_quorum_continues: "docs/recover/no-quorum.md",
     one_of_two_histories_is_chosen: "docs/recover/two-histories.md",
     a_store_without_home_gets_one: "docs/recover/store-without-home.md",

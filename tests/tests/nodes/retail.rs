@@ -91,7 +91,7 @@ impl Office {
     async fn reaches(&self, cell: &str) {
         eventually(&format!("the office reaches {cell}"), PATIENCE, async || {
             let answer = self.sql(cell, "SELECT 1").await;
-            holds(answer.code == Some(0), answer)
+            holds(answer.code == Some(0) && !answer.stderr.contains("read-only copy"), answer)
         })
         .await;
     }
@@ -211,6 +211,62 @@ async fn a_shop_outlives_its_leading_till_its_line_and_both_and_the_books_equal_
     for receipt in sold {
         assert_eq!(booked.matches(&receipt).count(), 1, "{receipt} in {booked}");
     }
+}
+
+#[tokio::test]
+async fn a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales() {
+    let test = "a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales";
+    if !networks(test) || !Clock::is_available(test) {
+        return;
+    }
+    let folder = tempfile::Builder::new().prefix("wattle-").tempdir().unwrap();
+    let mut network = Network::new();
+    network.lay_link();
+    let office = Office::start(folder.path(), network.place()).await;
+    let till = office.add_till("south-1", "south", network.place_behind_link()).await;
+    office.deploy("19").await.ok();
+    succeeds(&office.machine, "POST", "/office/price/tea/200").await;
+    let run = async |args: &[&str]| office.machine.wattle(args).await;
+    eventually("the office has a copy", PATIENCE, async || {
+        let listed = run(&["store", "ls", "chain", "--site", "south"]).await;
+        holds(listed.stdout.lines().any(|row| row.ends_with("tiebreaker")), listed)
+    })
+    .await;
+    eventually("the shop has the price", PATIENCE, async || {
+        let price = run(&["store", "ls", "chain", "--json"]).await;
+        let rows: Vec<Value> = serde_json::from_str(&price.stdout).unwrap_or_default();
+        let has_price = |row: &&Value| row["store"] == "chain/prices" && row["entries"] == 1;
+        holds(rows.iter().filter(has_price).count() == 2, price)
+    })
+    .await;
+
+    network.unplug_link();
+    office.shows("south", "no contact").await;
+    let close = ["site", "close", "south", "--yes", "--json"];
+    assert_eq!(run(&close).await.json::<Value>()["state"], "closing");
+    let status = run(&["status", "chain"]).await.ok();
+    assert!(!status.contains("south"), "{status}");
+    let remove = ["store", "rm", "chain/shop", "--site", "south", "--yes"];
+    assert!(run(&remove).await.refused().contains("still closing"));
+    let mut sold = Vec::new();
+    sell(&till, &mut sold).await;
+
+    network.plug_link();
+    eventually("the closing is finished", PATIENCE, async || {
+        let answer = run(&close).await;
+        holds(answer.stdout.contains("\"closed\""), answer)
+    })
+    .await;
+    assert_eq!(till.request("POST", "localhost", "/sell/tea").await.0, 404);
+    let booked = run(&["sql", "chain/books", "--csv", "SELECT receipt FROM sales"]).await.ok();
+    assert!(sold.iter().all(|receipt| booked.contains(receipt)), "{sold:?} in {booked}");
+
+    let copy = office.sql("south", "SELECT count(*) FROM receipts").await;
+    assert!(copy.stderr.contains("read-only copy from south, taken"), "{copy:?}");
+    assert_eq!(copy.ok().lines().nth(1), Some(sold.len().to_string().as_str()));
+    assert!(office.sql("south", "DELETE FROM receipts").await.refused().contains("read-only"));
+    run(&remove).await.ok();
+    assert!(!run(&["store", "ls"]).await.ok().contains("south"));
 }
 
 #[tokio::test]
