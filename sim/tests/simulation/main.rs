@@ -18,6 +18,7 @@ mod quic;
 mod records;
 mod simulated_cells;
 mod simulated_mesh;
+mod site_values;
 mod sites;
 mod timers;
 mod versions;

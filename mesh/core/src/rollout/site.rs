@@ -110,7 +110,7 @@ impl Rollouts {
         let shelf = &*shelf;
         situation.held = situation.usable_held(shelf, &known);
         let chooser = situation.chooser(shelf, &known);
-        let mut choice = chooser.choose(version, situation.running());
+        let mut choice = chooser.choose(version, situation.running(), &version_id(app, at));
 
         let opened = self.sites.get(&app.name).and_then(|site| site.opened.clone());
         let mut awaited = None;

@@ -46,11 +46,12 @@ pub(super) struct ValueChooser<'a> {
 }
 
 impl ValueChooser<'_> {
-    /// The trial of a unit that runs `running`, and is to run `version`.
+    /// The trial of a unit that runs `running`, and is to run `version`. The app's `newest` version has this id.
     pub(super) fn choose(
         &self,
         (version, is_own_base): (SiteVersion, bool),
         running: Option<&SiteVersion>,
+        newest: &str,
     ) -> Choice {
         if !self.uses_values(&version) && !running.is_some_and(|one| self.uses_values(one)) {
             return Choice { target: version, is_own_base, setback: None, lacks: BTreeSet::new() };
@@ -72,6 +73,11 @@ impl ValueChooser<'_> {
                     None if running.subject == TrialSubject::Values => self.stay(&running),
                     None => (running, is_own_base),
                 };
+                (target, is_own_base, None)
+            }
+            // A new value gives no second chance to a version that the operator has replaced.
+            Some(running) if version.id != newest && self.has_failed(&version) => {
+                let (target, is_own_base) = self.after_failure(&version, running);
                 (target, is_own_base, None)
             }
             Some(running) if self.is_lacking(&current) => {
@@ -124,13 +130,18 @@ impl ValueChooser<'_> {
             return (last, is_own_base, None);
         }
 
-        let (target, is_own_base) = match self.value_trial(running) {
-            Some(trial) => (trial, false),
-            None if self.has_current_failure(&last) => (last.clone(), false),
-            None => self.stay(running),
-        };
+        let (target, is_own_base) = self.after_failure(&last, running);
         let why = self.unit.failure_of(&last).unwrap_or("its trial has failed").to_owned();
         (target, is_own_base, Some(FailedVersion { version: last, why }))
+    }
+
+    /// The trial of a unit that has rolled back from `failed` to `running`.
+    fn after_failure(&self, failed: &SiteVersion, running: &SiteVersion) -> (SiteVersion, bool) {
+        match self.value_trial(running) {
+            Some(trial) => (trial, false),
+            None if self.has_current_failure(failed) => (failed.clone(), false),
+            None => self.stay(running),
+        }
     }
 
     /// The trial of a unit that keeps the version `running`.

@@ -226,6 +226,16 @@ fn a_bad_version_stays_at_the_pilot_and_does_not_hold_up_its_values() {
 }
 
 #[test]
+fn a_new_value_does_not_bring_back_a_failed_version_that_was_replaced() {
+    let mut mesh = selling(13, LabelSelector::new());
+    refuse(&mut mesh, "south", [1902]);
+    mesh.deploy(taxed(2), ALL, 20);
+    mesh.deploy(taxed(3), &cell("north"), 15);
+    set(&mut mesh, "south", ("tax", "20"), 15);
+    assert_eq!(shops(&mesh), [1903, 2001, 1902]);
+}
+
+#[test]
 fn a_version_that_failed_for_a_value_that_only_it_uses_recovers_with_a_good_one() {
     let mut mesh = running(7, LabelSelector::new());
     refuse(&mut mesh, "east", [6602]);
