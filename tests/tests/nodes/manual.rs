@@ -43,6 +43,12 @@ pages! {
     a_stolen_key_is_shut_out: "docs/recover/stolen-key.md",
 }
 
+#[tokio::test]
+async fn the_books_equal_the_receipts_through_a_year_of_a_chain() {
+    let test = "the_books_equal_the_receipts_through_a_year_of_a_chain";
+    scene::play_as(test, "docs/operate/sites.md", "year").await;
+}
+
 #[test]
 fn every_command_of_start_and_recover_is_in_a_scene() {
     for part in ["docs/start", "docs/recover"] {

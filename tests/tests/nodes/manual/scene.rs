@@ -19,13 +19,27 @@ use wattle_tests::{command, paths};
 use super::terminal::{Machine, Screen, use_build_cache};
 
 /// Commands that only read a state which spreads by gossip. A reader repeats them until it has arrived.
-const REPORTS: [&str; 4] = ["wattle status", "wattle node ls", "wattle store ls", "wattle doctor"];
+const REPORTS: [&str; 6] = [
+    "wattle status",
+    "wattle node ls",
+    "wattle store ls",
+    "wattle site ls",
+    "wattle site show",
+    "wattle doctor",
+];
 const REPORT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Held by the scene that uses the build cache, in which all new projects have the same file.
 static IS_CACHE_FILLED: Mutex<bool> = Mutex::const_new(false);
 
+/// Follows `page` with the scene that has its name.
 pub(super) async fn play(test: &str, page: &str) {
+    let name = Path::new(page).file_stem().unwrap().to_string_lossy().to_lowercase();
+    play_as(test, page, &name).await;
+}
+
+/// Follows `page` with the scene `name`.
+pub(super) async fn play_as(test: &str, page: &str, name: &str) {
     if !networks(test) || !Clock::is_available(test) || !programs(test, &["curl", "script"]) {
         return;
     }
@@ -40,8 +54,7 @@ pub(super) async fn play(test: &str, page: &str) {
     }
 
     let mut scene = Scene::new(&text);
-    let script =
-        read_script(&Path::new(page).file_stem().unwrap().to_string_lossy().to_lowercase());
+    let script = read_script(name);
     for lines in script.chunk_by(|one, next| !one.starts_with('@') && !next.starts_with('@')) {
         if lines[0].starts_with('@') {
             scene.direct(&lines[0]).await;

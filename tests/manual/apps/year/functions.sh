@@ -1,0 +1,70 @@
+# Functions for year.scene. The file $SCENE/receipts/ID has the number and the total of each shop's receipts.
+
+# Moves the clocks of all machines, and of those to come, forward to the next HOUR:MINUTE in UTC.
+advance_to() {
+    local ahead=$((($(date -u -d "$1" +%s) - $(date -u +%s) + 86400) % 86400)) clock
+    echo $(($(cat "$SCENE/offset" 2>/dev/null || echo 0) + ahead)) >"$SCENE/offset"
+    for clock in "$SCENE"/*.clock; do
+        WATTLE_TEST_CLOCK=$clock set_clock "$(<"$SCENE/offset")"
+    done
+}
+
+# The project: the example `retail`, with values for each site, and a component that has a secret.
+make_project() {
+    mkdir -p "$SCENE/receipts" chain/{build,new,payments} && cd chain || return
+    tar -C "$REPOSITORY/examples/retail" --exclude target -c app.toml till office | tar -x
+    cp "$FILES/apps/year/sites.csv" .
+    cat >>app.toml <<'MANIFEST'
+window = { cron = "0 2 * * *", for = "3h", zone = { from_site = "zone" } }
+
+[site]
+tax = { required = true }
+zone = { default = "Europe/Berlin" }
+
+[component.payments]
+wasm = "payments/keeper.wasm"
+on = { role = "till" }
+per = "cell"
+MANIFEST
+    sed -Ei -e 's/tax-percent = "19"/tax-percent = { from_site = "tax" }/' \
+        -e "s|^source = \"(\w+)\".*|&\nbuild = \"cp $GUESTS/retail_\1.wasm ../build/\1.wasm\"|" app.toml
+    cp "$GUESTS/keeper.wasm" payments/
+    printf n >north.key
+
+    # A development binary is too large to copy, so the release is a script that runs it.
+    printf '#!/bin/sh\n# wattle release 9.0.0\nexec %s "$@"\n' "$SCENE/bin/wattle" >new/wattle
+    chmod +x new/wattle
+    wattle component sign new/wattle && wattle component sign payments/keeper.wasm
+}
+
+# sell CENTS: sells tea at this till, once it costs that much. No earlier receipt of the shop may be missing.
+sell() {
+    local shop count total count_before=0 total_before=0
+    await "tea $1\$" curl -s -X POST localhost:8080/sell/tea &&
+        await '^[a-z0-9-]+ [0-9]+ [0-9]+$' curl -s localhost:8080/ || return
+    read -r shop count total <<<"$(curl -s localhost:8080/)"
+    [ ! -e "$SCENE/receipts/$shop" ] || read -r _ count_before total_before <"$SCENE/receipts/$shop"
+    echo "$shop $count $total" | tee "$SCENE/receipts/$shop"
+    ((count > count_before && total >= total_before + $1))
+}
+
+# has_key SITE LENGTH: waits until the site's secret is the one with that length.
+has_key() { await "some\(\"$2 " wattle app call chain/payments fingerprint '"card-key"' --site "$1"; }
+
+# has_replicas SITE COUNT: waits until the site's database has that many replicas that lack no write.
+has_replicas() {
+    count() { wattle store ls chain --site "$1" | grep -Ec '^chain/shop .* (leader|follower|tiebreaker)$'; }
+    await "^$2\$" count "$1"
+}
+
+# Waits until the books equal the receipts, and neither `status` nor `doctor` has a warning.
+all_is_well() {
+    difference() { curl -s localhost:8080/office | diff - <(cat "$SCENE"/receipts/*) && echo equal; }
+    warnings() {
+        wattle status chain --json | grep -q '"needs_attention": true' && wattle status chain && return
+        wattle doctor && echo none
+    }
+    await '^equal$' difference && await '^none$' warnings
+}
+
+[ ! -e "$SCENE/offset" ] || set_clock "$(<"$SCENE/offset")"
