@@ -100,10 +100,15 @@ impl<'a> UnitVerdicts<'a> {
     }
 
     /// Drops the verdicts of new nodes that took the unit for a new one, because the app's record reached them before
-    /// the other verdicts did. They would otherwise move the whole unit to the newest version.
+    /// the other verdicts did. They would otherwise move the whole unit to the newest version or values.
     pub(super) fn drop_premature(&mut self) {
-        let Some(oldest) = self.held().into_iter().map(|(_, one)| one.since).min() else { return };
-        self.all.retain(|(_, _, site)| site.base.is_some() || site.target.since <= oldest);
+        let age = |version: &SiteVersion| (version.since, version.values.rank());
+        let Some(oldest) = self.held().iter().map(|(_, one)| age(one)).min() else { return };
+        self.all.retain(|(_, verdict, site)| {
+            // A first installation may have waited for its values, while other nodes of the site did without them.
+            let is_installed = site.target.since == oldest.0 && verdict.is_done;
+            site.base.is_some() || age(&site.target) <= oldest || is_installed
+        });
     }
 
     /// The waits for a maintenance window that its nodes report. A node that missed a later trial has no say.

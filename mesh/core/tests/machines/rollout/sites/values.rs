@@ -295,6 +295,8 @@ fn a_value_waits_for_the_window_unless_a_later_command_overrides_it() {
     mesh.run_at(12, 0);
     set(&mut mesh, "north", ("tax", "21"), 20);
     restart_all(&mut mesh);
+    mesh.replace(2);
+    mesh.run(20);
     assert_eq!(shops(&mesh), [2001, 1901, 1901]);
     mesh.deploy(taxed(1), ALL, 15);
     assert_eq!(shops(&mesh), [2101, 1901, 1901]);
