@@ -12,6 +12,7 @@ use wattle_node_api::{
 use super::declared_app;
 use super::roster::member_name;
 use crate::NodeArgs;
+use crate::output::shown;
 use crate::questions::Asker;
 use crate::store::office_copy::FoundCopies;
 use crate::store::query_string;
@@ -58,6 +59,17 @@ impl Survey {
         }
 
         let nodes: NodesReply = client.get("/v1/nodes").await?;
+        // The roster has such a node at its new site, so it would be neither awaited nor revoked.
+        let mut leaving = nodes.nodes.iter().filter(|node| nodes.moving.contains_key(&node.id));
+        if let Some(node) = leaving.find(|node| node.cell == site.id) {
+            bail!(
+                "node {} is moving away from the site `{}`, and may still have its data, so nothing was changed: let it \
+                 arrive first, or revoke it if it is lost (wattle access revoke NODE)",
+                shown(&nodes.names().short(node.id)),
+                site.name
+            );
+        }
+
         let asker = Asker::new(args, &nodes)?;
         let mut survey = Self { site: site.clone(), nodes, machines, stores: Vec::new() };
         let label = StoreSite { label: CellName::LABEL.into(), value: site.id.to_string() };

@@ -100,10 +100,14 @@ impl StoreAdmin {
         let own = replicas.statuses().into_iter().find(|one| one.instance == *instance);
         let members = own.iter().flat_map(|own| &own.status.members).map(|one| one.member);
         let mut others = members.filter(|one| !one.is_tiebreaker && mesh.present(one.node) != me);
+        // A group without a quorum still lists a node that has moved to another site.
+        let rights = mesh.rights();
+        let has_left =
+            |node| self.state.is_gone(node) || rights.bound_labels(node).is_outside(instance, None);
         let known = own.iter().map(|own| own.status.lineage.epoch());
         let lost = LostStore {
             epoch: known.fold(histories.floor(), Ord::max),
-            has_replica: others.any(|one| !self.state.is_gone(one.node)),
+            has_replica: others.any(|one| !has_left(one.node)),
             has_new_machine: mesh
                 .view()
                 .alive()
