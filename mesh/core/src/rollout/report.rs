@@ -458,8 +458,8 @@ impl SitesOverview {
         self.units.iter().filter(|one| one.update.runs()).count()
     }
 
-    /// Describes the state for operators. The reasons of failures appear only `with_reasons`.
-    pub fn describe(&self, with_reasons: bool) -> String {
+    /// Describes the state for operators. The reasons of failures appear only `with_reasons`. `title` names a unit.
+    pub fn describe(&self, with_reasons: bool, title: &dyn Fn(&RolloutUnit) -> String) -> String {
         let reason = |why: &str| if with_reasons { format!(": {why}") } else { String::new() };
         let (done, all) = (self.done(), self.units.len());
         let count = format!("{done} of {all} {}", if all == 1 { "site" } else { "sites" });
@@ -472,7 +472,8 @@ impl SitesOverview {
                 let head =
                     if self.phase == SitesPhase::RolledBack { "rolled back" } else { "stopped" };
                 return format!(
-                    "{head} at the pilot {pilot}, so no other site takes it{}",
+                    "{head} at the pilot {}, so no other site takes it{}",
+                    title(pilot),
                     reason(why)
                 );
             }
@@ -482,7 +483,9 @@ impl SitesOverview {
             (SitesPhase::Updating, _) => format!("updating, {count}"),
             (_, SiteGate::Waiting(pending)) => {
                 let absent = pending.iter().map(|pilot| {
-                    match self.units.iter().find(|one| one.unit == *pilot) {
+                    let status = self.units.iter().find(|one| one.unit == *pilot);
+                    let pilot = title(pilot);
+                    match status {
                         None => format!("{pilot} has no node yet"),
                         Some(one) if !one.is_reachable => format!("no contact with {pilot}"),
                         Some(UnitStatus { update: SiteUpdate::AwaitsWindow(next), .. }) => {
@@ -507,7 +510,7 @@ impl SitesOverview {
         if let Some(first) = failed.first() {
             let alike =
                 failed.iter().filter(|one| one.update.to_string() == first.update.to_string());
-            let sites = named(alike.map(|one| one.unit.to_string()).collect()).unwrap_or_default();
+            let sites = named(alike.map(|one| title(&one.unit)).collect()).unwrap_or_default();
             let why = first.update.reason().map(reason).unwrap_or_default();
             parts.push(format!("{} at {sites}{why}", first.update));
         }
@@ -515,13 +518,13 @@ impl SitesOverview {
             !one.is_reachable && matches!(one.update, SiteUpdate::Unseen | SiteUpdate::Updating)
         });
         let (offline, silent): (Vec<_>, Vec<_>) = silent.partition(|one| one.is_offline);
-        let [offline, silent] = [offline, silent]
-            .map(|all| named(all.iter().map(|one| one.unit.to_string()).collect()));
+        let [offline, silent] =
+            [offline, silent].map(|all| named(all.iter().map(|one| title(&one.unit)).collect()));
         parts.extend(offline.map(|sites| format!("no bundle from {sites} has reported on it yet")));
         let is_named = matches!(self.gate, SiteGate::Waiting(_));
         parts.extend(silent.filter(|_| !is_named).map(|sites| format!("no contact with {sites}")));
-        parts.extend(self.describe_windows().filter(|_| !is_named));
-        parts.extend(self.describe_lacking());
+        parts.extend(self.describe_windows(title).filter(|_| !is_named));
+        parts.extend(self.describe_lacking(title));
         let waits = |(name, labels)| format!("{name} waits for nodes with {labels}");
         parts.extend(self.unplaced.iter().map(waits));
         parts.retain(|part| !part.is_empty());
@@ -529,25 +532,26 @@ impl SitesOverview {
     }
 
     /// Describes the units that wait for values, if there are any.
-    fn describe_lacking(&self) -> Option<String> {
+    fn describe_lacking(&self, title: &dyn Fn(&RolloutUnit) -> String) -> Option<String> {
         let lacking =
             self.units.iter().filter(|one| matches!(one.update, SiteUpdate::LacksValues(_)));
         match lacking.collect::<Vec<_>>().as_slice() {
-            [only] => Some(format!("{} {}", only.unit, only.update)),
+            [only] => Some(format!("{} {}", title(&only.unit), only.update)),
             all => {
-                let sites = named(all.iter().map(|one| one.unit.to_string()).collect())?;
+                let sites = named(all.iter().map(|one| title(&one.unit)).collect())?;
                 Some(format!("{sites} wait for values"))
             }
         }
     }
 
     /// Describes the units that wait for their maintenance window, if there are any.
-    fn describe_windows(&self) -> Option<String> {
+    fn describe_windows(&self, title: &dyn Fn(&RolloutUnit) -> String) -> Option<String> {
         let waiting =
             self.units.iter().filter_map(|one| Some((one.update.next_switch()?, &one.unit)));
         let waiting: Vec<_> = waiting.collect();
         let (next, first) =
             waiting.iter().min_by_key(|(next, _)| (!next.needs_attention(), next.at))?;
+        let first = title(first);
         Some(match waiting.len() {
             1 => format!("{first} {next}"),
             count => format!("{count} wait for their maintenance window, of which {first} {next}"),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::slice;
 
 use wattle_contracts::id::CellName;
-use wattle_contracts::record::{App, Hlc, SiteRecord as _, SiteValues};
+use wattle_contracts::record::{App, Hlc, RolloutUnit, SiteRecord as _, SiteValues};
 use wattle_mesh_core::health::{FindingLevel, HealthFinding};
 use wattle_mesh_core::rollout::{NextSwitch, SiteUpdate, SitesPhase, UnitNode, UnitStatus};
 use wattle_mesh_core::roster::SiteTitles;
@@ -66,6 +66,10 @@ pub(crate) fn describe_sites(
         serves: status.serves,
         switch: status.update.next_switch().map(SwitchInfo::from),
     };
+    let title = |unit: &RolloutUnit| match unit.site() {
+        Some(site) => titles.title(&label, site).to_owned(),
+        None => unit.to_string(),
+    };
     let done = overview.units.iter().filter(|status| status.update.runs());
     Some(UpdateInfo {
         state: match overview.phase {
@@ -77,7 +81,7 @@ pub(crate) fn describe_sites(
             SitesPhase::Partial => UpdateState::Partial,
             SitesPhase::Done => UpdateState::Done,
         },
-        text: names.in_text(&overview.describe(with_reasons)),
+        text: names.in_text(&overview.describe(with_reasons, &title)),
         proven: done.map(|status| status.nodes).sum(),
         nodes: overview.units.iter().map(|status| status.nodes).sum(),
         sites: Some(SitesUpdateInfo {
