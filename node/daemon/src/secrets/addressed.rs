@@ -66,7 +66,7 @@ impl SecretService {
     }
 
     /// The custodians besides this node: its neighbours, or the nodes of a hub if this node is at `site` itself. The
-    /// office of an offline site has custodians in any case, since it packs the site's bundles.
+    /// office that packs the bundles of the site has custodians in any case.
     fn custodians(
         &self,
         mesh: &Mesh,
@@ -91,7 +91,8 @@ impl SecretService {
         let others = view.alive().filter(|node| !node.is_self && Some(&node.cell) == office);
         let mut custodians: Vec<NodeId> = others.take(CUSTODIANS).map(|node| node.id).collect();
 
-        let declared = records.get(&OfflineSite::key(site)).and_then(OfflineSite::of);
+        let declared =
+            records.get(&OfflineSite::key(site)).and_then(OfflineSite::offline_or_online);
         if let Some((_, OfflineSite { via, .. })) = declared.filter(|(_, it)| it.via != own) {
             let summary = records.get(&RecordKey::Cell(via.clone()));
             custodians.extend(recipients(&via, summary, [], &rights).into_iter().take(CUSTODIANS));
