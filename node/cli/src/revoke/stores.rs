@@ -68,6 +68,11 @@ impl Holdings {
         self.only_copies.first().map(|(store, _)| store)
     }
 
+    /// The replicated stores that have other copies, each with whether those are known to serve without the node.
+    pub(crate) fn replicas(&self) -> &[(StoreInstance, bool)] {
+        &self.replicas
+    }
+
     /// The reason not to revoke the node while it runs, with the remedy.
     pub(super) fn objection(&self) -> Option<String> {
         if let Some((first, _)) = self.only_copies.first() {

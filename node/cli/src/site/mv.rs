@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::wire::RELEASE_0_4;
-use wattle_node_api::{Client, DeclaredStore, MemberStatus, NodeInfo, NodesReply, RosterSiteInfo};
+use wattle_node_api::{Client, MemberStatus, NodeInfo, NodesReply, RosterSiteInfo};
 
 use super::ls::PARTIAL;
 use super::roster::{Consent, SiteRef, fetch_roster, quoted};
@@ -66,8 +66,8 @@ impl Move {
             let signer = self.signer.read(&self.node)?;
             let plan = MovePlan { node, name: &name, from, to };
             plan.check_releases(&nodes)?;
-            let stores = plan.check_stores(&client).await?;
-            self.consent.ask(&plan.consequences(&stores))?;
+            let holdings = plan.check_stores(&client).await?;
+            self.consent.ask(&plan.consequences(&holdings))?;
 
             let mut binding = member.binding.clone();
             binding.move_between(&from.id, &to.id);
@@ -125,22 +125,16 @@ impl MovePlan<'_> {
         Ok(())
     }
 
-    /// Refuses a move that would take data from the old site. Returns that site's stores of which the node has a replica.
-    async fn check_stores(&self, client: &Client) -> Result<Vec<String>> {
+    /// Refuses a move that would take data from the old site. Returns the node's data.
+    async fn check_stores(&self, client: &Client) -> Result<Holdings> {
         let Self { node, name, from, .. } = self;
         let site = format!("{}={}", CellName::LABEL, from.id);
         let mut stores = declared_stores(client, &[("site", &site)]).await?;
         stores
             .retain(|it| it.instance.site.is_some() && it.per.as_deref() == Some(CellName::LABEL));
-        let listed = |is_meant: &dyn Fn(&DeclaredStore) -> bool| -> Vec<String> {
-            stores
-                .iter()
-                .filter(|it| is_meant(it))
-                .map(|it| it.instance.store.to_string())
-                .collect()
-        };
-
-        let with_data = listed(&|it| !it.homes.is_empty() || it.replication.is_some());
+        stores.retain(|it| !it.homes.is_empty() || it.replication.is_some());
+        let with_data: Vec<String> =
+            stores.iter().map(|it| it.instance.store.to_string()).collect();
         if from.members.len() == 1 && !with_data.is_empty() {
             let site = quoted(&from.name);
             bail!(
@@ -151,24 +145,40 @@ impl MovePlan<'_> {
                 with_data.join(", ")
             );
         }
-        if let Some(store) = Holdings::of(client, node.id).await?.only_copy() {
+
+        let holdings = Holdings::of(client, node.id).await?;
+        if let Some(store) = holdings.only_copy() {
             bail!(
                 "{name} has the only copy of {store}, so nothing was changed: move that to a node \
                  that stays (wattle store mv {store} --to NODE), and repeat this command"
             );
         }
 
-        Ok(listed(&|it| {
-            it.replication.iter().flat_map(|set| &set.members).any(|it| it.node == node.id)
-        }))
+        // Its new site may be a leaf, which the others neither reach nor share their data with.
+        let mut replicas = holdings.replicas().iter().map(|(instance, _)| instance);
+        if let Some(copy) = replicas.find(|instance| instance.is_of_other_cell(from.id.as_str())) {
+            bail!(
+                "{name} is the tiebreaker of {copy}, and that copy must not go to another site, so \
+                 nothing was changed: revoke the node (wattle access revoke NODE), and join the \
+                 machine there with a new data folder"
+            );
+        }
+        Ok(holdings)
     }
 
-    fn consequences(&self, stores: &[String]) -> String {
+    fn consequences(&self, holdings: &Holdings) -> String {
         let Self { name, from, to, .. } = self;
         let mut text =
             format!("The node {name} will move from `{}` to `{}`.\n", from.name, to.name);
-        if !stores.is_empty() {
-            let _ = writeln!(text, "It first hands over its replicas of {}.", stores.join(", "));
+        for (instance, serves_without) in
+            holdings.replicas().iter().filter(|(it, _)| it.cell().is_some())
+        {
+            let risk = if *serves_without {
+                ""
+            } else {
+                " No quorum without it can be confirmed from here."
+            };
+            let _ = writeln!(text, "It first hands over its replica of {instance}.{risk}");
         }
         let _ = writeln!(
             text,
@@ -180,9 +190,8 @@ impl MovePlan<'_> {
         let staying = from.members.len().saturating_sub(1);
         let _ = writeln!(
             text,
-            "Its undelivered messages still count for `{}`, where {staying} of {} machines stay.",
-            from.name,
-            from.members.len()
+            "Its undelivered messages still count for `{}`, which keeps {staying} machine(s).",
+            from.name
         );
         if from.offline {
             text.push_str(

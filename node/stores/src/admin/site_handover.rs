@@ -23,7 +23,8 @@ impl StoreAdmin {
             if !instance.is_of_other_cell(site.as_str()) {
                 continue;
             }
-            match each_side.has_unmerged_writes(&instance.store) {
+            let unmerged = each_side.has_unmerged_writes(&instance.store);
+            match unmerged.map(|is_unmerged| is_unmerged && !self.has_ended(instance)) {
                 None => {}
                 Some(false) if replica.plan().layout.is_none() && !replica.serves() => {
                     let asides = self.providers.replicas().asides();
@@ -44,6 +45,12 @@ impl StoreAdmin {
             format!("another home of {instance} (wattle store mv {} --to NODE)", instance.store)
         }));
         Ok(waits)
+    }
+
+    /// Whether the site of `instance` is closed, and has no member left that could take its data.
+    fn has_ended(&self, instance: &StoreInstance) -> bool {
+        self.state.published().closed_sites().owns(instance)
+            && instance.cell().is_some_and(|site| !self.has_members(&site))
     }
 
     async fn hand_over_replica(
@@ -77,7 +84,12 @@ impl StoreAdmin {
         let members: Vec<_> = local.status.members.iter().map(|one| one.member).collect();
         let me = mesh.first(self.state.id());
 
-        Ok(Some(match Handover::of(me, &members, self.state.uptime(), stays, is_in_contact) {
+        let step = if self.has_ended(instance) {
+            Handover::SetAside
+        } else {
+            Handover::of(me, &members, self.state.uptime(), stays, is_in_contact)
+        };
+        Ok(Some(match step {
             Handover::AwaitRemoval => {
                 format!("the other replicas of {instance} to continue without it")
             }

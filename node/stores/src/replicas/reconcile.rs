@@ -203,11 +203,23 @@ impl ReplicaHost {
         })?;
         let home = home_of(desired, instance).map(|home| mesh.first(home));
         let is_revoked = |node| self.state.is_gone(node);
-        let placement =
-            Placement::new(instance, (spec, home), known.iter().copied(), members, is_revoked);
-
         let rights = mesh.rights();
         let view = mesh.view();
+
+        // A leaf does not see a tiebreaker that was moved to another leaf, and would never replace it.
+        let unseen = members.iter().filter(|node| {
+            rights.binding(**node).is_some_and(|binding| !binding.former_sites.is_empty())
+                && view.node(rights.present(**node)).is_none()
+        });
+        let unseen: Vec<_> = unseen.map(|node| (*node, rights.bound_labels(*node))).collect();
+        let unseen = unseen.iter().map(|(id, bound)| KnownNode {
+            id: *id,
+            labels: bound.labels(),
+            is_alive: false,
+        });
+        let known = known.iter().copied().chain(unseen);
+
+        let placement = Placement::new(instance, (spec, home), known, members, is_revoked);
         Some(placement.within_site(members, |node| {
             let stated = view.node(rights.present(node)).map(|node| &node.about.labels);
             rights.bound_labels(node).is_outside(instance, stated)
