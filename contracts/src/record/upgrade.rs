@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Hlc, Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right, Window};
 use crate::id::{CellName, Digest, LocalName, NodeId, PublisherKey};
+use crate::trust::UnixMillis;
 
 /// The names of the kinds of records.
 const KIND: &str = "upgrade";
@@ -109,9 +110,9 @@ pub struct UpgradePlace {
 pub struct UpgradeOutcome {
     /// The upgrade that it is about.
     pub upgrade: Hlc,
-    /// Whether all pilots have proven the release.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_piloted: bool,
+    /// The time at which all pilots had proven the release, if they have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub piloted_at: Option<UnixMillis>,
     /// A node that has rolled the upgrade back, with its report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<(NodeId, UpgradeReport)>,

@@ -18,4 +18,4 @@ pub use attempts::{Attempts, Contact, ContactWatch, Retrial};
 pub use opening::Opening;
 pub use programs::{Baseline, Programs, Proof, Release, Standing, Trial, UpgradingNode};
 pub use reports::{Gate, Reports, Seen};
-pub use turns::{Delay, Peer, Surroundings, Turn, Turns, Vote};
+pub use turns::{Delay, Peer, Surroundings, Turn, Turns, Vote, trial_time};

@@ -115,10 +115,12 @@ impl Chain {
     fn run(&mut self, is_over: impl Fn(&Self) -> bool) -> bool {
         while !is_over(self) && self.second < END {
             if self.second.is_multiple_of(60) {
-                let wall = UnixMillis(MIDNIGHT + self.second * 1000);
+                let wall = self.wall();
+                let reports = self.reports_at(OFFICE);
                 for site in &mut self.sites {
                     let zone = Some(site.zone.0);
-                    site.opening = Opening::of(ID, &self.upgrade, None, &site.cell, zone, wall);
+                    site.opening =
+                        Opening::of(ID, &self.upgrade, &reports, None, &site.cell, zone, wall);
                 }
             }
             for node in 0..self.nodes.len() {
@@ -128,6 +130,10 @@ impl Chain {
             self.second += 1;
         }
         is_over(self)
+    }
+
+    fn wall(&self) -> UnixMillis {
+        UnixMillis(MIDNIGHT + self.second * 1000)
     }
 
     fn step(&mut self, me: usize) {
@@ -233,6 +239,7 @@ impl Chain {
             node: self.nodes[node].id,
             cell: &self.sites[self.nodes[node].site].cell,
             is_alive: self.is_alive(node),
+            last_contact: None,
         });
         seen.collect()
     }
@@ -302,7 +309,8 @@ impl Chain {
         }
         let office = self.nodes[OFFICE].id;
         let reports = self.reports_at(OFFICE);
-        let outcome = reports.outcome_to_state(office, ID, &self.upgrade, &self.seen_by(OFFICE));
+        let outcome =
+            reports.outcome_to_state(office, ID, &self.upgrade, &self.seen_by(OFFICE), self.wall());
         if let Some(outcome) = outcome {
             self.outcomes.push((self.second + self.rng.random_range(0..=self.max_delay), outcome));
         }
@@ -410,4 +418,40 @@ fn the_office_finds_its_turn_among_300_shops_that_become_ready_one_after_the_oth
 
     assert!(chain.run(|chain| chain.is_done(&chain.sites[OFFICE])));
     assert!(chain.second < 90, "{}", chain.second);
+}
+
+#[test]
+fn a_late_pilot_does_not_use_up_the_latest_time_of_the_other_sites() {
+    let mut upgrade = planned(true, true);
+    upgrade.window.as_mut().unwrap().latest_seconds = Some(60);
+    let at = |second: u64| UnixMillis(MIDNIGHT + second * 1000);
+    let mut reports = Reports::default();
+    let outcome = UpgradeOutcome { upgrade: ID, piloted_at: Some(at(300)), failure: None };
+    reports.add_outcome(NodeId::from_bytes([0; 32]), outcome);
+
+    let opening = |site| Opening::of(ID, &upgrade, &reports, None, &cell(site), None, at(310));
+    assert_eq!((opening(1), opening(2)), (Opening::Now, Opening::At(at(360))));
+}
+
+#[test]
+fn a_till_of_the_pilot_that_is_switched_off_in_line_holds_the_others_up_for_one_trial() {
+    let mut chain = Chain::new(1, planned(true, false), &[(2, Trouble::None)]);
+    chain.max_delay = 0;
+    chain.report(1, UpgradeState::Done, None);
+    let in_line = UpgradePlace { ticket: Some(1), ..UpgradePlace::default() };
+    chain.report(2, UpgradeState::Waiting, Some(in_line));
+
+    let off = Seen {
+        node: chain.nodes[2].id,
+        cell: &chain.sites[1].cell,
+        is_alive: false,
+        last_contact: Some(chain.wall()),
+    };
+    let is_proven = |after: Duration| {
+        let reports = chain.reports_at(OFFICE);
+        let wall = chain.wall().plus(after);
+        reports.outcome_to_state(chain.nodes[OFFICE].id, ID, &chain.upgrade, &[off], wall).is_some()
+    };
+    assert!(!is_proven(trial_time(&chain.upgrade)));
+    assert!(is_proven(trial_time(&chain.upgrade) + Duration::from_secs(1)));
 }

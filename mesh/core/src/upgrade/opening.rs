@@ -5,6 +5,8 @@ use wattle_contracts::record::{Hlc, Upgrade, WindowWaiver};
 use wattle_contracts::schedule::ScheduleError;
 use wattle_contracts::trust::UnixMillis;
 
+use super::reports::Reports;
+
 /// The time from which a site may switch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Opening {
@@ -24,6 +26,7 @@ impl Opening {
     pub fn of(
         id: Hlc,
         upgrade: &Upgrade,
+        reports: &Reports,
         waiver: Option<&WindowWaiver>,
         cell: &CellName,
         zone: Option<&str>,
@@ -34,7 +37,7 @@ impl Opening {
             return Self::Now;
         }
 
-        match window.next_switch(zone, id.written(), wall) {
+        match window.next_switch(zone, reports.admitted_at(id, upgrade, cell, wall), wall) {
             Ok(Some(at)) if at <= wall => Self::Now,
             Ok(Some(at)) => Self::At(at),
             Ok(None) => Self::Never,

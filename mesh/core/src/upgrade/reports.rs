@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{Hlc, Record, Upgrade, UpgradeOutcome, UpgradeReport, UpgradeState};
+use wattle_contracts::trust::UnixMillis;
 
-use super::turns::{Peer, Vote};
+use super::turns::{Peer, Vote, trial_time};
 use crate::records::leaf_of;
 use crate::rights::Rights;
 use crate::roster::ClosedSites;
@@ -21,6 +22,7 @@ pub struct Reports {
     /// The nodes whose reports reach only their own leaf and the hubs.
     in_leaves: BTreeSet<NodeId>,
     outcomes: BTreeMap<NodeId, UpgradeOutcome>,
+    closed: ClosedSites,
 }
 
 /// A member in a node's view of the mesh.
@@ -32,6 +34,8 @@ pub struct Seen<'a> {
     pub cell: &'a CellName,
     /// Whether it is alive.
     pub is_alive: bool,
+    /// The time of the last contact, if it is not alive and that is known.
+    pub last_contact: Option<UnixMillis>,
 }
 
 /// Whether the results at other sites let a site begin.
@@ -57,7 +61,7 @@ impl Reports {
         let counts =
             |node, report: &UpgradeReport| is_member(node) && !closed.contains(&report.cell);
 
-        let mut reports = Self::default();
+        let mut reports = Self { closed: closed.clone(), ..Self::default() };
         for record in records {
             let writer = record.version.writer;
             if let Some(report) = UpgradeReport::of(record).filter(|it| counts(writer, it)) {
@@ -100,7 +104,22 @@ impl Reports {
 
     /// Whether a hub has stated that all pilots have proven the upgrade `id`.
     pub fn is_piloted(&self, id: Hlc) -> bool {
-        self.outcomes_of(id).any(|(_, outcome)| outcome.is_piloted)
+        self.piloted_at(id).is_some()
+    }
+
+    /// The time since which only its window holds the site `cell` back, or else `wall`. A window's `latest` counts from it:
+    /// otherwise a late pilot would use that time up, and all other sites would switch at noon.
+    pub fn admitted_at(
+        &self,
+        id: Hlc,
+        upgrade: &Upgrade,
+        cell: &CellName,
+        wall: UnixMillis,
+    ) -> UnixMillis {
+        if upgrade.pilots.is_empty() || upgrade.pilots.contains(cell) {
+            return id.written();
+        }
+        self.piloted_at(id).unwrap_or(wall).max(id.written())
     }
 
     /// Whether the site `cell` may begin the upgrade `id`.
@@ -126,8 +145,12 @@ impl Reports {
     ) -> Vec<Peer> {
         let partners: BTreeSet<NodeId> = votes.iter().flat_map(|it| it.status.voters()).collect();
         // A peer that is having its turn may be missing from the view.
-        let reporters =
-            self.iter().map(|(node, report)| Seen { node, cell: &report.cell, is_alive: false });
+        let reporters = self.iter().map(|(node, report)| Seen {
+            node,
+            cell: &report.cell,
+            is_alive: false,
+            last_contact: None,
+        });
         let mut known: BTreeMap<NodeId, Seen<'_>> = reporters.map(|one| (one.node, one)).collect();
         known.extend(seen.iter().map(|one| (one.node, *one)));
 
@@ -156,16 +179,21 @@ impl Reports {
         id: Hlc,
         upgrade: &Upgrade,
         seen: &[Seen<'_>],
+        wall: UnixMillis,
     ) -> Option<UpgradeOutcome> {
-        let blank = UpgradeOutcome { upgrade: id, is_piloted: false, failure: None };
+        let blank = UpgradeOutcome { upgrade: id, piloted_at: None, failure: None };
         let own = self.outcomes.get(&me).filter(|own| own.upgrade == id).unwrap_or(&blank);
         let mut outcome = own.clone();
 
         // The success stays stated, so that a pilot's node that returns later holds nobody up.
-        outcome.is_piloted |= !upgrade.pilots.is_empty()
+        let mut pilots = upgrade.pilots.iter().filter(|it| !self.closed.contains(it)).peekable();
+        if pilots.peek().is_some()
             && !self.is_piloted(id)
             && self.failure(id).is_none()
-            && upgrade.pilots.iter().all(|pilot| self.has_proven(id, pilot, seen));
+            && pilots.all(|pilot| self.has_proven(id, upgrade, pilot, seen, wall))
+        {
+            outcome.piloted_at = Some(wall);
+        }
 
         outcome.failure.take_if(|(node, _)| self.rollbacks(id).all(|(other, _)| other != *node));
         let is_stated = outcome.failure.is_some()
@@ -180,17 +208,35 @@ impl Reports {
 
     /// Whether a node of the site `cell` runs the release, and no other is still to switch. One that is off does not
     /// count, unless it may be hanging in its trial.
-    fn has_proven(&self, id: Hlc, cell: &CellName, seen: &[Seen<'_>]) -> bool {
+    fn has_proven(
+        &self,
+        id: Hlc,
+        upgrade: &Upgrade,
+        cell: &CellName,
+        seen: &[Seen<'_>],
+        wall: UnixMillis,
+    ) -> bool {
         let of_site = self.iter().filter(|(_, it)| it.upgrade == id && it.cell == *cell);
         let reports: BTreeMap<NodeId, &UpgradeReport> = of_site.collect();
-        let is_under_way = |report: &&UpgradeReport| {
-            report.state.has_turn() || report.place.as_ref().is_some_and(|it| it.ticket.is_some())
+        let has_ticket =
+            |report: &UpgradeReport| report.place.as_ref().is_some_and(|it| it.ticket.is_some());
+        let is_pending = |one: &Seen<'_>| {
+            let report = reports.get(&one.node).copied();
+            if one.is_alive {
+                return report.is_none_or(|report| !report.state.is_final());
+            }
+            // Its claim may not have arrived.
+            let is_recent = one.last_contact.is_none_or(|at| wall <= at.plus(trial_time(upgrade)));
+            is_recent && report.is_some_and(has_ticket)
         };
-        let mut alive = seen.iter().filter(|one| one.is_alive && one.cell == cell);
 
         reports.values().any(|report| report.state == UpgradeState::Done)
-            && !reports.values().any(is_under_way)
-            && alive.all(|one| reports.get(&one.node).is_some_and(|it| it.state.is_final()))
+            && !reports.values().any(|report| report.state.has_turn())
+            && !seen.iter().filter(|one| one.cell == cell).any(is_pending)
+    }
+
+    fn piloted_at(&self, id: Hlc) -> Option<UnixMillis> {
+        self.outcomes_of(id).filter_map(|(_, outcome)| outcome.piloted_at).min()
     }
 
     fn rollbacks(&self, id: Hlc) -> impl Iterator<Item = (NodeId, &UpgradeReport)> {

@@ -56,7 +56,6 @@ const MAX_ANSWERS: usize = 8;
 pub struct Turns {
     me: NodeId,
     upgrade: Hlc,
-    /// The longest time for which a failed trial takes a node away.
     trial_time: Duration,
     place: UpgradePlace,
     last_ticket: u64,
@@ -190,7 +189,7 @@ impl Turns {
         Self {
             me,
             upgrade: id,
-            trial_time: Duration::from_secs(upgrade.deadline_seconds.into()) + RETURN_TIME,
+            trial_time: trial_time(upgrade),
             place: UpgradePlace::default(),
             last_ticket: first_ticket,
             asked: None,
@@ -399,6 +398,11 @@ impl Peer {
     fn has_turn(&self) -> bool {
         self.report.is_some_and(|(_, state)| state.has_turn())
     }
+}
+
+/// The longest time for which a failed trial of `upgrade` takes a node away.
+pub fn trial_time(upgrade: &Upgrade) -> Duration {
+    Duration::from_secs(upgrade.deadline_seconds.into()) + RETURN_TIME
 }
 
 fn rank(node: NodeId, place: &UpgradePlace) -> (bool, NodeId) {

@@ -72,7 +72,10 @@ pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
 
     if reply.awaits_pilots {
         let pilots = listed(upgrade.pilots.iter().map(|id| site(reply, id)), ", ");
-        notes.push(format!("the other sites begin once the release has proven itself at {pilots}"));
+        notes.push(format!(
+            "the other sites begin once the release has proven itself at {pilots}; to choose another pilot, repeat \
+             the upgrade"
+        ));
     }
     let postponed = listed(waiting().filter(|it| it.window.is_some()).map(name), ", ");
     if !postponed.is_empty() {

@@ -1,12 +1,13 @@
 //! Follows an upgrade to its end.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use tokio::time::{Instant, sleep, timeout};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::UpgradeState;
+use wattle_mesh_core::upgrade::trial_time;
 use wattle_node_api::{Client, NodeUpgrade, UpgradeReply};
 
 use super::PATH;
@@ -55,9 +56,9 @@ async fn follow_nodes(
     let Some(declared) = reply.upgrade.clone() else {
         return (reply, Err(anyhow!("the upgrade was withdrawn")));
     };
-    let trial_time = Duration::from_secs(declared.release.deadline_seconds.into());
+    let deadline = Duration::from_secs(declared.release.deadline_seconds.into());
     let mut printed = BTreeMap::new();
-    let mut awaited = BTreeSet::<NodeId>::new();
+    let mut last_here = BTreeMap::<NodeId, Instant>::new();
     let mut changed = Instant::now();
     let mut is_up = true;
     let mut has_explained = false;
@@ -72,8 +73,14 @@ async fn follow_nodes(
         // A node that switches is unreachable for a while.
         let is_here =
             |node: &&NodeUpgrade| node.is_reachable || (node.state.has_turn() && !node.is_offline);
-        awaited.extend(covered(&reply).filter(is_here).map(|node| node.node));
-        let nodes: Vec<_> = covered(&reply).filter(|node| awaited.contains(&node.node)).collect();
+        last_here.extend(covered(&reply).filter(is_here).map(|node| (node.node, Instant::now())));
+        // One that stays away for longer than a trial has not begun, and upgrades when it returns.
+        let takes_part = |node: &&NodeUpgrade| {
+            last_here.get(&node.node).is_some_and(|at| {
+                node.state != UpgradeState::Waiting || at.elapsed() <= trial_time(&declared.release)
+            })
+        };
+        let nodes: Vec<_> = covered(&reply).filter(takes_part).collect();
         for node in &nodes {
             let text = line(node);
             if printed.insert(node.node, text.clone()).as_ref() != Some(&text) {
@@ -120,7 +127,7 @@ async fn follow_nodes(
         }
         changed = arrivals.of_files().map_or(changed, |at| changed.max(at.into()));
         let is_on_trial = !is_up || behind.iter().any(|node| node.state.has_turn());
-        if changed.elapsed() > patience + if is_on_trial { trial_time } else { Duration::ZERO } {
+        if changed.elapsed() > patience + if is_on_trial { deadline } else { Duration::ZERO } {
             break Err(anyhow!(
                 "the upgrade makes no progress: {lines}. It stays declared; see: wattle mesh upgrade status"
             ));
@@ -165,9 +172,13 @@ fn is_postponed(reply: &UpgradeReply, node: &NodeUpgrade) -> bool {
     node.window.is_some() || (awaits_pilots && pilots.iter().any(is_held))
 }
 
-/// A pilot whose nodes have all finished without the release.
+/// A pilot whose nodes have all finished without the release, or the first one if none has a node any more.
 fn unable_pilot(reply: &UpgradeReply) -> Option<&CellName> {
     let pilots = &reply.upgrade.as_ref().filter(|_| reply.awaits_pilots)?.release.pilots;
+    if !reply.partial && !reply.nodes.iter().any(|node| pilots.contains(&node.cell)) {
+        return pilots.first();
+    }
+
     pilots.iter().find(|pilot| {
         let mut nodes = reply.nodes.iter().filter(|node| node.cell == **pilot).peekable();
         nodes.peek().is_some()

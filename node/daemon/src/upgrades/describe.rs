@@ -72,7 +72,7 @@ pub(crate) fn describe(mesh: &Mesh) -> UpgradeReply {
 
     reply.awaits_pilots = !release.pilots.is_empty() && !reports.is_piloted(id);
     reply.waiver = waiver_of(&records).filter(|waiver| waiver.upgrade == id);
-    add_windows(&mut reply, &records, id, &release, &own_cell);
+    add_windows(&mut reply, &records, &reports, id, &release, &own_cell);
     let by = signer(record.version.writer, &records, Some(&rights));
     reply.upgrade = Some(DeclaredUpgrade { release, at: id.written().0, by, id: Some(id) });
     reply
@@ -129,6 +129,7 @@ impl Sources<'_> {
 fn add_windows(
     reply: &mut UpgradeReply,
     records: &RecordSnapshot,
+    reports: &Reports,
     id: Hlc,
     upgrade: &Upgrade,
     own_cell: &CellName,
@@ -149,7 +150,8 @@ fn add_windows(
             reply.sites_without_zone.insert(node.cell.clone());
         }
 
-        if let Opening::At(at) = Opening::of(id, upgrade, waiver, &node.cell, zone.as_deref(), wall)
+        if let Opening::At(at) =
+            Opening::of(id, upgrade, reports, waiver, &node.cell, zone.as_deref(), wall)
         {
             let zone = zone.unwrap_or_else(|| Schedule::DEFAULT_ZONE.into());
             node.window = Some(UpgradeOpening { opens_at: at.0, zone });

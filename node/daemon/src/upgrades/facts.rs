@@ -33,7 +33,15 @@ impl Upgrader {
         let wall = WallClock::default().now();
         Surroundings {
             gate: reports.gate(id, upgrade, &cell),
-            opening: Opening::of(id, upgrade, waiver.as_ref(), &cell, zone.as_deref(), wall),
+            opening: Opening::of(
+                id,
+                upgrade,
+                &reports,
+                waiver.as_ref(),
+                &cell,
+                zone.as_deref(),
+                wall,
+            ),
             is_busy: !self.state.restart_holds().is_empty(),
             peers: reports.peers(self.state.id(), &cell, upgrade, &seen, &votes),
             votes,
@@ -135,6 +143,7 @@ pub(super) fn seen(view: &View) -> Vec<Seen<'_>> {
         node: node.id,
         cell: &node.cell,
         is_alive: node.status == NodeStatus::Alive,
+        last_contact: node.last_contact,
     });
     nodes.collect()
 }

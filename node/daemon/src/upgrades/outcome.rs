@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use wattle_contracts::record::UpgradeOutcome;
+
 use wattle_mesh_core::upgrade::Reports;
-use wattle_mesh_net::Mesh;
+use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_base::state::NodeState;
 
 use super::declared;
@@ -35,18 +36,17 @@ async fn state_outcome(state: &NodeState, mesh: &Mesh) -> bool {
     let records = mesh.records();
     let Some((id, upgrade)) = declared(&records).filter(|_| !view.is_partial) else { return true };
 
-    let key = UpgradeOutcome::key(state.id());
-    let stated = records.get(&key).and_then(UpgradeOutcome::of);
     let reports = Reports::of(records.iter(), &mesh.rights(), state.desired().closed_sites());
-    let outcome = reports.outcome_to_state(state.id(), id, &upgrade, &seen(&view));
-    let Some(outcome) = outcome.filter(|outcome| stated.as_ref() != Some(outcome)) else {
+    let wall = WallClock::default().now();
+    let outcome = reports.outcome_to_state(state.id(), id, &upgrade, &seen(&view), wall);
+    let Some(outcome) = outcome else {
         // A pilot also finishes when its last waiting node is switched off, which may change no record.
         return upgrade.pilots.is_empty()
             || reports.is_piloted(id)
             || reports.failure(id).is_some();
     };
 
-    let written = mesh.put_record(key, outcome.to_body()).await;
+    let written = mesh.put_record(UpgradeOutcome::key(state.id()), outcome.to_body()).await;
     written
         .inspect_err(|error| tracing::warn!(%error, "failed to state the upgrade's outcome"))
         .is_ok()
