@@ -73,7 +73,7 @@ impl Deployer {
                 // The command waits for an election, and reports it only if it does not end.
                 let view = self.state.view().unwrap_or_default();
                 let will_end = matches!(&state, HomeState::Waiting(wait) if wait.awaited().is_some())
-                    && view.alive().any(|node| carries(&node.about.labels, &wanted.on));
+                    && view.placeable().any(|node| carries(&node.about.labels, &wanted.on));
                 notes.extend(state.problem(&instance).filter(|_| !will_end));
                 HomeSource::Election
             }

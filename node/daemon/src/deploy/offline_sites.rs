@@ -36,6 +36,15 @@ impl Deployer {
                 site.via
             )));
         }
+        // The declaration of an offline site makes its office a hub; that of an online one does not.
+        let is_own_leaf = site.via == self.state.cell() && !self.state.holds_all_sites();
+        if site.is_online() && (is_own_leaf || view.leaves.contains(&site.via)) {
+            return Err(ChangeError::Unknown(format!(
+                "{} lacks the values and secrets of other sites, so it can't pack bundles for \
+                 {cell}: run this at a central site, such as the office",
+                site.via
+            )));
+        }
         let behind = members_behind(mesh, RELEASE_0_3).await;
         if let Some(node) = behind.first() {
             return Err(ChangeError::Unknown(format!(

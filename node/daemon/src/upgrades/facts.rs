@@ -73,8 +73,9 @@ impl Upgrader {
     pub(super) fn contact(&self) -> Contact {
         let view = self.mesh.view();
         let cell = self.cell();
+        // The line of a port call may end for weeks, so no trial depends on it.
         let is_reached =
-            |node: &NodeView| node.status == NodeStatus::Alive && !view.is_offline(node);
+            |node: &NodeView| node.status == NodeStatus::Alive && !view.is_across_gap(node);
         Contact {
             has_neighbours: view.others().any(|node| node.cell == cell && node.connected),
             // Only the bridges of a site are connected to other sites.

@@ -55,7 +55,7 @@ fn turns_before(
     Purpose { on, site, .. }: &Purpose,
 ) -> Option<usize> {
     let is_near = |labels| site.as_ref().is_none_or(|site| site.contains(labels));
-    let others = || view.alive().filter(|node| node.id != me && is_near(&node.about.labels));
+    let others = || view.placeable().filter(|node| node.id != me && is_near(&node.about.labels));
     if others().any(|node| node.runs.components.contains_key(provider)) {
         return None;
     }
