@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right};
-use crate::id::{LocalName, NodeId};
+use crate::id::{CellName, LocalName, NodeId};
 
 /// The name of this kind of record.
 const KIND: &str = "site-drain";
@@ -11,6 +11,8 @@ const KIND: &str = "site-drain";
 /// The progress of one node after the closing of its site. It is a record so that a bundle carries it too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainReport {
+    /// The closed site.
+    pub site: CellName,
     /// The reason why it must not be revoked yet; `None` once that loses nothing.
     pub remaining: Option<String>,
 }
@@ -36,10 +38,30 @@ impl DrainReport {
         RecordBody::Open(Box::new(Open::new(LocalName::fixed(KIND), self)))
     }
 
-    /// The report in `record`, if its writer has made it about itself.
-    pub fn of(record: &Record) -> Option<Self> {
+    /// The report in `record`, if its writer has made it about itself at `site`. A machine that was moved out of a
+    /// closing site still has that report, which says nothing about its sales since.
+    pub fn of(record: &Record, site: &CellName) -> Option<Self> {
         let RecordBody::Open(open) = &record.body else { return None };
         let is_own = record.key == Self::key(record.version.writer);
-        is_own.then(|| serde_json::from_slice(&open.bytes).ok())?
+        let report: Self = serde_json::from_slice(&open.bytes).ok()?;
+        (is_own && report.site == *site).then_some(report)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::key::SigningKey;
+    use crate::record::Hlc;
+
+    #[test]
+    fn a_report_counts_only_for_the_site_at_which_it_was_made() {
+        let key = SigningKey::from_seed([1; 32]).unwrap();
+        let about = DrainReport::key(NodeId::from_bytes(key.public()));
+        let report = DrainReport { site: "north".parse().unwrap(), remaining: None };
+        let record = Record::sign(&key, about, Hlc::default(), report.to_body()).unwrap();
+
+        assert_eq!(DrainReport::of(&record, &"south".parse().unwrap()), None);
+        assert_eq!(DrainReport::of(&record, &report.site), Some(report));
     }
 }

@@ -6,9 +6,10 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::merge::MergeStatus;
 use wattle_contracts::record::DrainReport;
+use wattle_mesh_core::roster::closing::DrainFacts;
 use wattle_mesh_net::{Mesh, Messenger, NodeView, View};
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
@@ -44,7 +45,7 @@ impl DrainReporter {
                     continue;
                 }
 
-                let report = DrainReport { remaining: self.remaining().await };
+                let report = self.report().await;
                 last.take_if(|(before, _)| *before != report);
                 let (report, since) = last.get_or_insert((report, Instant::now()));
                 self.write(report, since.elapsed() >= SETTLE_TIME).await;
@@ -57,7 +58,8 @@ impl DrainReporter {
     /// Writes `report` if it `is_settled`, or withdraws the statement that nothing remains.
     async fn write(&self, report: &DrainReport, is_settled: bool) {
         let key = DrainReport::key(self.state.id());
-        let written = self.mesh.records().get(&key).and_then(DrainReport::of);
+        let written =
+            self.mesh.records().get(&key).and_then(|it| DrainReport::of(it, &report.site));
         let was_drained = written.as_ref().is_some_and(DrainReport::is_drained);
         if written.as_ref() != Some(report)
             && (is_settled || was_drained)
@@ -67,39 +69,33 @@ impl DrainReporter {
         }
     }
 
-    /// The first reason why a revocation would lose something.
-    async fn remaining(&self) -> Option<String> {
+    /// Checks the parts in the order in which a message passes them, so that none is missed on its way.
+    async fn report(&self) -> DrainReport {
         let desired = self.state.published();
         let ending = self.running.ending().into_iter().map(|(id, _)| id);
         let mut running = self.running.ids().into_iter().chain(ending);
-        if let Some(id) = running.find(|id| desired.is_stopped_by_closing(id)) {
-            return Some(format!("`{id}` is still stopping"));
-        }
+        let stopping = running.find(|id| desired.is_stopped_by_closing(id));
 
-        // Rows come before the queues into which they are relayed.
-        if let Some(store) = self.providers.outbox_with_rows(&self.messenger).await {
-            return Some(format!("messages wait in `{store}`; see: wattle message outbox"));
-        }
-        if self.messenger.status().iter().any(|queue| queue.waiting + queue.parked > 0) {
-            return Some("messages wait or are parked; see: wattle message outbox".into());
-        }
+        let with_rows = self.providers.outbox_with_rows(&self.messenger).await;
+        let has_messages = self.messenger.status().iter().any(|it| it.waiting + it.parked > 0);
 
         let view = self.mesh.view();
         let replicas = self.providers.replicas().statuses().into_iter();
         let mut replicas = replicas.filter(|one| one.instance.is_used_by(desired.labels()));
-        if let Some(one) = replicas.find(|one| !self.is_copied(&view, &one.status)) {
-            let store = one.instance.store;
-            return Some(format!("`{store}` has no leader, or its tiebreaker is behind"));
-        }
+        let uncopied = replicas.find(|one| !self.is_copied(&view, &one.status));
         let mut merging = self.providers.each_side().statuses().into_iter();
-        if let Some((instance, _)) = merging.find(|(_, status)| !self.is_merged(&view, status)) {
-            return Some(format!("`{}` has writes that other sites lack", instance.store));
-        }
+        let unmerged = merging.find(|(_, status)| !self.is_merged(&view, status));
 
-        // Without contact, an each-side store has no peer elsewhere that could be behind.
-        let has_contact = view.alive().any(|node| !desired.closed_sites().contains(&node.cell));
-        (!has_contact && !self.state.is_at_offline_site())
-            .then(|| "it has no contact with the office".into())
+        let facts = DrainFacts {
+            stopping,
+            with_rows,
+            has_messages,
+            uncopied: uncopied.map(|one| one.instance.store),
+            unmerged: unmerged.map(|(instance, _)| instance.store),
+            has_contact: view.alive().any(|node| !desired.closed_sites().contains(&node.cell)),
+            is_offline: self.state.is_at_offline_site(),
+        };
+        facts.report(CellName::of(desired.labels()))
     }
 
     /// Whether the tiebreaker has all writes, or a leader that can be reached answers for that.

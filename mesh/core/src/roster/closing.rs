@@ -4,7 +4,7 @@
 //! later. Each machine then reports once it has handed everything over, and only then are they all revoked. A revoked
 //! machine can deliver nothing, so the other order would lose what the site has sold meanwhile.
 
-use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{DrainReport, StoreInstance};
 
 use crate::health::list;
@@ -42,6 +42,47 @@ pub struct ClosingMember {
     pub backlog: Backlog,
     /// Its last report, once it has learnt of the closing.
     pub report: Option<DrainReport>,
+}
+
+/// The things that a machine of a closed site has yet to hand over.
+#[derive(Debug, Clone, Default)]
+pub struct DrainFacts {
+    /// A component that may still take work.
+    pub stopping: Option<ComponentId>,
+    /// A database whose outbox has rows.
+    pub with_rows: Option<ComponentId>,
+    /// Whether messages wait or are parked in its queues.
+    pub has_messages: bool,
+    /// A `majority` store whose writes may not all be at the office.
+    pub uncopied: Option<ComponentId>,
+    /// An `each-side` store with writes that a peer lacks.
+    pub unmerged: Option<ComponentId>,
+    /// Whether it reaches an open site.
+    pub has_contact: bool,
+    /// Whether its site exchanges bundles instead.
+    pub is_offline: bool,
+}
+
+impl DrainFacts {
+    /// The report of a machine at `site`, with the first reason why a revocation would lose something.
+    pub fn report(&self, site: CellName) -> DrainReport {
+        let remaining = if let Some(id) = &self.stopping {
+            Some(format!("`{id}` is still stopping"))
+        } else if let Some(store) = &self.with_rows {
+            Some(format!("messages wait in `{store}`; see: wattle message outbox"))
+        } else if self.has_messages {
+            Some("messages wait or are parked; see: wattle message outbox".into())
+        } else if let Some(store) = &self.uncopied {
+            Some(format!("`{store}` has no leader, or its tiebreaker is behind"))
+        } else if let Some(store) = &self.unmerged {
+            Some(format!("`{store}` has writes that other sites lack"))
+        } else {
+            // Without contact, an each-side store has no peer elsewhere that could be behind.
+            let is_cut_off = !self.has_contact && !self.is_offline;
+            is_cut_off.then(|| "it has no contact with the office".into())
+        };
+        DrainReport { site, remaining }
+    }
 }
 
 /// The effect on a store of revoking all machines of a site.
@@ -246,6 +287,7 @@ mod tests {
 
     fn member(number: u8, waiting: u64, is_drained: Option<bool>) -> ClosingMember {
         let report = |is_drained: bool| DrainReport {
+            site: CellName::default(),
             remaining: (!is_drained).then(|| "messages wait".into()),
         };
         ClosingMember {

@@ -3,11 +3,12 @@
 //! From the office, a burnt shop and one with a broken line look the same. So a repeated command never revokes a machine
 //! that has joined since the order. Only an operator's revocation of such a machine begins another rebuild.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{SiteRebuild, StoreRebuild};
 use wattle_contracts::store_identity::Epoch;
+use wattle_contracts::trust::UnixMillis;
 
 /// The office's knowledge of a site that is to be rebuilt.
 #[derive(Debug, Clone)]
@@ -59,6 +60,16 @@ impl RebuildFacts<'_> {
         }
         Ok(RebuildPlan { old, is_repeated: order.is_some() })
     }
+
+    /// The order for `plan`, to which the caller adds the lost stores. A repeated command keeps the last one.
+    pub fn order(&self, plan: &RebuildPlan, at: UnixMillis, machines: Vec<Labels>) -> SiteRebuild {
+        self.last.filter(|_| plan.is_repeated).cloned().unwrap_or_else(|| SiteRebuild {
+            at,
+            replaces: self.revoked.iter().chain(&plan.old).copied().collect(),
+            machines,
+            stores: BTreeMap::new(),
+        })
+    }
 }
 
 /// Whether `order` is about the latest loss of a site whose `revoked` machines are these.
@@ -88,7 +99,6 @@ impl LostStore {
 mod tests {
     use proptest::prelude::*;
     use wattle_contracts::record::RebuildSource;
-    use wattle_contracts::trust::UnixMillis;
 
     use super::*;
 

@@ -158,15 +158,19 @@ fn is_lost(survey: &Survey, store: &SiteStore) -> bool {
     declared.instance.cell().is_some() && has_lost_machine && !holders(declared).any(is_left)
 }
 
-fn plan(survey: &Survey, has_lost_store: bool) -> Result<RebuildPlan> {
+fn facts(survey: &Survey, has_lost_store: bool) -> RebuildFacts<'_> {
     let Survey { site, machines, .. } = survey;
-    let facts = RebuildFacts {
+    RebuildFacts {
         members: site.members.iter().map(|member| (member.id, is_alive(member))).collect(),
         revoked: machines.revoked.keys().copied().collect(),
         last: machines.rebuild.as_ref(),
         has_lost_store,
-    };
-    match facts.plan() {
+    }
+}
+
+fn plan(survey: &Survey, has_lost_store: bool) -> Result<RebuildPlan> {
+    let Survey { site, machines, .. } = survey;
+    match facts(survey, has_lost_store).plan() {
         Ok(plan) => Ok(plan),
         Err(RebuildRefusal::Alive(node)) => bail!(
             "node {} of the site `{}` is alive, so nothing was changed. To replace a single machine, see: wattle help \
@@ -191,15 +195,8 @@ fn order(
     plan: &RebuildPlan,
     lost: &[&SiteStore],
 ) -> Result<(SiteRebuild, Vec<String>)> {
-    let mut order = match survey.machines.rebuild.clone().filter(|_| plan.is_repeated) {
-        Some(last) => last,
-        None => SiteRebuild {
-            at: timestamp::now(),
-            replaces: survey.machines.revoked.keys().chain(&plan.old).copied().collect(),
-            machines: lost_machines(survey, plan),
-            stores: BTreeMap::new(),
-        },
-    };
+    let machines = lost_machines(survey, plan);
+    let mut order = facts(survey, !lost.is_empty()).order(plan, timestamp::now(), machines);
 
     let mut effects = Vec::new();
     for store in lost {

@@ -45,7 +45,7 @@ pub(super) async fn describe(
         Handover {
             can_drain: !behind.contains(&node),
             backlog,
-            report: record.and_then(DrainReport::of),
+            report: record.and_then(|record| DrainReport::of(record, &id)),
             reported_at: record.map(|record| record.version.at.written().0),
         }
     };
