@@ -9,6 +9,8 @@
 //! The simulator opens no socket, reads no wall clock and never sleeps.
 
 mod bundles;
+#[cfg(test)]
+mod chain;
 pub mod explore;
 mod machine;
 pub mod mutant;

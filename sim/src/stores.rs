@@ -7,7 +7,7 @@ mod majority;
 
 use std::ops::RangeInclusive;
 
-/// The seeds for a test: those of `cargo xtask stores` or `bundles`, or else the first `sample` ones.
+/// The seeds for a test: those of `cargo xtask stores`, `bundles` or `chain`, or else the first `sample` ones.
 pub fn seeds(sample: u64) -> RangeInclusive<u64> {
     let Ok(chosen) = std::env::var("WATTLE_MODEL_SEEDS") else { return 1..=sample };
     let (first, last) = chosen.split_once('-').unwrap_or((&chosen, &chosen));

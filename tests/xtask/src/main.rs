@@ -70,6 +70,8 @@ enum Task {
     Stores(simulations::Options),
     /// Simulate 10,000 seeded schedules of faults for the bundles of an offline site
     Bundles(simulations::Options),
+    /// Simulate 2,000 seeded years of a chain, with its steps in random order and faults
+    Chain(simulations::Options),
     /// Run the benchmarks
     Bench(bench::Options),
     /// Fuzz the parsers of untrusted input
@@ -104,8 +106,9 @@ fn run(task: &Task) -> Result<()> {
         Task::Faults(options) => faults::run(options),
         Task::Parity(options) => parity::run(options),
         Task::Library => test::library(),
-        Task::Stores(options) => simulations::run("stores::", options),
-        Task::Bundles(options) => simulations::run("bundles::", options),
+        Task::Stores(options) => simulations::run("stores::", "1-10000", options),
+        Task::Bundles(options) => simulations::run("bundles::", "1-10000", options),
+        Task::Chain(options) => simulations::run("chain::", "1-2000", options),
         Task::Bench(options) => bench::run(options),
         Task::Fuzz(options) => fuzz::run(options),
         Task::Manual => manual::run(),

@@ -1,19 +1,20 @@
-//! Long runs of the seeded simulations of replicated stores and of bundles.
+//! Long runs of the seeded simulations of replicated stores, of bundles and of a chain.
 
 use anyhow::{Result, ensure};
 
 use crate::command;
 
-/// Options of `cargo xtask stores` and `cargo xtask bundles`.
+/// Options of `cargo xtask stores`, `bundles` and `chain`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// One seed, or a range of them
-    #[arg(long, value_name = "FIRST-LAST", default_value = "1-10000")]
-    seeds: String,
+    #[arg(long, value_name = "FIRST-LAST")]
+    seeds: Option<String>,
 }
 
-/// Runs the seeds in the simulator's tests whose names contain `filter`.
-pub(crate) fn run(filter: &str, Options { seeds }: &Options) -> Result<()> {
+/// Runs the chosen seeds, or else `all`, in the simulator's tests whose names contain `filter`.
+pub(crate) fn run(filter: &str, all: &str, options: &Options) -> Result<()> {
+    let seeds = options.seeds.as_deref().unwrap_or(all);
     let (first, last) = seeds.split_once('-').unwrap_or((seeds, seeds));
     let range = first.parse::<u64>().ok().zip(last.parse::<u64>().ok());
     ensure!(
