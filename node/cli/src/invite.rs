@@ -67,8 +67,8 @@ pub(super) struct Invite {
     /// revoke it. This needs a running node.
     #[arg(long, value_name = "NODE", conflicts_with_all = ["invited", "uses", "apps"])]
     replaces: Option<String>,
-    /// The data folder of that running node.
-    #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root(), requires = "replaces")]
+    /// The data folder of the running node that is asked for addresses, sites and the replaced node.
+    #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
     data: PathBuf,
 }
 
