@@ -28,7 +28,8 @@ pub const OPEN_RECORDS: u16 = 7;
 /// The version of Wattle 0.3. Behaviour that a node of 0.2 would misread waits until every member reads this version.
 pub const RELEASE_0_3: u16 = 8;
 
-/// The version of Wattle 0.4. No record needs it. It tells which calls about stores a node understands.
+/// The version of Wattle 0.4. The values and secrets of sites need it, and so do apps that use them or a window. It
+/// also tells which calls about stores a node understands.
 pub const RELEASE_0_4: u16 = 9;
 
 /// The newest version that this node reads.

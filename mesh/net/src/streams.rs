@@ -17,7 +17,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, Stream, StreamProtocol};
 use tokio::sync::oneshot;
-use wattle_contracts::wire::{OPEN_RECORDS, RELEASE_0_3, VERSION};
+use wattle_contracts::wire::{OPEN_RECORDS, RELEASE_0_3, RELEASE_0_4, VERSION};
 
 use handler::{Handler, Order};
 
@@ -37,6 +37,8 @@ impl Kind {
     pub(super) fn protocols(self) -> impl Iterator<Item = (StreamProtocol, u16)> {
         let protocols: &[_] = match self {
             Kind::Control => &[
+                // A stream carries no record that needs a later version than its own.
+                ("/wattle/control/4", RELEASE_0_4),
                 ("/wattle/control/3", RELEASE_0_3),
                 ("/wattle/control/2", OPEN_RECORDS),
                 ("/wattle/control/1", VERSION),
@@ -161,5 +163,17 @@ impl NetworkBehaviour for Behaviour {
                 Poll::Pending
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wattle_contracts::wire::NEWEST;
+
+    use super::*;
+
+    #[test]
+    fn the_preferred_control_stream_carries_the_records_of_this_release() {
+        assert_eq!(Kind::Control.protocols().next().map(|(_, version)| version), Some(NEWEST));
     }
 }

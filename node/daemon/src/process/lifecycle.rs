@@ -446,8 +446,8 @@ fn announce(
 }
 
 /// The wire versions that Wattle 0.1 does not read, each with the first release that does.
-const FIRST_READERS: [(u16, Release); 2] =
-    [(wire::OPEN_RECORDS, (0, 2)), (wire::RELEASE_0_3, (0, 3))];
+const FIRST_READERS: [(u16, Release); 3] =
+    [(wire::OPEN_RECORDS, (0, 2)), (wire::RELEASE_0_3, (0, 3)), (wire::RELEASE_0_4, (0, 4))];
 
 /// The mesh's records in the node's database.
 struct DiskRecords {

@@ -14,6 +14,7 @@ use crate::deploy::Deployer;
 const NO_DOWNGRADE_0_1: &str =
     "from this change on, a downgrade to Wattle 0.1 is no longer possible";
 const NO_DOWNGRADE_0_2: &str = "from this change on, nodes of Wattle 0.2 or earlier can't join, and no node can be downgraded to 0.2";
+const NO_DOWNGRADE_0_3: &str = "from this change on, nodes of Wattle 0.3 or earlier can't join, and no node can be downgraded to 0.3";
 
 /// Adds the notice to the response of the request that wrote the first record which an earlier release can't read.
 pub(super) async fn downgrade(
@@ -26,7 +27,11 @@ pub(super) async fn downgrade(
     if let Some((before, after)) = before.zip(deployer.oldest_reader())
         && before < after
     {
-        let notice = if after >= wire::RELEASE_0_3 { NO_DOWNGRADE_0_2 } else { NO_DOWNGRADE_0_1 };
+        let notice = match after {
+            wire::RELEASE_0_4.. => NO_DOWNGRADE_0_3,
+            wire::RELEASE_0_3 => NO_DOWNGRADE_0_2,
+            _ => NO_DOWNGRADE_0_1,
+        };
         response.headers_mut().insert(NOTICE, HeaderValue::from_static(notice));
     }
     response
