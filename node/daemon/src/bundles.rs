@@ -31,6 +31,7 @@ use tokio::sync::Mutex;
 use wattle_contracts::bundle::CargoKind;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
+use wattle_contracts::record::{Site, SiteRecord as _};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_net::Mesh;
 use wattle_node_base::state::NodeState;
@@ -102,6 +103,13 @@ impl Bundles {
     fn name_of(&self, node: NodeId) -> String {
         let name = self.state.view().ok().and_then(|view| view.node(node)?.name.clone());
         name.unwrap_or_else(|| node.short())
+    }
+
+    /// A site's name, or else its id.
+    fn site_name(&self, cell: &CellName) -> String {
+        let records = self.state.mesh().map(Mesh::records).unwrap_or_default();
+        let site = records.get(&Site::key(cell)).and_then(Site::of);
+        site.map_or_else(|| cell.to_string(), |(_, site)| site.name.to_string())
     }
 
     /// Waits until no other bundle is packed or taken, and keeps an upgrade from restarting the node meanwhile.

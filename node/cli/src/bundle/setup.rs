@@ -106,13 +106,16 @@ impl Setup {
             {
                 packed.errors.push(format!("{error:#}"));
             }
-            packed.errors.extend(sync::errors_of(&report).into_iter().filter(|_| is_current));
+            let sites = Sites::fetch(&client).await;
+            packed
+                .errors
+                .extend(sync::errors_of(&report, &sites).into_iter().filter(|_| is_current));
             if is_current && !bundle.index.omitted.is_empty() {
                 packed.errors.push(format!(
                     "apps may be missing, since {from} has left something out: sync the next bundle"
                 ));
             }
-            self.say(&sync::text(&report, &Sites::fetch(&client).await))?;
+            self.say(&sync::text(&report, &sites))?;
             taken.push(report);
             if !self.no_answer && !bundle.index.is_one_way {
                 let clear = self.options.clear || (bundle.index.is_clear && is_current);

@@ -99,20 +99,26 @@ impl SiteStatus<'_> {
             None if *is_known => format!("no word{from} yet"),
             None => format!("its last word is unknown, since no node of {via} responds"),
         }];
-        match self.info.line {
-            SiteLine::Always => parts.push("online but not connected".into()),
-            SiteLine::Sometimes if !self.info.is_connected => parts.push("dials out".into()),
-            SiteLine::Sometimes | SiteLine::Never => {}
-        }
         let versions = self.apps.iter().filter_map(|one| {
             let app = if self.apps.len() > 1 { format!("{} ", one.app) } else { String::new() };
             Some(format!("{app}version {}", one.health.version()?))
         });
         let versions: Vec<String> = versions.collect();
-        let who = if self.is_at_site { "which then ran" } else { "runs" };
+        let who = match (self.is_at_site, self.info.is_connected) {
+            (true, true) => "which runs",
+            (true, false) => "which then ran",
+            (false, _) => "runs",
+        };
         parts.extend((!versions.is_empty()).then(|| format!("{who} {}", list(&versions))));
         let (delivered, overdue) = (self.info.delivered(), self.info.overdue(now));
         parts.extend(delivered.clone());
+        match self.info.line {
+            SiteLine::Always => parts.push("online but not connected".into()),
+            SiteLine::Sometimes if !self.info.is_connected => {
+                parts.push("dials out when it has a line".into())
+            }
+            SiteLine::Sometimes | SiteLine::Never => {}
+        }
 
         let mut notes = Vec::new();
         for AppAtSite { app, health } in &self.apps {

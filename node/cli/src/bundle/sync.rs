@@ -74,7 +74,8 @@ impl SyncVerb {
                     continue;
                 }
             };
-            errors.extend(errors_of(&report));
+            let sites = Sites::fetch(&client).await;
+            errors.extend(errors_of(&report, &sites));
             // A machine that has just joined its site may know none of the declarations yet, or only some.
             let is_from_site = own.sites.iter().any(|one| one.site == *from);
             if report.arrival != BundleArrival::New && !is_from_site {
@@ -85,7 +86,7 @@ impl SyncVerb {
                 remarks.extend(received.err().map(|error| format!("{error:#}")));
             }
             if !self.node.json {
-                print(&text(&report, &Sites::fetch(&client).await))?;
+                print(&text(&report, &sites))?;
             }
             let is_current = !matches!(report.arrival, BundleArrival::Outdated { .. });
             let is_awaited = is_end(&own, from) || report.arrival == BundleArrival::New;
@@ -250,8 +251,8 @@ pub(super) fn text(report: &TakeReport, sites: &Sites) -> String {
     outcome + &labelled("warning", &report.warnings)
 }
 
-pub(super) fn errors_of(report: &TakeReport) -> Vec<String> {
-    let from = &report.from;
+pub(super) fn errors_of(report: &TakeReport, sites: &Sites) -> Vec<String> {
+    let from = sites.name(&report.from);
     if let BundleArrival::Outdated { last } = report.arrival {
         let (packed, last) = (rfc3339(report.packed), rfc3339(last));
         return vec![format!(

@@ -41,8 +41,8 @@ pub(crate) enum BundleError {
         "--max-size is too small for the inventory and the records about members, which every bundle needs"
     )]
     TooSmall,
-    #[error("it needs {} of free space on this node's disk, which has {}: make room, or have it packed with --max-size", format_size(*.needed), format_size(*.free))]
-    NoRoom { needed: u64, free: u64 },
+    #[error("it needs {} of free space on this node's disk, which has {}: {remedy}", format_size(*.needed), format_size(*.free))]
+    NoRoom { needed: u64, free: u64, remedy: &'static str },
     #[error(
         "its data is encrypted for {0}, and this node reaches none of them; start one, or send a bundle back first \
          (wattle bundle pack), so that the next one is encrypted for this node too"

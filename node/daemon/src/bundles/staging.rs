@@ -18,7 +18,8 @@ const INCOMING: &str = ".tmp-incoming";
 const COMMITTED: &str = ".tmp-committed";
 const INDEX: &str = "index";
 /// Space that stays free besides the copy and the data that it becomes, in bytes.
-const SPARE_BYTES: u64 = 16 << 20;
+const SPARE_BYTES: u64 = 16 * MIB;
+const MIB: u64 = 1 << 20;
 
 /// A bundle in a folder of this node. The folder is deleted with it, unless it is committed.
 pub(super) struct Staged {
@@ -71,7 +72,17 @@ impl Staged {
         let disk = rustix::fs::statvfs(&self.parts.0).map_err(io::Error::from)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
         let needed = self.index.size().saturating_mul(2).saturating_add(SPARE_BYTES);
-        if needed > free { Err(BundleError::NoRoom { needed, free }) } else { Ok(()) }
+        if needed <= free {
+            return Ok(());
+        }
+
+        let remedy = if free > SPARE_BYTES {
+            "make room, or have it packed with --max-size"
+        } else {
+            "make room there"
+        };
+        let needed = needed.div_ceil(MIB).saturating_mul(MIB);
+        Err(BundleError::NoRoom { needed, free: free / MIB * MIB, remedy })
     }
 
     /// Copies and verifies the parts of the sections that `is_next` selects, which follow in `upload`.

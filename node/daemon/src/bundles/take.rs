@@ -188,9 +188,8 @@ impl Bundles {
         tally
             .warnings
             .extend(review.dropped.iter().map(|key| format!("a revocation has dropped {key}")));
-        tally
-            .warnings
-            .extend(index.omitted.iter().map(|what| format!("{} has left out {what}", index.from)));
+        let left_out = |what| format!("{} has left out {what}", self.site_name(&index.from));
+        tally.warnings.extend(index.omitted.iter().map(left_out));
 
         // Otherwise the report of the answer has them.
         if index.is_one_way {

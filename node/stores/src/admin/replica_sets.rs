@@ -132,8 +132,8 @@ impl StoreAdmin {
         // Replicas across an air gap are neither missing nor behind: bundles bring their changes.
         for group in &mut groups {
             let merges = group.spec.replication_mode() == Some(ReplicationMode::EachSide);
-            if merges && !group.nodes.iter().all(|node| view.is_across_gap(node)) {
-                group.nodes.retain(|node| !view.is_across_gap(node));
+            if merges && !group.nodes.iter().all(|node| view.is_offline(node)) {
+                group.nodes.retain(|node| !view.is_offline(node));
             }
             group.beyond_gap = group.nodes_beyond_gap(&view);
         }
