@@ -107,10 +107,11 @@ pub(crate) async fn resolve_flags(matches: &ArgMatches) -> Result<()> {
 
 /// The client of the node that a command connects to, or whose data folder it reads.
 fn client_of(command: &ArgMatches) -> Result<Client> {
+    // Only a build with debug assertions reports an unknown argument as an error.
+    let has_node_flags = command.try_contains_id("api_address").is_ok()
+        && matches!(command.try_contains_id("json"), Ok(true));
     match command.try_get_one::<PathBuf>("data") {
-        Ok(Some(data)) if command.try_contains_id("api_address").is_err() => {
-            Ok(Client::new(&socket_of(data), None))
-        }
+        Ok(Some(data)) if !has_node_flags => Ok(Client::new(&socket_of(data), None)),
         _ => NodeArgs::from_arg_matches(command)?.client(),
     }
 }
