@@ -136,13 +136,15 @@ impl Revert {
 /// record, and takes the latest of `all`, without a probe for which it has no route.
 fn policy<'a>(app: &'a App, all: impl Iterator<Item = &'a App> + Clone) -> UpdatePolicy {
     let same = all.clone().filter(|other| is_same_version(other, app));
+    let latest = all.clone().find_map(|other| other.update.as_ref());
     let recorded = std::iter::once(app).chain(same).chain(all).find_map(|app| app.update.as_ref());
     let mut policy = recorded.map(|update| update.policy.clone()).unwrap_or_default();
     if policy.probed(&app.http).is_none() {
         policy.probe = None;
     }
-    if site_label(&app.alone()).is_none() {
-        policy.window = None;
-    }
+
+    // The sites' quiet hours have not changed, and later changes of their values must still wait for them.
+    let window = latest.and_then(|update| update.policy.window.clone());
+    policy.window = window.filter(|_| site_label(&app.alone()).is_some());
     policy
 }

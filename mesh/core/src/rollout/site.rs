@@ -298,8 +298,9 @@ impl<'a> Situation<'a> {
                 || chooser.values(running) == chooser.values(target));
         let has_begun = changes_nothing || self.unit.on(&trial).next().is_some();
         let changed = chooser.known.current.changed_by(&target.values);
-        let is_overridden =
-            target.id == update.id && plan.overrides.covers(self.unit.unit(), changed);
+        // An override is about the newest version and the site's values, and not about a version in between.
+        let is_meant = target.id == update.id || target.id == running.id;
+        let is_overridden = is_meant && plan.overrides.covers(self.unit.unit(), changed);
         let may_begin = is_overridden || opened == Some(trial.as_str());
         (!has_begun && !may_begin).then(|| (window, self.unchanged(running)))
     }
