@@ -73,7 +73,7 @@ impl Plan {
 
         let more = plan.notes.len().saturating_sub(MAX_NOTES);
         plan.notes.truncate(MAX_NOTES);
-        plan.notes.extend((more > 0).then(|| format!("and {more} more about leading zeros")));
+        plan.notes.extend((more > 0).then(|| format!("and {more} more about other rows")));
         plan
     }
 
@@ -111,10 +111,11 @@ impl Plan {
             }
 
             let shown = cell::excerpt(text);
-            if cell::has_lost_zeros(text, current) {
+            let with_point = cell::with_decimal_point(text);
+            if cell::has_lost_zeros(text, current) || with_point.as_deref() == Some(current) {
                 self.notes.push(format!(
-                    "row {}: {column} stays {current}, since `{shown}` only lacks its leading \
-                     zeros; to change it, use wattle site set",
+                    "row {}: {column} stays {current}, which a spreadsheet saves as `{shown}`; to \
+                     change it, use wattle site set",
                     row.number
                 ));
             } else if let Some(damage) = cell::damage(text) {
@@ -123,6 +124,13 @@ impl Plan {
                 after.remove(column);
             } else {
                 after.insert(column.clone(), text.clone());
+                self.notes.extend(with_point.map(|number| {
+                    format!(
+                        "row {}: {column} gets the text `{shown}`; if the app reads a number, write \
+                         {number}",
+                        row.number
+                    )
+                }));
             }
         }
         self.sites.push(PlannedSite { row: row.number, id, name, is_new, before, after });

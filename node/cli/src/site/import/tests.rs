@@ -75,6 +75,16 @@ fn dropped_leading_zeros_add_no_site_and_change_no_value() {
 }
 
 #[test]
+fn a_decimal_comma_changes_no_equal_number_and_is_noted_in_a_new_one() {
+    let mesh = Mesh::new(&[("north", "north", json!({ "tax-rate": "7.7" }))]);
+    let file = "site;tax-rate\nnorth;7,7\nsouth;8,1\n";
+    assert_eq!(mesh.differences(file), ["add south: tax-rate=8,1"]);
+
+    let notes = mesh.plan(file).notes;
+    assert!(notes[0].contains("stays 7.7") && notes[1].contains("write 8.1"), "{notes:?}");
+}
+
+#[test]
 fn a_problem_names_its_row_and_its_cause() {
     for (file, row, cause) in [
         ("site,taks\n7,1\n", 1, "unknown column `taks`"),

@@ -50,14 +50,20 @@ fn is_marked_as_text(text: &str) -> bool {
 
 /// The digits of a whole number without its leading zeros, as a spreadsheet saves it.
 pub(in crate::site) fn without_zeros(text: &str) -> Option<&str> {
-    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    is_number.then(|| text.trim_start_matches('0'))
+    is_digits(text).then(|| text.trim_start_matches('0'))
 }
 
 /// Whether `cell` is what a spreadsheet makes of `original` by dropping leading zeros.
 pub(in crate::site) fn has_lost_zeros(cell: &str, original: &str) -> bool {
     let number = without_zeros(cell);
     number.is_some() && number == without_zeros(original) && cell.len() < original.len()
+}
+
+/// The number `text` with a decimal point, if it has a decimal comma.
+pub(in crate::site) fn with_decimal_point(text: &str) -> Option<String> {
+    let (whole, fraction) = text.split_once(',')?;
+    let is_number = is_digits(whole.trim_start_matches('-')) && is_digits(fraction);
+    is_number.then(|| format!("{whole}.{fraction}"))
 }
 
 /// The reason why `text` can't be what the author of the file meant, if there is one.
@@ -83,9 +89,12 @@ fn is_error_value(text: &str) -> bool {
 /// Whether `text` is like `4.01E+12`.
 fn has_exponent(text: &str) -> bool {
     let Some((mantissa, exponent)) = text.split_once(['E', 'e']) else { return false };
-    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
     mantissa.trim_start_matches('-').splitn(2, ['.', ',']).all(is_digits)
         && exponent.strip_prefix(['+', '-']).is_some_and(is_digits)
+}
+
+fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 /// The start of a cell, for a message.
