@@ -234,8 +234,18 @@ impl Run {
         is_revoked
     }
 
+    /// The machines that the roster lists elsewhere, and that have not left `site` yet. They delay its closing or rebuild.
+    fn leaving(&self, site: &CellName) -> Vec<usize> {
+        let is_leaving = |number: &usize| {
+            let machine = &self.machines[*number];
+            machine.cell == *site
+                && self.machines[OFFICE].site_of(machine.id).is_some_and(|to| to != *site)
+        };
+        (0..self.machines.len()).filter(is_leaving).collect()
+    }
+
     pub(super) fn revoke_burnt(&mut self, site: &CellName) {
-        for member in self.members(site) {
+        for member in [self.members(site), self.leaving(site)].concat() {
             if self.machines[member].power == Power::Burnt {
                 self.revoke(member);
             }
@@ -250,7 +260,7 @@ impl Run {
             && self.reaches(OFFICE, till)
             && machine.receipts.waiting.is_empty()
             && self.store_status(site, till).can_spare(machine.id);
-        if is_spare {
+        if is_spare && !self.shops[site].is_closed {
             self.stop(till, Power::Off);
             self.revoke(till);
             self.staff(site);
@@ -280,6 +290,9 @@ impl Run {
         let shop = &self.shops[site];
         if shop.is_closed || (!shop.needs_rebuild && last.is_none()) {
             return;
+        }
+        if !self.leaving(site).is_empty() {
+            return self.revoke_burnt(site);
         }
 
         let members = self.members(site);
@@ -322,6 +335,10 @@ impl Run {
 
     /// `site close`, as far as it gets without waiting.
     pub(super) fn close(&mut self, site: &CellName, abandons: bool) {
+        if !self.leaving(site).is_empty() {
+            return self.revoke_burnt(site);
+        }
+
         let skips_checks = abandons || self.is_broken(Mutant::RevokesBeforeDrain);
         let step = self.closing_facts(site).next_step(skips_checks);
         self.log.push(format!("site close {site}, abandoning {abandons}: {step:?}"));

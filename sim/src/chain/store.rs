@@ -149,9 +149,11 @@ impl Run {
 
         let directory = HomeDirectory::read(office.current());
         let store = &self.shops[site].store;
+        let is_member =
+            |till: &usize| office.site_of(self.machines[*till].id).as_ref() == Some(site);
         let lost = LostStore {
             epoch: store.epoch,
-            has_replica: store.tills.iter().any(|till| !directory.is_gone(self.machines[*till].id)),
+            has_replica: store.tills.iter().any(is_member),
             has_new_machine: self.reached_at(site).is_some(),
         };
         directory.rebuilds().get(&instance_at(site)).is_some_and(|order| lost.is_due(order))
