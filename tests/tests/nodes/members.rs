@@ -106,7 +106,9 @@ async fn a_till_with_a_replica_changes_its_site_by_a_move_and_not_by_a_new_invit
 
     moved.stop(PATIENCE).await;
     let token = mesh.invite(["--labels", "cell=south,role=till"]).await.token;
-    let refusal = moved.verb(["up", "--invite", &token]).await.refused();
+    let start = moved.verb(["up", "--invite", &token]).await;
+    assert_eq!(start.code, Some(1), "{start:?}");
+    let refusal = start.stderr;
     assert!(refusal.contains(STORE) && refusal.contains("wattle site move"), "{refusal}");
     moved.restart().await;
 

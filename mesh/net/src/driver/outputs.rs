@@ -98,6 +98,9 @@ impl Driver {
             }
             Output::WriteSummary(summary) => self.write_summary(summary),
             Output::Member(change) => self.log_change(&change),
+            // The last summary that a moved node wrote at its old site is no fault.
+            Output::SummaryRefused { cell, writer }
+                if self.registry.labels(writer).is_moved_from(&cell) => {}
             Output::SummaryRefused { cell, writer } => {
                 self.metrics.summaries_refused.one();
                 tracing::warn!(

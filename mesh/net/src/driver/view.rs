@@ -234,8 +234,10 @@ impl Driver {
 
             // A summary may list a new node before that has described itself.
             let has_spoken = !labels.is_empty() || !node.about.version.is_empty();
-            node.name =
-                names::take(labels).or(last_name.filter(|_| node.status != NodeStatus::Alive));
+            // A live neighbour is about to describe itself.
+            let is_awaited =
+                node.status == NodeStatus::Alive && node.cell == *self.cell_directory.own();
+            node.name = names::take(labels).or(last_name.filter(|_| !is_awaited));
             node.backlog = backlog::take(labels);
             node.has_metered_link = metered::take(labels);
             listing::remove_details(labels);

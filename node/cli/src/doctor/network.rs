@@ -166,7 +166,10 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
 fn absent_members(nodes: &NodesReply) -> Option<Finding> {
     let names = nodes.names();
     let absent = nodes.nodes.iter().filter(|node| {
-        let is_lost = node.is_only_on_roster() && node.status == MemberStatus::Unreachable;
+        // The check of certificates reports those that are locked out.
+        let is_expired = node.certificate.as_ref().is_some_and(|certificate| certificate.expired);
+        let is_lost =
+            node.is_only_on_roster() && node.status == MemberStatus::Unreachable && !is_expired;
         (is_lost || node.status == MemberStatus::Left) && !nodes.closed_sites.contains(&node.cell)
     });
     let absent: Vec<String> = absent.map(|node| names.short(node.id)).collect();
@@ -174,7 +177,7 @@ fn absent_members(nodes: &NodesReply) -> Option<Finding> {
         return None;
     }
 
-    let text = format!("stopped or locked out, and still a member: {}", first_few(absent));
+    let text = format!("stopped, and still a member: {}", first_few(absent));
     let remedy = "start it; if it is gone for good, replace it (wattle invite --replaces NODE) or \
                   revoke it (wattle access revoke NODE)";
     Some(Finding::warning("membership", text, remedy))

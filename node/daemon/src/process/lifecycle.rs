@@ -333,8 +333,10 @@ async fn serve(
     }
     // The process ends only after its blocking tasks, and a compilation may take minutes.
     node.loader.stop_compiling();
-    if let Some(binding) = moved {
-        mover.finish(&binding);
+    if let Some(binding) = moved
+        && let Err(error) = mover.finish(&binding).await
+    {
+        tracing::error!("can't finish the move to another site: {error:#}");
     }
     drop(mover);
     let is_switching = restarts && node.leave.notified().now_or_never().is_none();

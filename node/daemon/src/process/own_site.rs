@@ -182,12 +182,12 @@ impl SiteMover {
 
     /// Makes the next start one at the site of `binding`. Call it once the node has stopped serving: a message for the old
     /// site may have come meanwhile, and the node then starts there once more.
-    pub(super) fn finish(&self, binding: &MemberBinding) {
-        if self.message_waits().is_empty()
-            && let Err(error) = self.save(binding)
-        {
-            tracing::error!(error = format!("{error:#}"), "can't move to the new site yet");
+    pub(super) async fn finish(&self, binding: &MemberBinding) -> Result<()> {
+        if !self.message_waits().is_empty() {
+            return Ok(());
         }
+        self.save(binding)?;
+        self.stores.forget_other_sites(&self.target(Some(binding))).await
     }
 
     /// Advances the handover to `target`, and returns what it waits for.

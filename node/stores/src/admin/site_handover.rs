@@ -47,6 +47,18 @@ impl StoreAdmin {
         Ok(waits)
     }
 
+    /// Drops the notes of the replicas that this node has handed over. Call it once the node has stopped serving: until
+    /// then they keep it from founding those stores again, and at `site` a new replica may take their name at any moment.
+    pub async fn forget_other_sites(&self, site: &CellName) -> Result<()> {
+        let replicas = self.providers.replicas();
+        for instance in replicas.instances_outside(site) {
+            if !replicas.has(&instance.store) {
+                replicas.end_replica(&instance).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Whether the site of `instance` is closed, and has no member left that could take its data.
     fn has_ended(&self, instance: &StoreInstance) -> bool {
         self.state.published().closed_sites().owns(instance)
@@ -60,10 +72,6 @@ impl StoreAdmin {
     ) -> Result<Option<String>> {
         let replicas = self.providers.replicas();
         if !replicas.has(&instance.store) {
-            // While the node is still at that site, its note keeps it from founding the store again.
-            if !self.state.with_labels(|labels| instance.is_used_by(labels)) {
-                replicas.end_replica(instance).await?;
-            }
             return Ok(None);
         }
         let local = replicas.statuses().into_iter().find(|local| local.instance == *instance);

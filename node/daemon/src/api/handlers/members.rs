@@ -75,6 +75,11 @@ pub(super) fn complete(
     }
 }
 
+/// The status of a member of `site` that is not in the view.
+pub(super) fn absent_status(view: &View, site: &CellName) -> MemberStatus {
+    if view.across_gap.contains(site) { MemberStatus::Offline } else { MemberStatus::Unreachable }
+}
+
 /// Whether a leaf gets news of `site`: its own, or a hub.
 fn is_in_sight(view: &View, site: &CellName) -> bool {
     view.nodes.values().any(|node| {
@@ -101,7 +106,7 @@ fn absent(
     now: UnixMillis,
 ) -> NodeInfo {
     let cell = member.site();
-    let is_offline = view.across_gap.contains(&cell);
+    let status = absent_status(view, &cell);
     NodeInfo {
         id,
         name: member.name.clone(),
@@ -109,7 +114,7 @@ fn absent(
         cell,
         from_summary: false,
         bridge: false,
-        status: if is_offline { MemberStatus::Offline } else { MemberStatus::Unreachable },
+        status,
         last_contact: None,
         connected: false,
         transport: None,

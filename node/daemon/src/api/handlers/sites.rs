@@ -21,6 +21,7 @@ use wattle_node_base::state::NodeState;
 
 use super::describe::member_status;
 use super::links::change_failure;
+use super::members::absent_status;
 use super::{Shared, failure};
 use crate::deploy::{Deployer, Signer};
 
@@ -87,10 +88,11 @@ fn describe_member(
     member: &RosterMember,
 ) -> MemberInfo {
     let seen = view.node(node).or_else(|| view.departed.get(&node));
+    let unseen = || (!view.is_partial).then(|| absent_status(view, &member.site()));
     MemberInfo {
         id: node,
         name: member.name.clone(),
-        status: seen.map(|seen| member_status(view, seen)),
+        status: seen.map(|seen| member_status(view, seen)).or_else(unseen),
         last_contact: seen.and_then(|seen| seen.last_contact).map(|at| at.0),
         labels: member.bound.clone(),
         claimed: member.claimed.clone(),
