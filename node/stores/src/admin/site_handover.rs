@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::StoreInstance;
+use wattle_contracts::record::{ReplicationMode, StoreInstance};
 use wattle_mesh_core::stores::Handover;
 use wattle_mesh_net::{Mesh, NodeStatus};
 
@@ -17,24 +17,22 @@ impl StoreAdmin {
             waits.extend(self.hand_over_replica(mesh, &instance).await?);
         }
 
-        let each_side = self.providers.each_side();
-        for replica in each_side.all() {
-            let instance = &replica.instance;
-            if !instance.is_of_other_cell(site.as_str()) {
-                continue;
-            }
-            let unmerged = each_side.has_unmerged_writes(&instance.store);
-            match unmerged.map(|is_unmerged| is_unmerged && !self.has_ended(instance)) {
-                None => {}
-                Some(false) if replica.plan().layout.is_none() && !replica.serves() => {
-                    let asides = self.providers.replicas().asides();
-                    each_side.end_replica(instance, asides, "stays at its site").await?;
-                }
-                Some(_) => waits.push(format!("another replica of {instance} to get its writes")),
-            }
+        // Only the stores of the site at which the node runs have their other data open.
+        if self.state.cell() == *site {
+            return Ok(waits);
         }
 
         let desired = self.state.published();
+        for (store, spec) in self.declared_providers() {
+            if spec.replication_mode() == Some(ReplicationMode::EachSide)
+                && let Some(instance) =
+                    StoreInstance::of(store, spec.per.as_deref(), desired.labels())
+                && instance.is_of_other_cell(site.as_str())
+            {
+                waits.extend(self.hand_over_each_side(&instance).await?);
+            }
+        }
+
         let homes = desired.elected_stores().filter(|store| {
             store.home == Some(self.state.id())
                 && store.instance.is_of_other_cell(site.as_str())
@@ -63,6 +61,25 @@ impl StoreAdmin {
     fn has_ended(&self, instance: &StoreInstance) -> bool {
         self.state.published().closed_sites().owns(instance)
             && instance.cell().is_some_and(|site| !self.has_members(&site))
+    }
+
+    async fn hand_over_each_side(&self, instance: &StoreInstance) -> Result<Option<String>> {
+        let each_side = self.providers.each_side();
+        // The disk decides: just after the start, the replica is not open yet.
+        if each_side.instance_of_data(&instance.store)?.as_ref() != Some(instance) {
+            return Ok(None);
+        }
+
+        let replica = each_side.replica(&instance.store);
+        let has_stopped = replica.is_some_and(|it| it.plan().layout.is_none() && !it.serves());
+        let is_merged = each_side.has_unmerged_writes(&instance.store) == Some(false);
+        if !has_stopped || !(is_merged || self.has_ended(instance)) {
+            return Ok(Some(format!("another replica of {instance} to get its writes")));
+        }
+
+        let asides = self.providers.replicas().asides();
+        each_side.end_replica(instance, asides, "stays at its site").await?;
+        Ok(None)
     }
 
     async fn hand_over_replica(
