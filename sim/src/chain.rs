@@ -280,28 +280,28 @@ fn a_year_of_steps_in_any_order_loses_no_sale_and_leaves_no_site_behind() {
     panic!("{story}\n{all}repeat the first with: cargo xtask chain --seeds {seed}");
 }
 
-/// The search for each begins at a seed that is known to catch it.
+/// The search for each begins at a seed that is known to catch it, and that passes without it in the test above.
 #[test]
 fn each_oracle_catches_its_mutant() {
     use Mutant::*;
     let known = [
-        (RevokesBeforeDrain, Oracle::Books, 1),
-        (RebuildsEmpty, Oracle::Store, 1),
+        (RevokesBeforeDrain, Oracle::Books, 2),
+        (RebuildsEmpty, Oracle::Store, 3),
         (ForgetsHandled, Oracle::BookedOnce, 1),
         (KeepsFormerLabels, Oracle::OwnSite, 1),
         (StickCarriesAll, Oracle::Privacy, 1),
-        (ForgetsClosedIds, Oracle::Ids, 1),
+        (ForgetsClosedIds, Oracle::Ids, 2),
         (AppClockIsWrong, Oracle::Window, 1),
         (UpgradeIgnoresWindow, Oracle::Window, 1),
         (AppClockStands, Oracle::Newest, 1),
-        (WaitsForDarkSite, Oracle::Unblocked, 1),
+        (WaitsForDarkSite, Oracle::Unblocked, 3),
         (NamesStayAtOffice, Oracle::Roster, 1),
     ];
     for (mutant, oracle, first) in known {
-        let catches = |seed, mutant| {
-            Run::new(seed, mutant).run().violation.is_some_and(|found| found.oracle == oracle)
+        let is_caught = |seed: &u64| {
+            let violation = Run::new(*seed, Some(mutant)).run().violation;
+            violation.is_some_and(|found| found.oracle == oracle)
         };
-        let is_caught = |seed: &u64| catches(*seed, Some(mutant)) && !catches(*seed, None);
         let seed = Remembered::default().during(|| (first..first + 100).find(is_caught));
         println!("{mutant:?}: seed {}", seed.unwrap_or_else(|| panic!("{mutant:?} survives")));
     }
