@@ -1,8 +1,8 @@
 //! Decides what a node does with its replica of a site's `majority` store once it belongs to another site.
 //!
 //! The store's leader normally removes the replica, after any other node of the site has copied it. But the machine may
-//! have been carried away already, or the site may be cut off. The node then sets its data aside and goes on. That loses
-//! no write: each one that was acknowledged is also on another voter.
+//! have been carried away already, or the site may be cut off. The node then sets its data aside and goes on, if the
+//! voters that stay are a majority. That loses no write: each one that was acknowledged is also on one of them.
 
 use std::time::Duration;
 
@@ -36,9 +36,14 @@ impl Handover {
         let voters: Vec<NodeId> = voters.map(|one| one.node).collect();
         let mut keepers = voters.iter().filter(|node| **node != me && stays(**node)).peekable();
 
+        // Two voters that leave together may be the only ones with a write. In a pair, both have every write.
+        let all = members.iter().filter(|one| one.is_voter).count();
+        let leaving = voters.len() - keepers.clone().count();
+        let is_needed = voters.contains(&me) && all > 2 && 2 * leaving >= all;
+
         if keepers.peek().is_none() && voters.contains(&me) {
             Self::AwaitCopy
-        } else if uptime < CONTACT_TIME || keepers.any(|node| is_in_contact(*node)) {
+        } else if is_needed || uptime < CONTACT_TIME || keepers.any(|node| is_in_contact(*node)) {
             Self::AwaitRemoval
         } else {
             Self::SetAside
@@ -72,6 +77,24 @@ mod tests {
         assert_eq!(step(60, &[2, 3], &[2, 3]), Handover::AwaitRemoval);
         assert_eq!(step(1, &[2, 3], &[3]), Handover::AwaitRemoval);
         assert_eq!(step(60, &[2, 3], &[3]), Handover::SetAside);
+    }
+
+    #[test]
+    fn a_replica_stays_without_contact_if_a_majority_is_leaving() {
+        let step = |voters: &[u8], staying: &[u8]| {
+            let member = |id: &u8| Member {
+                id: (*id).into(),
+                node: node(*id),
+                is_voter: true,
+                is_tiebreaker: false,
+            };
+            let members: Vec<Member> = voters.iter().map(member).collect();
+            let stays = |other| staying.iter().any(|id| node(*id) == other);
+            Handover::of(node(1), &members, Duration::from_secs(60), stays, |_| false)
+        };
+        assert_eq!(step(&[1, 2, 3], &[3]), Handover::AwaitRemoval);
+        assert_eq!(step(&[1, 2, 3], &[2, 3]), Handover::SetAside);
+        assert_eq!(step(&[1, 2], &[2]), Handover::SetAside);
     }
 
     #[test]
