@@ -97,7 +97,7 @@ async fn a_site_switches_only_in_its_own_window_or_when_it_is_told_to() {
     let first = version(1).await;
     office.apply(&first).await.ok();
     reaches(&office, "done done").await;
-    office.verb(["site", "set", "south", "zone=Pacific/Honolulu", "--yes"]).await.ok();
+    office.verb(["site", "set", "south", "zone=Pacific/Honolulu"]).await.ok();
     eventually("south has its time zone", PATIENCE, async || {
         let sites = south.api("/v1/sites").await.to_string();
         holds(sites.contains("Honolulu"), sites)
@@ -139,7 +139,7 @@ async fn a_site_waits_for_a_required_value_and_rolls_a_bad_one_back() {
         manifest.write(&mesh, &format!("{number}.toml")).await
     };
     let set = async |site: &str, bucket: &str| {
-        office.verb(["site", "set", site, &format!("bucket={bucket}"), "--yes"]).await.ok();
+        office.verb(["site", "set", site, &format!("bucket={bucket}")]).await.ok();
     };
 
     let first = version(1).await;

@@ -9,6 +9,7 @@ use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
     AppInfo, Client, DeclaredStore, NodeInfo, NodesReply, ProviderInfo, ReplicaRole,
+    SiteUpdateState,
 };
 
 use super::{MAX_START_TIMEOUT, NotRunning, POLL_INTERVAL, START_TIMEOUT, is_alive};
@@ -44,6 +45,7 @@ pub(super) async fn until_serving(
     }
 
     let begun = Instant::now();
+    drop_waiting_sites(app, nodes);
     let had_nodes = check_nodes(app, nodes).is_ok();
     let mut awaited = BTreeSet::new();
     let mut all = loop {
@@ -57,6 +59,7 @@ pub(super) async fn until_serving(
         // A site that goes dark meanwhile must not fail the command.
         let reply: NodesReply = client.get("/v1/nodes").await?;
         *nodes = reply.nodes;
+        drop_waiting_sites(app, nodes);
         awaited.insert(instance);
         // The loss of the last node for a store that all sites share must fail it.
         if had_nodes {
@@ -133,6 +136,14 @@ pub(super) async fn until_serving(
         notes.push(format!("{more} more stores need attention; see: wattle store ls {}", app.name));
     }
     Ok(notes)
+}
+
+/// Removes the nodes of the sites that lack a value. They keep their version, and so create none of the new stores.
+fn drop_waiting_sites(app: &AppInfo, nodes: &mut Vec<NodeInfo>) {
+    let Some(all) = app.update.as_ref().and_then(|update| update.sites.as_ref()) else { return };
+    let waiting = all.sites.iter().filter(|site| site.state == SiteUpdateState::LacksValues);
+    let waiting: BTreeSet<&String> = waiting.filter_map(|site| site.name.as_ref()).collect();
+    nodes.retain(|node| node.labels.get(&all.label).is_none_or(|site| !waiting.contains(site)));
 }
 
 /// An unreplicated store that is not `listed` for a site with a live node. Unless an invitation names a site, it is listed

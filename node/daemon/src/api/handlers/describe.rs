@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{
-    App, OfflineSite, RecordBody, RecordKey, Site, SiteRecord as _, TimerSpec,
+    App, OfflineSite, RecordBody, RecordKey, Site, SiteRecord as _, SiteValues, TimerSpec,
+    ValuePlace,
 };
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::cells::listing;
@@ -14,7 +15,8 @@ use wattle_mesh_core::membership::reach;
 use wattle_mesh_core::rollout::{Outcome, in_words, site_label};
 use wattle_mesh_core::timers::TimerId;
 use wattle_mesh_net::{
-    AdmissionRefusal, FailedDial, Mesh, NodeStatus, NodeView, ReachReport, View, WallClock,
+    AdmissionRefusal, FailedDial, Mesh, NodeStatus, NodeView, ReachReport, RecordSnapshot, View,
+    WallClock,
 };
 use wattle_node_api::{
     AppInfo, AppsReply, CertificateInfo, CompilingInfo, ComponentInfo, Difference, FailedDialInfo,
@@ -231,10 +233,12 @@ fn describe_apps(
     caller: &Caller,
 ) -> AppsReply {
     let MeshSnapshot { view, desired, .. } = *snapshot;
-    let runs = state.mesh().map(|mesh| last_runs(&mesh.records())).unwrap_or_default();
+    let records = state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+    let runs = last_runs(&records);
     let (mut apps, statuses) = (snapshot.describe_apps(), running.statuses());
     for (info, app) in apps.iter_mut().zip(snapshot.apps) {
-        info.timers = app.timers.iter().map(|spec| describe_timer(app, spec, &runs)).collect();
+        info.timers =
+            app.timers.iter().map(|spec| describe_timer(app, spec, &runs, &records)).collect();
         let update = desired.update(&app.name);
         info.update =
             update.and_then(|one| describe_update(state, replicas, updates, one, view, caller));
@@ -380,7 +384,12 @@ fn describe_update(
     })
 }
 
-fn describe_timer(app: &App, spec: &TimerSpec, runs: &BTreeMap<TimerId, LastRun>) -> TimerInfo {
+fn describe_timer(
+    app: &App,
+    spec: &TimerSpec,
+    runs: &BTreeMap<TimerId, LastRun>,
+    records: &RecordSnapshot,
+) -> TimerInfo {
     let id = TimerId { app: app.name.clone(), name: spec.name.clone() };
     let last = runs.get(&id).map(|LastRun { node, run }| TimerRunInfo {
         planned: run.planned.0,
@@ -393,10 +402,25 @@ fn describe_timer(app: &App, spec: &TimerSpec, runs: &BTreeMap<TimerId, LastRun>
         },
         failure: run.failure.clone(),
     });
-    let next = spec.schedule().ok().and_then(|due| due.next_after(WallClock::default().now()));
+
+    let now = WallClock::default().now();
+    let next_of = |spec: &TimerSpec| spec.schedule().ok()?.next_after(now);
+    let in_zone = |zone: String| TimerSpec { zone: Some(zone), ..spec.clone() };
+    let (schedule, next) = match app.site.at(ValuePlace::TimerZone(spec.name.clone())).next() {
+        None => (spec.when(), next_of(spec)),
+        // Its next run is the first at any site.
+        Some(value) => {
+            let sites = records.iter().filter_map(SiteValues::of);
+            let zones = sites.filter_map(|(_, mut site)| site.values.remove(value));
+            let zones: BTreeSet<String> =
+                zones.chain(app.site.default_of(value).map(Into::into)).collect();
+            let next = zones.into_iter().filter_map(|zone| next_of(&in_zone(zone))).min();
+            (in_zone(format!("in each site's `{value}`")).when(), next)
+        }
+    };
     TimerInfo {
         component: ComponentId::new(app.name.clone(), spec.component.clone()),
-        schedule: spec.when(),
+        schedule,
         name: id.name,
         next: next.map(|at| at.0),
         last,
