@@ -11,7 +11,7 @@ use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{OfflineSite, RecordBody, SiteClosing, SiteRecord as _};
 use wattle_mesh_core::health::list;
 use wattle_mesh_core::roster::closing::{ClosingFacts, ClosingMember, ClosingStep, StoreFate};
-use wattle_node_api::{Client, RosterSiteInfo, SitesReply};
+use wattle_node_api::{Client, MemberStatus, RosterSiteInfo, SitesReply};
 use wattle_node_local::timestamp;
 
 use super::roster::{Consent, SiteRef, fetch_roster, member_name};
@@ -22,15 +22,18 @@ use crate::output::{print_outcome, shown};
 use crate::revoke::replacement::revoke;
 use crate::store::office_copy;
 
-/// The time that a site with contact gets to hand everything over, and the interval of the checks.
+/// The time that a site with contact gets to hand everything over, and the shorter one of a site that is given up.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval between two checks of the site's reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Args)]
 pub(crate) struct Close {
     /// The site: its name, or cell=ID.
     site: SiteRef,
-    /// Revoke its machines at once, and give up their undelivered messages and the data that only they have.
+    /// Revoke its machines within seconds, and give up their undelivered messages and the data that only they have.
     #[arg(long)]
     abandon_stores: bool,
     #[command(flatten)]
@@ -60,8 +63,10 @@ impl Close {
             survey.site.closed_at = Some(closing.at.0);
             step = self.next_step(&survey, "its machines were not revoked")?;
         }
-        if matches!(step, ClosingStep::Wait(_)) && survey.site.members.iter().all(is_alive) {
-            await_reports(&client, &id).await?;
+        // The flag may be there only for a store without a copy, which is no reason to lose messages.
+        let timeout = if self.abandon_stores { ABANDON_TIMEOUT } else { DRAIN_TIMEOUT };
+        if step != ClosingStep::Done && responds(&survey.site) && !survey.machines.is_drained() {
+            await_reports(&client, &id, timeout).await?;
             let roster = fetch_roster(&client).await?;
             survey = Survey::of(&self.node, &roster, SiteRef::Id(id).find(&roster)?).await?;
             step = self.next_step(&survey, "its machines were not revoked")?;
@@ -85,7 +90,7 @@ impl Close {
             && let Some(other) = others.find(|it| it.name == site.name && !it.members.is_empty())
         {
             bail!(
-                "two sites with machines are called `{}`, so nothing was changed: name the {} one as {}, or the {} \
+                "two sites are called `{}`, so nothing was changed: name the {} one as {}, or the {} \
                  one as {}",
                 site.name,
                 other.state,
@@ -112,7 +117,7 @@ impl Close {
             "It has no machines. To deliver messages that may be left in the office's copy, rebuild it first.".into()
         } else if self.abandon_stores {
             format!(
-                "It revokes {} at once: their undelivered messages, and the writes that the office lacks, are LOST.",
+                "It revokes {} within seconds: messages and writes that have not arrived by then are LOST.",
                 list(&names)
             )
         } else {
@@ -155,7 +160,7 @@ impl Close {
         let remaining: String =
             nodes.iter().map(|node| format!("  {}: {}\n", survey.name(*node), why(node))).collect();
         let again = format!("wattle site close {}", SiteRef::Id(site.id.clone()));
-        if site.members.iter().all(is_alive) {
+        if responds(site) {
             bail!(
                 "the site `{}` is closing, but has not handed everything over, so its machines were not revoked:\n\
                  {remaining}once that is resolved: {again}",
@@ -242,11 +247,20 @@ fn facts(survey: &Survey) -> ClosingFacts {
     }
 }
 
-/// Waits until all members of the site `id` have handed everything over, or their time is up.
-async fn await_reports(client: &Client, id: &CellName) -> Result<()> {
+/// Whether all machines of `site` answer. Unlike for [`is_alive`], one that has just fallen silent does not count.
+fn responds(site: &RosterSiteInfo) -> bool {
+    site.members.iter().all(|member| member.status == Some(MemberStatus::Alive))
+}
+
+/// Waits until all members of the site `id` have handed everything over, one falls silent, or `timeout` is up.
+async fn await_reports(client: &Client, id: &CellName, timeout: Duration) -> Result<()> {
     eprintln!("waiting for the site to deliver its messages");
-    let until = Instant::now() + DRAIN_TIMEOUT;
+    let until = Instant::now() + timeout;
     while Instant::now() < until && !fetch_machines(client, id).await?.is_drained() {
+        let roster = fetch_roster(client).await?;
+        if !responds(SiteRef::Id(id.clone()).find(&roster)?) {
+            break;
+        }
         sleep(POLL_INTERVAL).await;
     }
     Ok(())

@@ -313,8 +313,13 @@ fn source(survey: &Survey, store: &SiteStore) -> (RebuildSource, String) {
             (RebuildSource::Replica { node: copy.node, kept_as: Some(copy.name.clone()) }, effect)
         }
         (None, None) => {
-            let effect = "has no copy, and starts EMPTY. With a backup of its machine, use wattle node restore instead";
-            (RebuildSource::Empty, effect.into())
+            let mut effect = String::from("has no copy, and starts EMPTY");
+            // The backup of a revoked machine no longer joins.
+            let is_member = |node| survey.site.members.iter().any(|member| member.id == node);
+            if holders(&store.declared).any(is_member) {
+                effect += ". With a backup of its machine, use wattle node restore instead";
+            }
+            (RebuildSource::Empty, effect)
         }
     }
 }
@@ -389,7 +394,8 @@ fn remaining_steps(
         text += &format!("now write the stick:\n{}", here.concat());
     }
     if !there.is_empty() {
-        text += &format!("then, on a new machine of the site:\n{there}");
+        text +=
+            &format!("then, on a new machine of the site, whose stores wait for this:\n{there}");
     }
     text
 }
