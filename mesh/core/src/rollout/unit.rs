@@ -177,6 +177,17 @@ impl<'a> UnitVerdicts<'a> {
         current.or_else(|| setbacks.next().map(|(_, why)| why))
     }
 
+    /// Like [`Self::failure_of`], or else the reason why `version` has failed with other values.
+    pub(super) fn any_failure_of(&self, version: &SiteVersion) -> Option<&'a str> {
+        let current = self.all.iter().filter_map(|&(_, verdict, site)| {
+            Some((&site.target, verdict.failure.as_ref()?.why.as_str()))
+        });
+        let other = current
+            .chain(self.setbacks())
+            .find(|(failed, _)| failed.id == version.id && failed.retries == version.retries);
+        self.failure_of(version).or(other.map(|(_, why)| why))
+    }
+
     /// The versions that have failed with all their values, each with the reason.
     pub(super) fn setbacks(&self) -> impl Iterator<Item = (&'a SiteVersion, &'a str)> {
         let setbacks = self.all.iter().filter_map(|&(_, _, site)| site.setback.as_ref());

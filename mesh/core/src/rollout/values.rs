@@ -131,7 +131,7 @@ impl ValueChooser<'_> {
         }
 
         let (target, is_own_base) = self.after_failure(&last, running);
-        let why = self.unit.failure_of(&last).unwrap_or("its trial has failed").to_owned();
+        let why = self.unit.any_failure_of(&last).unwrap_or("its trial has failed").to_owned();
         (target, is_own_base, Some(FailedVersion { version: last, why }))
     }
 
