@@ -26,7 +26,7 @@ wasm = "payments/keeper.wasm"
 on = { role = "till" }
 per = "cell"
 MANIFEST
-    sed -Ei -e 's/tax-percent = "19"/tax-percent = { from_site = "tax" }/' \
+    sed -Ei -e '/^replicas = 3$/d' -e 's/tax-percent = "19"/tax-percent = { from_site = "tax" }/' \
         -e "s|^source = \"(\w+)\".*|&\nbuild = \"cp $GUESTS/retail_\1.wasm ../build/\1.wasm\"|" app.toml
     cp "$GUESTS/keeper.wasm" payments/
     printf n >north.key
@@ -40,7 +40,7 @@ MANIFEST
 # sell CENTS: sells tea at this till, once it costs that much. No earlier receipt of the shop may be missing.
 sell() {
     local shop count total count_before=0 total_before=0
-    await "tea $1\$" curl -s -X POST localhost:8080/sell/tea &&
+    await "tea $1\$" curl -sS --no-fail -X POST localhost:8080/sell/tea &&
         await '^[a-z0-9-]+ [0-9]+ [0-9]+$' curl -s localhost:8080/ || return
     read -r shop count total <<<"$(curl -s localhost:8080/)"
     [ ! -e "$SCENE/receipts/$shop" ] || read -r _ count_before total_before <"$SCENE/receipts/$shop"
@@ -57,11 +57,14 @@ has_replicas() {
     await "^$2\$" count "$1"
 }
 
-# Waits until the books equal the receipts, and neither `status` nor `doctor` has a warning.
+# Waits until the books equal the receipts, and neither `status` nor `doctor` has a warning. The only exception needs
+# action: a shop with one till needs a second for its other replica.
 all_is_well() {
     difference() { curl -s localhost:8080/office | diff - <(cat "$SCENE"/receipts/*) && echo equal; }
     warnings() {
-        wattle status chain --json | grep -q '"needs_attention": true' && wattle status chain && return
+        wattle status chain 2>&1 | sed -En '/^SITE /,/^$/p; /^warnings/,/^$/p' |
+            grep -Ev '^(SITE |$)|^[^ ]+ +(serving|offline) +[0-9]' |
+            grep -Ev '^[^ ]+ +serving \(!\) .* 0 +chain/shop has 1 of 2 replicas: it needs more machines$' && return
         wattle doctor && echo none
     }
     await '^equal$' difference && await '^none$' warnings
