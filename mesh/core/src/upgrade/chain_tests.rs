@@ -239,7 +239,7 @@ impl Chain {
             node: self.nodes[node].id,
             cell: &self.sites[self.nodes[node].site].cell,
             is_alive: self.is_alive(node),
-            last_contact: None,
+            last_contact: self.nodes[node].switched.map(|_| self.wall()),
         });
         seen.collect()
     }

@@ -226,8 +226,10 @@ impl Reports {
                 return report.is_none_or(|report| !report.state.is_final());
             }
             // Its claim may not have arrived.
-            let is_recent = one.last_contact.is_none_or(|at| wall <= at.plus(trial_time(upgrade)));
-            is_recent && report.is_some_and(has_ticket)
+            report.is_some_and(|report| match one.last_contact {
+                Some(at) => !report.state.is_final() && wall <= at.plus(trial_time(upgrade)),
+                None => has_ticket(report),
+            })
         };
 
         reports.values().any(|report| report.state == UpgradeState::Done)

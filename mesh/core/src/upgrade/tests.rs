@@ -217,7 +217,7 @@ fn a_peer_that_disappears_before_its_claim_arrives_keeps_its_turn_for_one_trial(
     for (was_alive, state) in [(true, None), (true, waiting), (false, waiting)] {
         let mut turns = turns_of_node_1();
         if was_alive {
-            assert_eq!(turn_at(&mut turns, 20, true, state), Turn::Wait(Delay::Turn));
+            assert_eq!(turn_at(&mut turns, 90, true, state), Turn::Wait(Delay::Turn));
         }
         let delay = if was_alive { Delay::Turn } else { Delay::Absent };
         assert_eq!(turn_at(&mut turns, 100, was_alive, state), Turn::Wait(delay));

@@ -42,6 +42,9 @@ const JOIN_TIME: Duration = Duration::from_secs(15);
 /// Time that a failed trial takes beyond its deadline: to drain before it, and to restart and rejoin after it.
 const RETURN_TIME: Duration = Duration::from_secs(60);
 
+/// Time within which the claim of a peer that has stopped is expected to arrive.
+const LATE_CLAIM_TIME: Duration = Duration::from_secs(15);
+
 /// Maximum wait for the answers to a ticket. A live peer whose disk is full never answers.
 const ANSWER_TIME: Duration = Duration::from_secs(60);
 
@@ -296,13 +299,13 @@ impl Turns {
 
     /// The store for whose sake this node stands aside, if any.
     fn store_delay(&mut self, now: Time, around: &Surroundings) -> Option<Delay> {
-        let with_turn = around.peers.iter().filter(|peer| peer.has_turn());
+        let candidates = around.peers.iter().filter(|peer| peer.has_turn() || !peer.is_alive);
         let mut in_turn = BTreeSet::new();
         let mut overdue = BTreeSet::new();
-        for peer in with_turn {
+        for peer in candidates {
             if self.hold(now, peer) == Hold::GoesFirst {
                 in_turn.insert(peer.node);
-            } else if self.was_seen_within(now, peer, self.trial_time) {
+            } else if peer.has_turn() && self.was_seen_within(now, peer, self.trial_time) {
                 overdue.insert(peer.node);
             }
         }
@@ -365,6 +368,17 @@ impl Turns {
         if peer.has_turn() && self.was_seen_within(now, peer, RETURN_TIME) {
             return Hold::GoesFirst;
         }
+
+        // Its claim may be on its way. If the office stood aside for that, more shops would begin, and it might never
+        // get a turn.
+        let is_remote = self.place.is_central && !peer.is_neighbour;
+        if is_remote
+            && self.hold_of_live(peer) == Hold::Unanswered
+            && self.was_seen_within(now, peer, LATE_CLAIM_TIME)
+        {
+            return Hold::GoesFirst;
+        }
+
         // The release may have brought that machine down, so its site tries it on no other.
         let is_lost_on_trial =
             peer.report.is_some_and(|(of, state)| of >= self.upgrade && state.has_turn());
@@ -373,7 +387,6 @@ impl Turns {
         }
 
         // Some shop is always away. Whether it needs this node meanwhile shows in the status of its stores.
-        let is_remote = self.place.is_central && !peer.is_neighbour;
         let may_be_on_trial = self.hold_of_live(peer) != Hold::None
             && self.was_seen_within(now, peer, self.trial_time);
         if may_be_on_trial && !is_remote { Hold::Absent } else { Hold::None }
