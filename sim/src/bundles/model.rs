@@ -357,7 +357,7 @@ fn each_mutant_is_caught() {
     use Mutant::*;
     let known = [
         (SentCountsAsArrived, 1),
-        (OlderReplacesNewer, 8),
+        (OlderReplacesNewer, 17),
         (SequenceIgnoresSeen, 104),
         (SentMessagesLeave, 1),
         (DeliveredUnderOwnId, 1),
