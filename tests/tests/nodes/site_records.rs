@@ -55,7 +55,8 @@ async fn an_import_is_checked_whole_and_concurrent_changes_keep_each_other() {
     assert_eq!(hq.verb(["site", "export"]).await.ok(), "site,tax,zone\nhq,,\n");
 
     let file = mesh.write("sites.csv", b"Shops;\r\nSite;Tax\r\n0042;19\r\n;\r\nM\xfcnchen;=7\r\n");
-    hq.verb(["site", "import", file.to_str().unwrap()]).await.refused();
+    let asked = hq.verb(["site", "import", file.to_str().unwrap()]).await;
+    assert!(asked.code == Some(1) && asked.stderr.contains("add 0042: tax=19"), "{asked:?}");
     assert!(import(&hq, &file).await.ok().contains("2 added, 0 changed"));
     let export = hq.verb(["site", "export"]).await.ok();
     assert_eq!(export, "\u{feff}site,tax,zone\n0042,19,\nhq,,\nMünchen,'=7,\n");
