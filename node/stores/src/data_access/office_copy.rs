@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use futures::{TryStreamExt as _, stream};
 use tempfile::TempDir;
 use tokio::sync::mpsc::Sender;
@@ -79,7 +79,7 @@ impl DataAccess {
             CopyData::Carried(current) => return Ok((current, None)),
             CopyData::Replica(replica) => replica,
         };
-        let OfficeCopy { name, instance, cell, taken_ms, .. } = copy.description;
+        let OfficeCopy { name, instance, cell, taken_ms, log, .. } = copy.description;
         let contract = self.providers.replicas().contract_of(&replica);
         let contract = contract.context("the replica has just ended: try again")?;
         let origin = Some(self.origin_in(&instance, Some(&replica)));
@@ -87,8 +87,9 @@ impl DataAccess {
 
         let scratch = self.uploads.scratch()?;
         let copies = OfficeCopies::temporary(scratch.path());
-        let write = move || {
-            let mut draft = copies.draft(&name)?;
+        let draft_name = name.clone();
+        let write = move || -> Result<(Generation, Option<TempDir>)> {
+            let mut draft = copies.draft(&draft_name)?;
             let entries = loop {
                 match lines.blocking_recv() {
                     Some(DataLine::Value(bytes)) => draft.write(&bytes.0)?,
@@ -100,7 +101,15 @@ impl DataAccess {
             let about = |id| About { instance, cell, contract, taken_ms, entries, id, origin };
             Ok((draft.finish(about)?, Some(scratch)))
         };
-        spawn_blocking(write).await?
+        let opened = spawn_blocking(write).await??;
+
+        // A site that has returned meanwhile may have cleared the replica, to copy it anew.
+        let after = self.providers.replicas().copy_named(&name);
+        ensure!(
+            after.is_some_and(|(_, description)| description.log == log),
+            "the copy has changed while it was read: try again"
+        );
+        Ok(opened)
     }
 
     pub(super) fn answer_key_value_of_copy(
