@@ -91,6 +91,14 @@ impl Backup {
         let received = self.at.ask(store, (BACKUP_STORE_QUESTION, &()), &mut on_line).await;
         progress.end();
         received.context("no backup was written")?;
+
+        // The office's copy may be older than the last backup, and the site may be lost.
+        let existing = File::open(&self.file).ok().and_then(|file| head(&file));
+        ensure!(
+            !existing.zip(head(draft.as_file())).is_some_and(|(old, new)| is_newer(&old, &new)),
+            "{path} has newer data of `{store}` than this copy, so it was kept: choose another name"
+        );
+
         let keep = || -> io::Result<()> {
             let digest = Digest::of_parts(parts(draft.as_file(), size)?)?;
             draft.write_all(format!("\n{digest}\n").as_bytes())?;
@@ -171,15 +179,34 @@ impl Restore {
 }
 
 /// The store of the backup in `file`, if that is known to differ from `store`, which has this `id`.
-fn other_store(mut file: &File, store: &ComponentId, id: Option<&str>) -> Option<String> {
-    file.rewind().ok()?;
-    let head = Deserializer::from_reader(file).into_iter::<Value>().next()?.ok()?;
+fn other_store(file: &File, store: &ComponentId, id: Option<&str>) -> Option<String> {
+    let head = head(file)?;
     let source: ComponentId = head.get("store")?.as_str()?.parse().ok()?;
     if source != *store {
         return Some(format!("`{source}`"));
     }
     (head.pointer("/origin/id")?.as_str()? != id?)
         .then(|| format!("a deleted `{source}`, or that of another site"))
+}
+
+/// The first line of the backup in `file`.
+fn head(mut file: &File) -> Option<Value> {
+    file.rewind().ok()?;
+    Deserializer::from_reader(file).into_iter::<Value>().next()?.ok()
+}
+
+/// Whether the head `one` is that of a later state of the same store than `other`. The log and the date must agree: a
+/// node's restore sets the log back, and a copy is dated by its last write.
+fn is_newer(one: &Value, other: &Value) -> bool {
+    let age = |head: &Value| -> Option<([u64; 3], String)> {
+        let number = |pointer: &str| head.pointer(pointer).and_then(Value::as_u64);
+        let log = [number("/origin/epoch")?, number("/origin/last/0")?, number("/origin/last/1")?];
+        Some((log, head.get("taken_at")?.as_str()?.to_owned()))
+    };
+    let Some(((log, date), (other_log, other_date))) = age(one).zip(age(other)) else {
+        return false;
+    };
+    one.pointer("/origin/id") == other.pointer("/origin/id") && log > other_log && date > other_date
 }
 
 /// The name of one entry in a backup of `store`.
@@ -218,4 +245,25 @@ fn parts(mut file: &File, size: u64) -> io::Result<impl Iterator<Item = io::Resu
         let mut part = vec![0; (size - start).min(PART_BYTES) as usize];
         file.read_exact(&mut part).map(|()| part)
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn taken(id: &str, index: u64, day: u8) -> Value {
+        let origin = json!({ "id": id, "epoch": 1, "last": [2, index] });
+        json!({ "taken_at": format!("2026-01-{day:02}T00:00:00Z"), "origin": origin })
+    }
+
+    #[test]
+    fn a_backup_is_newer_only_by_both_the_log_and_the_date_of_the_same_store() {
+        let backup = taken("north", 50, 10);
+        assert!(is_newer(&backup, &taken("north", 49, 9)));
+
+        assert!(!is_newer(&backup, &taken("north", 50, 9)));
+        assert!(!is_newer(&backup, &taken("north", 49, 11)));
+        assert!(!is_newer(&backup, &taken("south", 49, 9)));
+        assert!(!is_newer(&backup, &json!({ "taken_at": "2026-01-09T00:00:00Z" })));
+    }
 }
