@@ -45,8 +45,8 @@ use std::time::Duration;
 
 use wattle_contracts::id::{AppName, ComponentId, Digest, Labels, LocalName, NodeId};
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, PilotVerdicts, Record, SiteClosing, SiteRecord as _, Update,
-    UpdateVerdict, UpdateVerdicts,
+    App, ComponentSpec, Hlc, PilotVerdicts, ProviderSpec, Record, SiteClosing, SiteRecord as _,
+    Update, UpdateVerdict, UpdateVerdicts,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -134,6 +134,8 @@ pub struct Surroundings<'a, P, H> {
     pub labels: &'a dyn Fn(NodeId) -> Option<&'a Labels>,
     /// Whether this node holds the files of a component.
     pub has_files: &'a dyn Fn(&ComponentSpec) -> bool,
+    /// Whether this node has yet to fetch the migrations, the model or the program of a provider.
+    pub lacks_provider_file: &'a dyn Fn(&ProviderSpec) -> bool,
     /// Whether bytes of a file are arriving at this node.
     pub is_arriving: &'a dyn Fn(Digest) -> bool,
     /// Whether this node has had the time to find the others: one that has just started sees nobody.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::id::{CellName, ComponentId, Digest, LabelSelector, NodeId, PublisherKey};
-use wattle_contracts::record::{App, ComponentSpec, ProviderKind};
+use wattle_contracts::record::{App, ComponentSpec, ProviderKind, ProviderSpec};
 use wattle_mesh_core::desired_state::{AppUpdate, DesiredState, Target};
 use wattle_mesh_core::placement::{self, Candidate};
 use wattle_mesh_core::routing::carries;
@@ -131,18 +131,27 @@ fn missing(prefetcher: &Prefetcher, mesh: &Mesh) -> Vec<Wanted> {
             {
                 continue;
             }
-            let ProviderKind::Backend(backend) = &spec.kind else { continue };
-            let file = model_file_of(&prefetcher.policy, backend)
-                .or_else(|| program_file_of(&prefetcher.processes, backend));
-            let migrations =
-                spec.migrations.as_ref().map(|one| (one.digest, prefetcher.policy.publishers()));
-            if let Some((digest, publishers)) = file.or(migrations) {
+            let file = provider_file(&prefetcher.policy, &prefetcher.processes, spec);
+            if let Some((digest, publishers)) = file {
                 wanted.push(Wanted { id, digest, publishers });
             }
         }
     }
     wanted.retain(|wanted| !prefetcher.artifacts.holds(wanted.digest));
     wanted
+}
+
+/// The model, program or migrations of a provider, with the allowed publishers. `None` if this node would not use one.
+pub(crate) fn provider_file(
+    policy: &PublisherPolicy,
+    processes: &Processes,
+    spec: &ProviderSpec,
+) -> Option<(Digest, Vec<PublisherKey>)> {
+    let ProviderKind::Backend(backend) = &spec.kind else { return None };
+    let migrations = || spec.migrations.as_ref().map(|one| (one.digest, policy.publishers()));
+    model_file_of(policy, backend)
+        .or_else(|| program_file_of(processes, backend))
+        .or_else(migrations)
 }
 
 /// The files of the components that this node runs next if others are lost.

@@ -14,14 +14,17 @@ use wattle_mesh_core::reconciler::{RolloutInputs, placed_on_trial};
 use wattle_mesh_core::rollout::{Outcome, Output, RolloutProgress};
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, TransferKey, View, WallClock};
+use wattle_node_base::publishers::PublisherPolicy;
 use wattle_node_base::refresh::StateRefresher;
 use wattle_node_base::running::Running;
 use wattle_node_base::state::NodeState;
 use wattle_node_base::updates::Updates;
+use wattle_node_providers::backends::processes::Processes;
 
 pub(crate) use self::sites::{NodeNamer, describe_sites, nodes_of_update, site_findings};
 use crate::apps::Replicas;
 use crate::artifacts::ArtifactLoader;
+use crate::prefetch::provider_file;
 
 /// Interval between two checks of the transfers during an update. One that ends sooner is ignored.
 const TRANSFER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +37,8 @@ pub(crate) struct UpdateDriver {
     pub(crate) running: Arc<Running>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) loader: Arc<ArtifactLoader>,
+    pub(crate) policy: Arc<PublisherPolicy>,
+    pub(crate) processes: Arc<Processes>,
 }
 
 /// Takes part in updates until `stop`.
@@ -115,6 +120,10 @@ fn advance(driver: &UpdateDriver, mesh: &Mesh, desired: &DesiredState) -> (Time,
             (stats.calls, stats.failures)
         },
         has_files: &|spec| spec.artifacts().all(|(digest, _)| driver.loader.holds(digest)),
+        lacks_provider_file: &|spec| {
+            let file = provider_file(&driver.policy, &driver.processes, spec);
+            file.is_some_and(|(digest, _)| !driver.loader.holds(digest))
+        },
         is_arriving: &|digest| arriving.contains(&digest),
         is_only_member: &|| driver.state.is_only_member(),
     };

@@ -280,6 +280,7 @@ impl Run {
             health: |_: &ComponentId| health.clone(),
             labels: &|node| nodes.get(&node),
             has_files: &|_| true,
+            lacks_provider_file: &|_| false,
             is_arriving: &|_| false,
             has_joined: nodes.len() > 1 || machine.now.elapsed() >= JOIN_TIME,
         };

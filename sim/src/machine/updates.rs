@@ -126,6 +126,7 @@ impl Machine {
             },
             // Fetching is only the time that it takes.
             has_files: &|_| true,
+            lacks_provider_file: &|_| false,
             is_arriving: &|digest| downloads.contains(&digest),
             is_only_member: &|| is_only_member,
         };

@@ -1,7 +1,7 @@
 //! Gives the rollouts the placement and the health of the components on trial.
 
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
-use wattle_contracts::record::ComponentSpec;
+use wattle_contracts::record::{ComponentSpec, ProviderSpec};
 use wattle_contracts::trust::UnixMillis;
 
 use super::{ReplicaStatus, ReplicaTable};
@@ -27,6 +27,8 @@ pub struct RolloutInputs<'a> {
     pub call_counts: &'a dyn Fn(&ComponentId) -> (u64, u64),
     /// Whether this node holds the files of a component.
     pub has_files: &'a dyn Fn(&ComponentSpec) -> bool,
+    /// Whether this node has yet to fetch the migrations, the model or the program of a provider.
+    pub lacks_provider_file: &'a dyn Fn(&ProviderSpec) -> bool,
     /// Whether bytes of a file are arriving at this node.
     pub is_arriving: &'a dyn Fn(Digest) -> bool,
     /// Whether this node is the only member of the mesh.
@@ -56,6 +58,7 @@ impl RolloutInputs<'_> {
             health: |id: &ComponentId| self.health(id),
             labels: &|node| self.nodes.get(node).map(|node| node.labels),
             has_files: self.has_files,
+            lacks_provider_file: self.lacks_provider_file,
             is_arriving: self.is_arriving,
             has_joined,
         };

@@ -103,6 +103,17 @@ fn may_begin<P, H>(site: &SiteTrial, next: &App, mesh: &Surroundings<'_, P, H>) 
 where
     P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
 {
+    // Only a node that may serve a provider fetches its files.
+    let mut changed = next.providers.iter().filter(|(name, spec)| {
+        let running = site.app.providers.get(*name);
+        spec.on.matches(&site.labels)
+            && spec.per.as_ref().is_none_or(|per| site.labels.contains_key(per))
+            && running.is_none_or(|old| old.kind != spec.kind || old.migrations != spec.migrations)
+    });
+    if changed.any(|(_, spec)| (mesh.lacks_provider_file)(spec)) {
+        return false;
+    }
+
     let recoded = next.components.iter().filter(|(name, spec)| {
         let running = site.app.components.get(*name);
         spec.max_replicas() > 0 && running.is_none_or(|old| !old.artifacts().eq(spec.artifacts()))

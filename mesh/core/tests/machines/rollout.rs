@@ -204,6 +204,7 @@ impl World {
             },
             labels: &|_| None,
             has_files: &|_| true,
+            lacks_provider_file: &|_| false,
             is_arriving: &|_| false,
             has_joined: seen.len() > 1 || now - machine.started > 5_000,
         };

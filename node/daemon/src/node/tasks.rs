@@ -80,6 +80,8 @@ impl Node {
             running: self.running.clone(),
             replicas: self.replicas.clone(),
             loader: self.loader.clone(),
+            policy: self.policy.clone(),
+            processes: self.processes.clone(),
         };
         tasks.spawn(updates::run(driver, mesh.clone(), stop.clone()));
         let prefetcher = Prefetcher {

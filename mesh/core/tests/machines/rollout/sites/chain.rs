@@ -70,6 +70,8 @@ pub(super) struct ChainNode {
     pub(super) refuses: BTreeSet<u64>,
     /// Whether it lacks the files of the versions that it refuses.
     pub(super) lacks_files: bool,
+    /// Whether the files of providers are still on their way.
+    pub(super) lacks_provider_file: bool,
     /// The time by which its wall clock is behind, in milliseconds.
     pub(super) clock_lag: u64,
     /// Every version that it has tried to start.
@@ -350,6 +352,7 @@ impl Chain {
             has_files: &|spec| {
                 !node.lacks_files || !node.refuses.contains(&version_of(spec.digest))
             },
+            lacks_provider_file: &|_| node.lacks_provider_file,
             is_arriving: &|_| false,
             has_joined: seen.len() > 1 || now - node.started > 5_000,
         };

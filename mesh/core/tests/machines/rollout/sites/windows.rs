@@ -1,7 +1,7 @@
 //! Maintenance windows. All hours are in UTC, and the chain begins at about 14:00.
 
 use wattle_contracts::id::ConfigName;
-use wattle_contracts::record::{SiteRecord as _, SiteValues, Window};
+use wattle_contracts::record::{ProviderKind, ProviderSpec, SiteRecord as _, SiteValues, Window};
 
 use super::*;
 
@@ -126,6 +126,30 @@ fn files_that_arrive_after_the_window_wait_for_the_next_one() {
     assert_eq!(mesh.versions(), [1; 7]);
     mesh.run_at(NORTH_NIGHT, 20);
     assert_eq!(mesh.versions(), [1, 2, 2, 1, 1, 1, 1]);
+}
+
+#[test]
+fn a_site_waits_for_the_files_of_a_provider_only_if_it_may_serve_it() {
+    let mut mesh = nightly(10, LabelSelector::new(), None);
+    mesh.nodes.iter_mut().for_each(|node| node.lacks_provider_file = true);
+    let mut app = chain(2, 2);
+    let provider = ProviderSpec {
+        on: cell("north"),
+        per: Some("cell".into()),
+        ..ProviderSpec::new(ProviderKind::HttpClient { hosts: Vec::new() })
+    };
+    app.providers.insert("stock".parse().unwrap(), provider);
+    mesh.deploy(app, ALL, 10);
+    mesh.run_at(NORTH_NIGHT, 20);
+    mesh.run_at(SOUTH_NIGHT, 20);
+    assert_eq!(mesh.versions(), [2, 1, 1, 2, 2, 1, 1]);
+
+    mesh.run_at(NOON, 1);
+    mesh.nodes.iter_mut().for_each(|node| node.lacks_provider_file = false);
+    mesh.run(20);
+    assert_eq!(mesh.versions(), [2, 1, 1, 2, 2, 1, 1]);
+    mesh.run_at(NORTH_NIGHT, 20);
+    assert_eq!(mesh.versions(), [2, 2, 2, 2, 2, 1, 1]);
 }
 
 #[test]
