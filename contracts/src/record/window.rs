@@ -1,6 +1,6 @@
 //! Maintenance windows: the recurring hours, in a site's local time, in which it may switch to a new version.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -74,12 +74,15 @@ pub struct WindowOverrides {
     all: Option<UnixMillis>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     units: BTreeMap<RolloutUnit, UnixMillis>,
+    /// The units for which `all` has ended.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    except: BTreeSet<RolloutUnit>,
 }
 
 impl WindowOverrides {
     /// An override for all units, by a command at the time `at`.
     pub fn everywhere(at: UnixMillis) -> Self {
-        Self { all: Some(at), units: BTreeMap::new() }
+        Self { all: Some(at), ..Self::default() }
     }
 
     /// Adds an override for `unit`, by a command at the time `at`.
@@ -87,9 +90,18 @@ impl WindowOverrides {
         self.units.insert(unit, at);
     }
 
+    /// Ends the override for `unit`. Those of the other units stay.
+    pub fn end(&mut self, unit: &RolloutUnit) {
+        self.units.remove(unit);
+        if self.all.is_some() {
+            self.except.insert(unit.clone());
+        }
+    }
+
     /// The time of the last override for `unit`, if there is one.
     pub fn at(&self, unit: &RolloutUnit) -> Option<UnixMillis> {
-        self.units.get(unit).copied().max(self.all)
+        let all = self.all.filter(|_| !self.except.contains(unit));
+        self.units.get(unit).copied().max(all)
     }
 
     /// Whether `unit` has an override for a change at the time `changed`. An earlier command was not about that change.
@@ -107,7 +119,10 @@ impl WindowOverrides {
 impl fmt::Display for WindowOverrides {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.all.is_some() {
-            return f.write_str("all");
+            let waiting = self.except.iter().filter(|unit| !self.units.contains_key(*unit));
+            let waiting: Vec<String> = waiting.map(ToString::to_string).collect();
+            let except = if waiting.is_empty() { "" } else { " except " };
+            return write!(f, "all{except}{}", waiting.join(", "));
         }
         let units: Vec<String> = self.units.keys().map(ToString::to_string).collect();
         f.write_str(&units.join(", "))
@@ -120,6 +135,25 @@ mod tests {
 
     fn at(text: &str) -> UnixMillis {
         UnixMillis(text.parse::<jiff::Timestamp>().unwrap().as_millisecond().try_into().unwrap())
+    }
+
+    #[test]
+    fn ending_the_override_of_one_unit_keeps_those_of_the_others() {
+        let [north, south] = ["north", "south"].map(RolloutUnit::of_site);
+        let mut named = WindowOverrides::default();
+        named.add(north.clone(), UnixMillis(5));
+        named.add(south.clone(), UnixMillis(5));
+
+        let cases =
+            [(named, "south"), (WindowOverrides::everywhere(UnixMillis(5)), "all except north")];
+        for (mut overrides, text) in cases {
+            overrides.end(&north);
+            assert_eq!((overrides.at(&north), overrides.at(&south)), (None, Some(UnixMillis(5))));
+            assert_eq!(overrides.to_string(), text);
+
+            overrides.add(north.clone(), UnixMillis(7));
+            assert_eq!(overrides.at(&north), Some(UnixMillis(7)));
+        }
     }
 
     fn nightly() -> Window {

@@ -152,10 +152,10 @@ impl Rollouts {
         let Tally { failed, failed_values, .. } = self.tally(declared, update, &plan);
         let failed = failed.into_iter().chain(failed_values);
         for unit in failed.filter(|unit| only.is_empty() || selected.contains(unit)) {
+            // The operator has asked for one trial outside the window, and not for every later one.
+            plan.overrides.end(&unit);
             let retries = plan.retries.entry(unit).or_default();
             *retries = retries.saturating_add(1);
-            // The operator has asked for one trial outside the window, and not for every later one.
-            plan.overrides = WindowOverrides::default();
         }
         // A retry at one site must not withhold the version from those that return or join.
         plan.is_released |= self.stands(declared);

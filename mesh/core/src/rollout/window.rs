@@ -198,8 +198,8 @@ impl fmt::Display for NextSwitch {
             None => write!(f, "can't switch: the time zone `{zone}` is unknown"),
             Some(time) if self.has_missed => write!(
                 f,
-                "missed the maintenance window, and will try again on {time}; if the machines are off then, add \
-                 `latest = \"7d\"` to the window, or deploy with --now"
+                "missed the maintenance window, and will try again on {time}; if the new files had not arrived, check \
+                 the site's line; if the machines are off then, add `latest = \"7d\"` to the window, or deploy with --now"
             ),
             Some(time) => write!(f, "will switch on {time}"),
         }
