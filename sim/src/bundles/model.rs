@@ -33,7 +33,7 @@ use crate::stores::seeds;
 
 const STEPS: usize = 100;
 /// Seeds that have found a rare bug, and always run.
-const FOUND: [u64; 2] = [212, 8407];
+const FOUND: [u64; 3] = [70, 212, 8407];
 const DAY: i64 = 86_400_000;
 /// The errors of wrong clocks, in milliseconds. The last one means 1970.
 const OFFSETS: [i64; 8] = [0, 0, 40_000, -40_000, DAY, -DAY, 3650 * DAY, -(BEGINNING.0 as i64)];

@@ -197,6 +197,15 @@ impl Exchange {
         self.advance();
     }
 
+    /// Notes an [outdated](Arrival::Outdated) bundle. Its sender may have been restored, and so have lost the base of this
+    /// cell's inventory. The answer therefore has a whole one.
+    pub fn note_outdated(&mut self) {
+        if self.has_their_base {
+            self.has_their_base = false;
+            self.advance();
+        }
+    }
+
     /// Forgets what the peer holds, so that bundles have everything until its next inventory arrives.
     pub fn forget_inventory(&mut self) {
         (self.their_tags, self.their_holdings, self.their_absent_nodes) = Default::default();

@@ -197,6 +197,8 @@ pub(super) async fn take(client: &Client, bundle: &Bundle) -> Result<TakeReport>
     let arrival = bundle.check(client).await?.arrival;
     let report = if arrival == BundleArrival::New {
         bundle.take(client).await?
+    } else if matches!(arrival, BundleArrival::Outdated { .. }) {
+        bundle.offer_outdated(client).await?
     } else {
         TakeReport {
             from: bundle.index.from.clone(),

@@ -35,6 +35,11 @@ impl Bundle {
         self.upload(client, "/v1/bundles/take", parts, bar).await
     }
 
+    /// Offers the node an outdated bundle. It takes nothing of that, but prepares the answer that a restored sender needs.
+    pub(super) async fn offer_outdated(&self, client: &Client) -> Result<TakeReport> {
+        self.upload(client, "/v1/bundles/take", self.parts_of(true), ProgressBar::hidden()).await
+    }
+
     /// Reads all parts, and checks their digests.
     pub(super) fn verify(&self) -> Result<(), ReadError> {
         let bar = progress("verifying".into(), Some(self.index.size()));

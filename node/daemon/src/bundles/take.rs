@@ -84,7 +84,11 @@ impl Bundles {
     ) -> Result<TakeReport, BundleError> {
         let _busy = self.begin_work()?;
         let (mut staged, accepted) = self.stage_head(upload)?;
-        let accepted = accepted.inspect_err(|why| self.note_refusal(&staged, why))?;
+        let mut accepted = accepted.inspect_err(|why| self.note_refusal(&staged, why))?;
+        if matches!(accepted.arrival, Arrival::Outdated { .. }) {
+            accepted.exchange.note_outdated();
+            self.wait(self.share_exchange(&staged.index.from, &accepted.exchange))??;
+        }
         if accepted.arrival != Arrival::New {
             return Ok(Tally::default().into_report(&staged, accepted.arrival));
         }

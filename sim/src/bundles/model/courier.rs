@@ -110,6 +110,11 @@ impl Run {
             })?;
         }
         self.note(|| format!("{at:?} finds bundle {} {arrival:?}", stick.serial));
+        if matches!(arrival, Arrival::Outdated { .. }) {
+            exchange.note_outdated();
+            self.share(at.0, exchange);
+            return Ok(());
+        }
         if arrival != Arrival::New {
             return Ok(());
         }
