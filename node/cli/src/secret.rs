@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use wattle_contracts::id::{CellName, ComponentId, ConfigName, NodeId};
-use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, Secret};
+use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, Secret, Site, SiteRecord as _};
 use wattle_contracts::secret;
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{ChangeReply, Names, SecretInfo, SecretNodes, SecretRequest, SecretsReply};
@@ -193,9 +193,17 @@ pub(super) async fn change(
         Some(secret) => RecordBody::Secret(Box::new(secret.clone())),
         None => RecordBody::Tombstone,
     };
-    let asked = Asked::record(RecordKey::Secret(about.clone()), body);
+    let client = node.client()?;
+    let mut records = vec![(RecordKey::Secret(about.clone()), body)];
+    // The first secret of any site comes with a record of that site's present name.
+    if let Some(id) = about.site().filter(|_| secret.is_some())
+        && let Some(site) = fetch_roster(&client).await?.site(&id)
+    {
+        records.push((Site::key(&id), Site { name: site.name.clone() }.to_body()));
+    }
+
     let request = SecretRequest { secret };
-    Ok(node.client()?.declare(Method::PUT, &path, &request, &asked).await?)
+    Ok(client.declare(Method::PUT, &path, &request, &Asked::records(records)).await?)
 }
 
 impl Ls {

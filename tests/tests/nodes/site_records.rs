@@ -54,6 +54,12 @@ async fn an_import_is_checked_whole_and_concurrent_changes_keep_each_other() {
     assert!(refused.contains("row 5") && refused.contains("unknown time zone"), "{refused}");
     assert_eq!(hq.verb(["site", "export"]).await.ok(), "site,tax,zone\nhq,,\n");
 
+    // A leaf can tell only by a recorded name that other sites may have values.
+    assert!(!holds_record(&hq, "other/site/mesh/history/hq").await);
+    hq.verb(["site", "set", "hq", "zone=UTC"]).await.ok();
+    assert!(holds_record(&hq, "other/site/mesh/history/hq").await);
+    hq.verb(["site", "unset", "hq", "zone"]).await.ok();
+
     let file = mesh.write("sites.csv", b"Shops;\r\nSite;Tax\r\n0042;19\r\n;\r\nM\xfcnchen;=7\r\n");
     let asked = hq.verb(["site", "import", file.to_str().unwrap()]).await;
     assert!(asked.code == Some(1) && asked.stderr.contains("add 0042: tax=19"), "{asked:?}");

@@ -66,7 +66,8 @@ impl Import {
 
         let differences: String = changed.iter().map(|site| site.difference() + "\n").collect();
         self.consent.ask(&(differences + &notes(&plan.notes)))?;
-        let reply = known.submit(&client, &self.request(changed.into_iter(), &known)).await?;
+        let reply =
+            known.submit(&client, &roster, &self.request(changed.into_iter(), &known)).await?;
         self.report(&plan, &known, &reply.notes)
     }
 

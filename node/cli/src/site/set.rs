@@ -93,7 +93,7 @@ impl Edit {
                 allow_unknown: self.allow_unknown,
                 is_complete: false,
             };
-            let error = match known.submit(&client, &changes).await {
+            let error = match known.submit(&client, &roster, &changes).await {
                 Ok(reply) => return self.report(site, &known, Some(&reply.notes), node.json),
                 Err(error @ ClientError::Refused(_)) if attempts < MAX_ATTEMPTS => error,
                 Err(error) => return Err(error.into()),

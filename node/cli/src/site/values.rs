@@ -8,7 +8,8 @@ use wattle_contracts::id::{AppName, CellName, ConfigName};
 use wattle_contracts::record::{Site, SiteRecord as _, SiteValues};
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{
-    ChangeReply, Client, ClientError, RosterSiteInfo, SiteChanges, SiteValuesReply, ValuesChange,
+    ChangeReply, Client, ClientError, RosterSiteInfo, SiteChanges, SiteValuesReply, SitesReply,
+    ValuesChange,
 };
 use wattle_node_local::timestamp;
 
@@ -63,12 +64,15 @@ impl KnownValues {
     pub(super) async fn submit(
         &self,
         client: &Client,
+        roster: &SitesReply,
         changes: &SiteChanges,
     ) -> Result<ChangeReply, ClientError> {
         let mut records = Vec::new();
         for change in &changes.sites {
             let id = &change.id;
-            if let Some(name) = &change.name {
+            // The first values of a mesh come with a record of the site's present name.
+            let present = || roster.site(id).map(|site| &site.name);
+            if let Some(name) = change.name.as_ref().or_else(present) {
                 records.push((Site::key(id), Site { name: name.clone() }.to_body()));
             }
             if let Some(values) = &change.values {

@@ -1,8 +1,10 @@
 //! The conditions for writing a record that is addressed to one site.
 
 use wattle_contracts::id::CellName;
+use wattle_contracts::record::{RecordBody, RecordKey, Site, SiteRecord as _};
 use wattle_contracts::wire::RELEASE_0_4;
 use wattle_mesh_core::roster::SiteNames;
+use wattle_mesh_net::RecordSnapshot;
 use wattle_node_base::change_error::ChangeError;
 
 use super::Deployer;
@@ -30,6 +32,19 @@ impl Deployer {
              `{name}`: run the command at a central site, such as the office"
         )))
     }
+}
+
+/// The record of the present name of `site`, if `records` name no site yet. It must precede an addressed record: other
+/// leaves can tell only by a name that such records may exist, and would void them by revoking their signer.
+pub(super) fn first_name_record(
+    records: &RecordSnapshot,
+    names: &SiteNames,
+    site: &CellName,
+) -> Option<(RecordKey, RecordBody)> {
+    if records.iter().any(|record| Site::site_of(&record.key).is_some()) {
+        return None;
+    }
+    Some((Site::key(site), Site { name: names.name(site)?.clone() }.to_body()))
 }
 
 /// Refuses a site that does not exist or is closed.

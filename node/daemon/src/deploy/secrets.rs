@@ -5,7 +5,7 @@ use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{ConfigKey, RecordBody, RecordKey, Secret};
 use wattle_node_base::change_error::{ChangeError, Notes};
 
-use super::addressed::check_open;
+use super::addressed::{check_open, first_name_record};
 use super::{Deployer, Signer};
 use crate::secrets::{owner, secret_in, unbound_members};
 
@@ -69,6 +69,12 @@ impl Deployer {
             }
             None => RecordBody::Tombstone,
         };
+        if let Some(site) = about.site().filter(|_| matches!(body, RecordBody::Secret(_))) {
+            let names = self.state.mesh_started().map_err(node_error)?.roster().names();
+            if let Some((key, name)) = first_name_record(&records, &names, &site) {
+                self.change(signer, key, name).await?;
+            }
+        }
         self.change(signer, RecordKey::Secret(about), body).await?;
         Ok(note.into_iter().chain(site_note).collect())
     }

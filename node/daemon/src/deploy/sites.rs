@@ -5,7 +5,7 @@ use wattle_mesh_core::roster::SiteNames;
 use wattle_node_api::{SiteChange, SiteChanges, SiteProblem};
 use wattle_node_base::change_error::{ChangeError, Notes};
 
-use super::addressed::check_open;
+use super::addressed::{check_open, first_name_record};
 use super::site_values::{ValuesCheck, check_is_unchanged};
 use super::{Deployer, Signer};
 
@@ -84,6 +84,15 @@ impl Deployer {
             let refusals = findings.refusals.into_iter().map(at_site);
             checked.problems.extend(refusals.map(|why| SiteProblem { id: id.clone(), why }));
             checked.notes.extend(findings.remaining.into_iter().map(at_site));
+        }
+
+        let has_name = checked.records.iter().any(|(key, _)| Site::site_of(key).is_some());
+        let addressee = checked.records.iter().find_map(|(key, _)| key.addressee());
+        if !has_name
+            && let Some(site) = addressee
+            && let Some(record) = first_name_record(&records, &names, &site)
+        {
+            checked.records.insert(0, record);
         }
         Ok(checked)
     }
