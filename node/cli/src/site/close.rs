@@ -123,6 +123,9 @@ impl Close {
         } else {
             format!("The site stops taking work and delivers its messages; then this revokes {}.", list(&names))
         });
+        if self.abandon_stores {
+            lines.extend(survey.unfinished_moves(|_| true));
+        }
 
         for store in &survey.stores {
             let instance = &store.declared.instance;

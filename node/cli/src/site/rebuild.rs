@@ -334,6 +334,7 @@ fn consequences(survey: &Survey, plan: &RebuildPlan, effects: Vec<String>) -> St
             list(&names)
         ));
     }
+    lines.extend(survey.unfinished_moves(|node| plan.old.contains(&node)));
     lines.extend(effects);
 
     let shared = survey.stores.iter().filter(|store| store.declared.instance.cell().is_none());

@@ -132,6 +132,25 @@ impl Survey {
         member.map_or_else(|| node.short(), member_name)
     }
 
+    /// A warning for each member that is to be revoked, and is not known to have finished its move to the site.
+    pub(super) fn unfinished_moves(&self, is_revoked: impl Fn(NodeId) -> bool) -> Vec<String> {
+        let unsettled = self.site.members.iter().filter(|member| {
+            is_revoked(member.id)
+                && (!is_alive(member) || self.nodes.moving.contains_key(&member.id))
+        });
+        let mut warnings = Vec::new();
+        for member in unsettled {
+            let name = member_name(member);
+            warnings.extend(member.binding.former_sites.iter().map(|former| {
+                format!(
+                    "{name} was moved here from the site {former}. If it has not arrived, it may still hold \
+                     replicas of that site's stores, which are LOST with it; see: wattle store ls --cell {former}"
+                )
+            }));
+        }
+        warnings
+    }
+
     /// The effect on `store` of revoking all members; `None` if it has no data that could be affected.
     pub(super) fn fate(&self, store: &SiteStore) -> Option<StoreFate> {
         let is_inside =
