@@ -22,7 +22,7 @@ use self::progress::{Postponed, follow};
 use self::window::WindowArgs;
 use super::operator::{Signer, put};
 use super::output::{notes, print, print_json};
-use super::site::{SiteRef, fetch_roster, quoted};
+use super::site::{NamedSite, fetch_roster, quoted};
 use super::status::section;
 use super::units::{SECONDS, duration};
 use super::{NodeArgs, sign, transfers};
@@ -44,13 +44,13 @@ pub(super) struct UpgradeArgs {
     files: Vec<PathBuf>,
     /// Upgrade only this site. Repeatable.
     #[arg(long = "site", value_name = "NAME")]
-    sites: Vec<SiteRef>,
+    sites: Vec<NamedSite>,
     /// Like --site, by the site's id.
     #[arg(long = "cell", value_name = "SITE")]
     cells: Vec<CellName>,
     /// Upgrade this site first. The others begin once the release has proven itself there. Repeatable.
     #[arg(long = "pilot", value_name = "NAME")]
-    pilots: Vec<SiteRef>,
+    pilots: Vec<NamedSite>,
     #[command(flatten)]
     window: WindowArgs,
     /// Instead of a file: let the declared upgrade switch outside its window, everywhere or at the sites of --site.
@@ -214,8 +214,8 @@ impl UpgradeArgs {
             cells.insert(match (&roster, site) {
                 (Some(roster), _) => site.find_open(roster)?.id.clone(),
                 // An older node knows only ids.
-                (None, SiteRef::Id(id)) => id.clone(),
-                (None, SiteRef::Name(name)) => name.as_str().parse()?,
+                (None, NamedSite::Id(id)) => id.clone(),
+                (None, NamedSite::Name(name)) => name.as_str().parse()?,
             });
         }
         Ok(cells)

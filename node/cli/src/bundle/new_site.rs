@@ -28,7 +28,7 @@ use super::offline::{Declarations, declare};
 use super::sites::Sites;
 use crate::invite::bound_label;
 use crate::output::{notes, rfc3339};
-use crate::site::{SiteRef, quoted};
+use crate::site::{NamedSite, quoted};
 use crate::units::lifetime;
 use crate::user_keys::usual_mesh_key;
 
@@ -44,7 +44,7 @@ const MAX_INVITATIONS: usize = 8;
 pub(crate) struct NewSite {
     /// Declare this site offline, and add the program, an invitation and a setup script. Needs the mesh's key.
     #[arg(long = "new-site", value_name = "SITE")]
-    pub(super) site: Option<SiteRef>,
+    pub(super) site: Option<NamedSite>,
     /// Labels for its machines, which they can't override: KEY=VALUE[,KEY=VALUE…]. Repeatable.
     #[arg(long, value_name = "LABELS", value_delimiter = ',', value_parser = bound_label, requires = "site")]
     labels: Vec<(String, String)>,
@@ -113,7 +113,7 @@ impl NewSite {
         let cell = &sites.find_or_add(client, wanted).await?;
         let listed = sites.get(cell);
         let name = match (listed, wanted) {
-            (None, SiteRef::Name(name)) => name.clone(),
+            (None, NamedSite::Name(name)) => name.clone(),
             _ => sites.name(cell),
         };
         ensure!(

@@ -14,7 +14,7 @@ use wattle_node_api::{BundlesReply, ChangeReply, Client, NodesReply};
 
 use super::sites::Sites;
 use crate::output::changed;
-use crate::site::SiteRef;
+use crate::site::NamedSite;
 use crate::{NodeArgs, units};
 
 /// Declare that a site has no network, or not always, or change its settings.
@@ -25,13 +25,13 @@ use crate::{NodeArgs, units};
 pub(crate) struct Offline {
     /// The site that has no network. It need not exist yet.
     #[arg(value_name = "SITE")]
-    site: SiteRef,
+    site: NamedSite,
     /// The longest expected time between two bundles or connections, such as 30d. `wattle status` warns after it.
     #[arg(long, value_name = "TIME", value_parser = units::lifetime)]
     expect: Option<Duration>,
     /// The connected site that exchanges bundles with it. Default: the site of this node.
     #[arg(long, value_name = "SITE")]
-    via: Option<SiteRef>,
+    via: Option<NamedSite>,
     /// Let it dial the office and use a line whenever it has one, as a ship does in port.
     #[arg(long)]
     dial: bool,
@@ -50,7 +50,7 @@ pub(crate) struct Offline {
 pub(crate) struct Online {
     /// The site: an offline one that has a network again, or a connected one that needs a stick.
     #[arg(value_name = "SITE")]
-    site: SiteRef,
+    site: NamedSite,
     /// An address for it to dial, beside those that the office announces: HOST:PORT or a multiaddress. Repeatable.
     #[arg(long, value_name = "ADDRESS")]
     join: Vec<JoinTarget>,

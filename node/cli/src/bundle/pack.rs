@@ -14,7 +14,7 @@ use super::new_site::NewSite;
 use super::sites::Sites;
 use super::{labelled, listed, transfer};
 use crate::output::{print, print_json};
-use crate::site::SiteRef;
+use crate::site::NamedSite;
 use crate::store::bytes;
 use crate::{NodeArgs, units};
 
@@ -28,7 +28,7 @@ pub(crate) struct Pack {
     stick: PathBuf,
     /// The site that the bundle is for. Repeatable. Default: all that this site exchanges bundles with, except online ones that are connected.
     #[arg(long = "for", value_name = "SITE")]
-    sites: Vec<SiteRef>,
+    sites: Vec<NamedSite>,
     /// No answer can come back, as behind a data diode: repeat recent messages and logs, and then forget them.
     #[arg(long)]
     one_way: bool,

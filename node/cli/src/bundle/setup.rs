@@ -24,7 +24,7 @@ use super::pack::{PackOptions, Packed, fail_with};
 use super::sites::Sites;
 use super::{labelled, sync};
 use crate::output::{print, print_json};
-use crate::site::SiteRef;
+use crate::site::NamedSite;
 use crate::{settings, units, up};
 
 /// Interval between two checks of the node or the stick.
@@ -44,7 +44,7 @@ pub(crate) struct Setup {
     code: Option<String>,
     /// The site, if the stick sets up several.
     #[arg(long, value_name = "SITE")]
-    site: Option<SiteRef>,
+    site: Option<NamedSite>,
     /// The node's data folder. Default: that of `wattle up -d`.
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use wattle_contracts::id::{CellName, SiteName};
 use wattle_node_api::{Client, RosterSiteInfo, SitesReply};
 
-use crate::site::{SiteRef, fetch_roster, find_or_add};
+use crate::site::{NamedSite, fetch_roster, find_or_add};
 
 /// The roster, if the node has one. Without it, each site is called by its id.
 #[derive(Default)]
@@ -27,19 +27,19 @@ impl Sites {
     }
 
     /// The id of a site that exists. It may be closed, since its last bundles may still be on their way.
-    pub(super) fn find(&self, site: &SiteRef) -> Result<CellName> {
+    pub(super) fn find(&self, site: &NamedSite) -> Result<CellName> {
         match (&self.0, site) {
-            (_, SiteRef::Id(id)) => Ok(id.clone()),
+            (_, NamedSite::Id(id)) => Ok(id.clone()),
             (Some(roster), _) => Ok(site.find(roster)?.id.clone()),
-            (None, SiteRef::Name(name)) => name.as_str().parse().with_context(|| {
+            (None, NamedSite::Name(name)) => name.as_str().parse().with_context(|| {
                 format!("this node does not tell the names of sites: give the id of `{name}`")
             }),
         }
     }
 
     /// The id of a site that is about to be declared. If no open site has that name, a new one is added.
-    pub(super) async fn find_or_add(&self, client: &Client, site: &SiteRef) -> Result<CellName> {
-        let (Some(roster), SiteRef::Name(name)) = (&self.0, site) else { return self.find(site) };
+    pub(super) async fn find_or_add(&self, client: &Client, site: &NamedSite) -> Result<CellName> {
+        let (Some(roster), NamedSite::Name(name)) = (&self.0, site) else { return self.find(site) };
 
         // The declaration itself lists a site that is called by its id.
         let (id, _) = roster.names().find_or_add(name)?;

@@ -14,7 +14,7 @@ use wattle_mesh_core::roster::closing::{ClosingFacts, ClosingMember, ClosingStep
 use wattle_node_api::{Client, MemberStatus, RosterSiteInfo, SitesReply};
 use wattle_node_local::timestamp;
 
-use super::roster::{Consent, SiteRef, fetch_roster, member_name};
+use super::roster::{Consent, NamedSite, fetch_roster, member_name};
 use super::survey::{Survey, fetch_machines, is_alive};
 use crate::NodeArgs;
 use crate::operator::{Signer, put};
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Args)]
 pub(crate) struct Close {
     /// The site: its name, or cell=ID.
-    site: SiteRef,
+    site: NamedSite,
     /// Revoke its machines within seconds, and give up their undelivered messages and the data that only they have.
     #[arg(long)]
     abandon_stores: bool,
@@ -68,7 +68,7 @@ impl Close {
         if step != ClosingStep::Done && responds(&survey.site) && !survey.machines.is_drained() {
             await_reports(&client, &id, timeout).await?;
             let roster = fetch_roster(&client).await?;
-            survey = Survey::of(&self.node, &roster, SiteRef::Id(id).find(&roster)?).await?;
+            survey = Survey::of(&self.node, &roster, NamedSite::Id(id).find(&roster)?).await?;
             step = self.next_step(&survey, "its machines were not revoked")?;
         }
 
@@ -86,7 +86,7 @@ impl Close {
     fn find<'a>(&self, roster: &'a SitesReply) -> Result<&'a RosterSiteInfo> {
         let site = self.site.find(roster)?;
         let mut others = roster.sites.iter().filter(|other| other.id != site.id);
-        if matches!(self.site, SiteRef::Name(_))
+        if matches!(self.site, NamedSite::Name(_))
             && let Some(other) = others.find(|it| it.name == site.name && !it.members.is_empty())
         {
             bail!(
@@ -94,9 +94,9 @@ impl Close {
                  one as {}",
                 site.name,
                 other.state,
-                SiteRef::Id(other.id.clone()),
+                NamedSite::Id(other.id.clone()),
                 site.state,
-                SiteRef::Id(site.id.clone())
+                NamedSite::Id(site.id.clone())
             );
         }
         Ok(site)
@@ -162,7 +162,7 @@ impl Close {
         };
         let remaining: String =
             nodes.iter().map(|node| format!("  {}: {}\n", survey.name(*node), why(node))).collect();
-        let again = format!("wattle site close {}", SiteRef::Id(site.id.clone()));
+        let again = format!("wattle site close {}", NamedSite::Id(site.id.clone()));
         if responds(site) {
             bail!(
                 "the site `{}` is closing, but has not handed everything over, so its machines were not revoked:\n\
@@ -261,7 +261,7 @@ async fn await_reports(client: &Client, id: &CellName, timeout: Duration) -> Res
     let until = Instant::now() + timeout;
     while Instant::now() < until && !fetch_machines(client, id).await?.is_drained() {
         let roster = fetch_roster(client).await?;
-        if !responds(SiteRef::Id(id.clone()).find(&roster)?) {
+        if !responds(NamedSite::Id(id.clone()).find(&roster)?) {
             break;
         }
         sleep(POLL_INTERVAL).await;

@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::ls::PARTIAL;
-use super::roster::{Consent, SiteRef, fetch_roster, member_name};
+use super::roster::{Consent, NamedSite, fetch_roster, member_name};
 use crate::NodeArgs;
 use crate::operator::{Signer, put};
 use crate::output::{labels, print_outcome};
@@ -15,7 +15,7 @@ use crate::output::{labels, print_outcome};
 #[derive(Args)]
 pub(crate) struct Confirm {
     /// The site: its name, or its id.
-    site: SiteRef,
+    site: NamedSite,
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]

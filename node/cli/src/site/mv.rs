@@ -14,7 +14,7 @@ use wattle_contracts::wire::RELEASE_0_4;
 use wattle_node_api::{Client, MemberStatus, NodeInfo, NodesReply, RosterSiteInfo};
 
 use super::ls::PARTIAL;
-use super::roster::{Consent, SiteRef, fetch_roster, quoted};
+use super::roster::{Consent, NamedSite, fetch_roster, quoted};
 use crate::NodeArgs;
 use crate::operator::{Signer, put};
 use crate::output::{print_outcome, shown};
@@ -37,7 +37,7 @@ pub(crate) struct Move {
     #[arg(value_name = "NODE")]
     moved: String,
     /// Its new site: the name, or the id.
-    site: SiteRef,
+    site: NamedSite,
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]

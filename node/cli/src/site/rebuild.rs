@@ -16,7 +16,7 @@ use wattle_mesh_core::routing::carries;
 use wattle_node_api::{SitesReply, last_write_text};
 use wattle_node_local::timestamp;
 
-use super::roster::{Consent, SiteRef, fetch_roster, member_name, quoted};
+use super::roster::{Consent, NamedSite, fetch_roster, member_name, quoted};
 use super::survey::{SiteStore, Survey, holders, is_alive, labels_of};
 use crate::NodeArgs;
 use crate::invite::InvitationArgs;
@@ -28,7 +28,7 @@ use crate::store::office_copy;
 #[derive(Args)]
 pub(crate) struct Rebuild {
     /// The site: its name, or cell=ID.
-    site: SiteRef,
+    site: NamedSite,
     /// Number of machines that may join with each invitation. Default: as many as the site has lost.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
     machines: Option<u32>,

@@ -5,14 +5,14 @@ use clap::Args;
 use serde_json::json;
 use wattle_contracts::id::{CellName, SiteName};
 
-use super::roster::{Consent, SiteRef, fetch_roster, record_name};
+use super::roster::{Consent, NamedSite, fetch_roster, record_name};
 use crate::NodeArgs;
 use crate::output::{notes, print_outcome};
 
 #[derive(Args)]
 pub(crate) struct Rename {
     /// The site: its name, or its id.
-    site: SiteRef,
+    site: NamedSite,
     /// Its new name.
     name: SiteName,
     #[command(flatten)]

@@ -19,14 +19,14 @@ use crate::output::shown;
 
 /// A site as an operator names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum SiteRef {
+pub(crate) enum NamedSite {
     /// By its name or its id. An open site takes precedence over a closed one.
     Name(SiteName),
     /// By its id alone, as `cell=ID`.
     Id(CellName),
 }
 
-impl SiteRef {
+impl NamedSite {
     /// The site that this names.
     pub(crate) fn find<'a>(&self, roster: &'a SitesReply) -> Result<&'a RosterSiteInfo> {
         let id = match self {
@@ -50,7 +50,7 @@ impl SiteRef {
     }
 }
 
-impl FromStr for SiteRef {
+impl FromStr for NamedSite {
     type Err = IdError;
 
     fn from_str(text: &str) -> Result<Self, IdError> {
@@ -61,7 +61,7 @@ impl FromStr for SiteRef {
     }
 }
 
-impl fmt::Display for SiteRef {
+impl fmt::Display for NamedSite {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Name(name) => f.write_str(&quoted(name)),
@@ -143,8 +143,8 @@ mod tests {
 
     #[test]
     fn a_site_is_named_by_its_name_or_as_a_label() {
-        assert_eq!("0042".parse(), Ok(SiteRef::Name("0042".parse().unwrap())));
-        assert_eq!("cell=north".parse(), Ok(SiteRef::Id("north".parse().unwrap())));
-        assert!("line=3".parse::<SiteRef>().is_err());
+        assert_eq!("0042".parse(), Ok(NamedSite::Name("0042".parse().unwrap())));
+        assert_eq!("cell=north".parse(), Ok(NamedSite::Id("north".parse().unwrap())));
+        assert!("line=3".parse::<NamedSite>().is_err());
     }
 }

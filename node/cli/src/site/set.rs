@@ -9,7 +9,7 @@ use serde_json::json;
 use wattle_contracts::id::ConfigName;
 use wattle_node_api::{ClientError, RosterSiteInfo, SiteChange, SiteChanges};
 
-use super::roster::{SiteRef, fetch_roster, quoted};
+use super::roster::{NamedSite, fetch_roster, quoted};
 use super::sheet::SITE_COLUMN;
 use super::values::{KnownValues, check_is_held};
 use crate::NodeArgs;
@@ -21,7 +21,7 @@ const MAX_ATTEMPTS: usize = 32;
 #[derive(Args)]
 pub(crate) struct Set {
     /// The site: its name, or its id.
-    site: SiteRef,
+    site: NamedSite,
     /// The values. The site keeps its others.
     #[arg(value_name = "NAME=VALUE", required = true, value_parser = assignment)]
     values: Vec<(ConfigName, String)>,
@@ -35,7 +35,7 @@ pub(crate) struct Set {
 #[derive(Args)]
 pub(crate) struct Unset {
     /// The site: its name, or its id.
-    site: SiteRef,
+    site: NamedSite,
     /// The names of the values.
     #[arg(value_name = "NAME", required = true)]
     names: Vec<ConfigName>,
@@ -45,7 +45,7 @@ pub(crate) struct Unset {
 
 /// New values for one site. `None` removes a value.
 struct Edit {
-    site: SiteRef,
+    site: NamedSite,
     values: BTreeMap<ConfigName, Option<String>>,
     allow_unknown: bool,
 }

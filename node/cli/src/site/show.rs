@@ -7,14 +7,14 @@ use clap::Args;
 use wattle_node_api::{MemberInfo, RosterSiteInfo};
 
 use super::ls::PARTIAL;
-use super::roster::{SiteRef, fetch_roster, member_name, quoted};
+use super::roster::{NamedSite, fetch_roster, member_name, quoted};
 use crate::NodeArgs;
 use crate::output::{labels, print, print_json, rfc3339, shown, table};
 
 #[derive(Args)]
 pub(crate) struct Show {
     /// The site: its name, or its id. A closed site whose name is in use again is cell=ID.
-    site: SiteRef,
+    site: NamedSite,
     #[command(flatten)]
     node: NodeArgs,
 }

@@ -14,7 +14,7 @@ use wattle_node_daemon::ReleaseIdentity;
 use wattle_node_local::input::read_file;
 
 use super::SetupCode;
-use crate::site::{SiteRef, quoted};
+use crate::site::{NamedSite, quoted};
 
 const SCRIPT: &str = include_str!("setup.sh");
 const UNIT: &str = include_str!("../../up/wattle.service");
@@ -105,7 +105,7 @@ impl Kit {
     }
 
     /// The site to set up: `wanted`, or else the only one that has an invitation here.
-    pub(in crate::bundle) fn site(&self, wanted: Option<&SiteRef>) -> Result<CellName> {
+    pub(in crate::bundle) fn site(&self, wanted: Option<&NamedSite>) -> Result<CellName> {
         let cell = |entry: fs::DirEntry| {
             let name = entry.file_name().to_str()?.to_ascii_lowercase();
             name.strip_suffix(INVITATION)?.strip_suffix('.')?.parse().ok()
@@ -114,8 +114,8 @@ impl Kit {
             fs::read_dir(&self.0).into_iter().flatten().flatten().filter_map(cell).collect();
         cells.retain(|cell| match wanted {
             None => true,
-            Some(SiteRef::Id(id)) => id == cell,
-            Some(SiteRef::Name(name)) => {
+            Some(NamedSite::Id(id)) => id == cell,
+            Some(NamedSite::Name(name)) => {
                 [self.name(cell).folded(), cell.to_string()].contains(&name.folded())
             }
         });
