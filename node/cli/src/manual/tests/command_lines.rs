@@ -165,7 +165,7 @@ fn a_wrong_command_line_is_found() {
         "`wattle mesh admit NODE --no-such-flag`",
         "```sh\nwattle app apply\n```",
         "```sh\necho \"$(wattle node name)\"\n```",
-        "1. Type:\n   ```console\n   till-1$ cd shop && sudo wattle deploy \\\n --now\n   ```",
+        "1. Type:\n   ```console\n   till-1$ cd shop && sudo wattle deploy \\\n --soon\n   ```",
     ] {
         assert!(parsers.check_page("page.md", page).iter().any(Result::is_err), "{page}");
     }
