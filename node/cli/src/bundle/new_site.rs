@@ -164,7 +164,7 @@ impl NewSite {
         if let Some(count) = listed.map(|site| site.members.len()).filter(|count| *count > 0) {
             warnings.push(format!(
                 "{name} has {count} machine(s), which the new ones will wait for. If those are lost, \
-                 first run: wattle site rebuild {}",
+                 first run this (see: wattle help lost-site): wattle site rebuild {}",
                 quoted(&name)
             ));
         }

@@ -133,7 +133,7 @@ impl Holdings {
                 format!("store {instance} continues, and replaces this replica once a node with its labels is free")
             } else {
                 let rebuild = self.rebuilds.get(&instance.store);
-                let rebuild = rebuild.map(|command| format!("; if its site has lost all its machines: {command}"));
+                let rebuild = rebuild.map(|command| format!("; if its site has lost all its machines (see: wattle help lost-site): {command}"));
                 format!(
                     "store {instance} has no quorum (see: wattle help no-quorum); start its other \
                      nodes, or continue without them: {}{}",

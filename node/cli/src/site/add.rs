@@ -87,7 +87,7 @@ fn joining(site: &RosterSiteInfo) -> String {
     format!(
         "The site `{}` (id {}) exists, with {} machine(s). The invited machines will share its \
          stores and secrets; a new site needs a name of its own.\nIf its machines are lost, use \
-         this instead: wattle site rebuild {}",
+         this instead (see: wattle help lost-site): wattle site rebuild {}",
         site.name,
         site.id,
         site.members.len(),
