@@ -20,6 +20,7 @@ tax = { required = true }
 wasm = "keeper.wasm"
 on = { role = "till" }
 per = "cell"
+replicas = "all"
 config = { tax = { from_site = "tax" } }
 "#;
 
