@@ -227,6 +227,9 @@ impl Driver {
             }
         };
         self.stop().await;
+        self.contacts_file.flush();
+        self.descriptions_file.flush();
+        self.registry.flush_versions();
         if let Some(done) = stopped {
             let _ = done.send(());
         }

@@ -10,6 +10,7 @@
 mod admission;
 mod artifact;
 mod audit;
+mod background_file;
 mod backlog;
 mod behaviour;
 mod body;
@@ -50,6 +51,7 @@ mod view;
 
 pub use artifact::{Artifact, ArtifactClaim, WantedArtifact};
 pub use audit::{AuditSink, NoAudit};
+pub use background_file::{BackgroundFile, ReplaceFile};
 pub use backlog::announce_backlog;
 pub use body::{BodySender, BodyStream};
 pub use bulk::BulkPermit;

@@ -344,6 +344,11 @@ impl MemberRegistry {
         BoundLabels::new(shown.as_ref(), rights.binding(node))
     }
 
+    /// Blocks until the members' versions are written to their file.
+    pub(super) fn flush_versions(&self) {
+        self.versions.flush();
+    }
+
     /// The names and labels that the members last stated.
     pub(super) fn descriptions(&self) -> MutexGuard<'_, Descriptions> {
         self.descriptions.lock().unwrap_or_else(PoisonError::into_inner)

@@ -3,11 +3,13 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
 use wattle_contracts::id::NodeId;
 use wattle_mesh_core::versions::Versions;
+
+use crate::BackgroundFile;
 
 /// The oldest protocol version of any member, as recorded in the data folder `data`.
 pub fn oldest_known_version(data: &Path) -> Option<u16> {
@@ -18,7 +20,7 @@ pub fn oldest_known_version(data: &Path) -> Option<u16> {
 /// `versions` in the node's data folder: a line for each node.
 #[derive(Debug)]
 pub(super) struct VersionsFile {
-    path: Option<PathBuf>,
+    file: Option<BackgroundFile>,
     versions: Mutex<Versions>,
 }
 
@@ -34,7 +36,13 @@ impl VersionsFile {
             }
             _ => String::new(),
         };
-        Self { path, versions: Mutex::new(Versions::from_text(&text)) }
+        let versions = Mutex::new(Versions::from_text(&text));
+        Self { file: path.map(BackgroundFile::new), versions }
+    }
+
+    /// Blocks until the recorded versions are written.
+    pub(super) fn flush(&self) {
+        self.file.iter().for_each(BackgroundFile::flush);
     }
 
     /// Records reported versions, and drops those of non-members.
@@ -56,11 +64,8 @@ impl VersionsFile {
             versions.hear(node, version);
         }
         versions.retain(is_member);
-        let Some(path) = &self.path else { return };
-        let draft = path.with_extension("new");
-        let written = fs::write(&draft, versions.to_text()).and_then(|()| fs::rename(&draft, path));
-        if let Err(error) = written {
-            tracing::warn!(%error, "failed to save the peers' protocol versions");
+        if let Some(file) = &self.file {
+            file.save(versions.to_text());
         }
     }
 
@@ -91,6 +96,7 @@ mod tests {
         let (one, other) = (NodeId::from_bytes([1; 32]), NodeId::from_bytes([2; 32]));
         let file = VersionsFile::open(Some(folder.path()));
         file.hear([(one, 7), (other, 7)], |node| node == one);
+        file.flush();
         let again = VersionsFile::open(Some(folder.path()));
         assert_eq!(again.behind(7, [one, other]), [other]);
     }

@@ -1,19 +1,21 @@
 //! The homes of stores, including those of removed apps, so that an app that is declared again finds its data.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_mesh_core::desired_state::{DesiredState, Target};
-use wattle_node_local::data_dir::{pairs, read_lines, write_pairs};
+use wattle_mesh_net::BackgroundFile;
+use wattle_node_local::data_dir::{pairs, read_lines, replace_file, text_of_pairs};
 
 /// Maximum number of remembered homes. Beyond it, only those of declared apps are kept.
 const MAX_REMEMBERED: usize = 10_000;
 
 /// The home of each store that this node has ever known to be declared, in a file with a line for each.
 pub struct StoreHomes {
-    path: PathBuf,
+    file: BackgroundFile,
     known: Mutex<BTreeMap<ComponentId, NodeId>>,
 }
 
@@ -23,7 +25,10 @@ impl StoreHomes {
         let text = read_lines(&path).unwrap_or_default();
         let known = pairs(&text)
             .filter_map(|(store, node)| Some((store.parse().ok()?, node.parse().ok()?)));
-        Self { path, known: Mutex::new(known.collect()) }
+        Self {
+            file: BackgroundFile::replaced_by(path, replace),
+            known: Mutex::new(known.collect()),
+        }
     }
 
     /// The home that a store had last.
@@ -58,14 +63,17 @@ impl StoreHomes {
         if known.len() > MAX_REMEMBERED {
             *known = declared;
         }
-        if let Err(error) = write_pairs(&self.path, known.iter()) {
-            tracing::warn!(%error, "failed to save the homes of stores");
-        }
+        // If a crash loses this write, the records still name these homes.
+        self.file.save(text_of_pairs(known.iter()));
     }
 
     fn locked(&self) -> MutexGuard<'_, BTreeMap<ComponentId, NodeId>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
+    replace_file(path, content).map_err(|error| io::Error::other(format!("{error:#}")))
 }
 
 /// The home of a store, as it is declared.
@@ -119,6 +127,7 @@ mod tests {
         homes.note(&DesiredState::new([&record(RecordBody::App(Box::new(app)))]));
         homes.note(&DesiredState::new([&record(RecordBody::Tombstone)]));
         assert_eq!(homes.of(&store), Some(node));
+        drop(homes);
         assert_eq!(StoreHomes::open(path).of(&store), Some(node));
     }
 }

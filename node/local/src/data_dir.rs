@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 
 use crate::input;
 
-pub use lines::{pairs, read_lines, write_pairs};
+pub use lines::{pairs, read_lines, text_of_pairs};
 pub use lock::{DataDirLock, Release, lock_soon, release};
 
 /// This release, as far as on-disk formats depend on it.

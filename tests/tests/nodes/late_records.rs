@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use wattle_tests::disk::{FrozenDisk, SmallDisk};
 use wattle_tests::node::meet;
 use wattle_tests::requirement::{block_devices, programs};
-use wattle_tests::wait::{PATIENCE, eventually, holds};
+use wattle_tests::wait::PATIENCE;
 use wattle_tests::{TestMesh, TestNode, Up};
 
 const STORE: &str = "shop/data";
@@ -131,12 +131,6 @@ async fn a_store_is_copied_to_a_node_that_has_not_stored_the_destination_yet() {
     let test = "a_store_is_copied_to_a_node_that_has_not_stored_the_destination_yet";
     let Some(shop) = Shop::start(test, "new").await else { return };
     shop.create().await;
-    // A node whose disk hangs while it notes a new home stops responding, and is unreachable instead of late.
-    eventually("the destination knows the first version", PATIENCE, async || {
-        let apps = shop.new.apps().await;
-        holds(apps.provider(STORE).is_some(), apps)
-    })
-    .await;
     let frozen = shop.disk.freeze();
     shop.declare(SPARE).await;
     thawing(frozen, async {

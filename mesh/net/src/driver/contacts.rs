@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use wattle_contracts::trust::UnixMillis;
@@ -10,6 +10,7 @@ use wattle_mesh_core::membership::contacts::Contacts;
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
+use crate::BackgroundFile;
 
 /// Minimum interval between two writes.
 const WRITE_INTERVAL: Duration = Duration::from_secs(5);
@@ -17,7 +18,7 @@ const WRITE_INTERVAL: Duration = Duration::from_secs(5);
 /// `contacts` in the node's data folder.
 #[derive(Debug)]
 pub(super) struct ContactsFile {
-    path: Option<PathBuf>,
+    file: Option<BackgroundFile>,
     /// The value of [`Contacts::changes`] at the last write.
     changes: u64,
     next_write: Time,
@@ -25,12 +26,18 @@ pub(super) struct ContactsFile {
 
 impl ContactsFile {
     pub(super) fn new(data: Option<&Path>) -> Self {
-        Self { path: data.map(|data| data.join("contacts")), changes: 0, next_write: Time::ZERO }
+        let file = data.map(|data| BackgroundFile::new(data.join("contacts")));
+        Self { file, changes: 0, next_write: Time::ZERO }
+    }
+
+    /// Blocks until the saved times are written.
+    pub(super) fn flush(&self) {
+        self.file.iter().for_each(BackgroundFile::flush);
     }
 
     /// Loads the saved times. Without them, the summaries of the cells give estimates.
     pub(super) fn read(&self) -> Contacts {
-        match self.path.as_ref().map(fs::read_to_string) {
+        match self.file.as_ref().map(|file| fs::read_to_string(file.path())) {
             Some(Ok(text)) => Contacts::from_text(&text),
             Some(Err(error)) if error.kind() != ErrorKind::NotFound => {
                 tracing::warn!(%error, "failed to load the times of the last contacts");
@@ -53,12 +60,8 @@ impl Driver {
 
     /// Saves the contacts. If this node is stopping, those with live nodes end at `stopped`.
     pub(super) fn save_contacts(&self, stopped: Option<UnixMillis>) {
-        let Some(path) = &self.contacts_file.path else { return };
+        let Some(file) = &self.contacts_file.file else { return };
         let keep = |node| node != self.node && !self.registry.is_revoked(node);
-        let text = self.machine.contacts().to_text(stopped, keep);
-        let draft = path.with_extension("new");
-        if let Err(error) = fs::write(&draft, text).and_then(|()| fs::rename(&draft, path)) {
-            tracing::warn!(%error, "failed to save the times of the last contacts");
-        }
+        file.save(self.machine.contacts().to_text(stopped, keep));
     }
 }

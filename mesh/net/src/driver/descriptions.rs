@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use wattle_contracts::id::Labels;
@@ -11,6 +11,7 @@ use wattle_mesh_core::roster::Descriptions;
 use wattle_mesh_core::time::Time;
 
 use super::Driver;
+use crate::BackgroundFile;
 use crate::view::NodeStatus;
 
 /// Interval at which changes are saved and told.
@@ -22,7 +23,7 @@ const MEETING_TIME: Duration = Duration::from_secs(2);
 /// `members` in the node's data folder.
 #[derive(Debug)]
 pub(super) struct DescriptionsFile {
-    path: Option<PathBuf>,
+    file: Option<BackgroundFile>,
     next_check: Time,
     /// The absent members, as this node adds them to its own labels.
     pub(super) told: Labels,
@@ -30,13 +31,18 @@ pub(super) struct DescriptionsFile {
 
 impl DescriptionsFile {
     pub(super) fn new(data: Option<&Path>) -> Self {
-        let path = data.map(|data| data.join("members"));
-        Self { path, next_check: Time::ZERO, told: Labels::new() }
+        let file = data.map(|data| BackgroundFile::new(data.join("members")));
+        Self { file, next_check: Time::ZERO, told: Labels::new() }
+    }
+
+    /// Blocks until the saved descriptions are written.
+    pub(super) fn flush(&self) {
+        self.file.iter().for_each(BackgroundFile::flush);
     }
 
     /// Loads the saved descriptions. Without them, the summaries and the neighbours have most.
     pub(super) fn read(&self) -> Descriptions {
-        let read = match self.path.as_ref().map(fs::read) {
+        let read = match self.file.as_ref().map(|file| fs::read(file.path())) {
             Some(Ok(json)) => serde_json::from_slice(&json).map_err(|error| error.to_string()),
             Some(Err(error)) if error.kind() != ErrorKind::NotFound => Err(error.to_string()),
             _ => Ok(Descriptions::default()),
@@ -73,11 +79,8 @@ impl Driver {
         let is_changed = descriptions.take_changes(is_member);
         let changes = is_changed.then(|| serde_json::to_vec(&*descriptions).ok()).flatten();
         drop(descriptions);
-        let Some((path, json)) = self.descriptions_file.path.as_ref().zip(changes) else { return };
-
-        let draft = path.with_extension("new");
-        if let Err(error) = fs::write(&draft, json).and_then(|()| fs::rename(&draft, path)) {
-            tracing::warn!(%error, "failed to save the names of the members");
+        if let Some((file, json)) = self.descriptions_file.file.as_ref().zip(changes) {
+            file.save(json);
         }
     }
 

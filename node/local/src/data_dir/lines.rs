@@ -7,8 +7,6 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
-use super::replace_file;
-
 /// The text of such a file; empty if it is missing.
 pub fn read_lines(path: &Path) -> Result<String> {
     match fs::read_to_string(path) {
@@ -22,13 +20,9 @@ pub fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.lines().filter_map(|line| line.split_once(' '))
 }
 
-/// Replaces the file by one with these names and values.
-pub fn write_pairs<N: Display, V: Display>(
-    path: &Path,
-    pairs: impl IntoIterator<Item = (N, V)>,
-) -> Result<()> {
-    let text: String = pairs.into_iter().map(|(name, value)| format!("{name} {value}\n")).collect();
-    replace_file(path, text.as_bytes())
+/// The text of a file with these names and values.
+pub fn text_of_pairs<N: Display, V: Display>(pairs: impl IntoIterator<Item = (N, V)>) -> String {
+    pairs.into_iter().map(|(name, value)| format!("{name} {value}\n")).collect()
 }
 
 #[cfg(test)]
@@ -40,7 +34,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("some");
         assert_eq!(read_lines(&path).unwrap(), "");
-        write_pairs(&path, [("a", 1), ("b", 2)]).unwrap();
+        fs::write(&path, text_of_pairs([("a", 1), ("b", 2)])).unwrap();
         let text = read_lines(&path).unwrap();
         assert_eq!(pairs(&text).collect::<Vec<_>>(), [("a", "1"), ("b", "2")]);
         assert_eq!(pairs("lonely\nc 3").collect::<Vec<_>>(), [("c", "3")]);
