@@ -265,9 +265,9 @@ impl Mesh {
         self.inner.transfers.all()
     }
 
-    /// The current view of all nodes.
+    /// The current view of all nodes. It has no other node whose revocation this one has stored.
     pub fn view(&self) -> Arc<View> {
-        self.inner.view.borrow().clone()
+        self.inner.registry.current_view(&self.inner.view)
     }
 
     /// Subscribes to changes of the view.

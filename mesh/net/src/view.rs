@@ -112,12 +112,20 @@ impl View {
     }
 
     /// This view without the other nodes of `closed` sites, which raise no warning and hold nothing up.
-    pub fn without_closed_sites(mut self: Arc<Self>, closed: &ClosedSites) -> Arc<Self> {
-        let is_closed = |node: &NodeView| !node.is_self && closed.contains(&node.cell);
-        if !closed.is_empty() && self.nodes.values().chain(self.departed.values()).any(is_closed) {
+    pub fn without_closed_sites(self: Arc<Self>, closed: &ClosedSites) -> Arc<Self> {
+        if closed.is_empty() { self } else { self.without(|node| closed.contains(&node.cell)) }
+    }
+
+    /// This view without the other nodes that `is_excluded` selects.
+    pub(super) fn without(
+        mut self: Arc<Self>,
+        is_excluded: impl Fn(&NodeView) -> bool,
+    ) -> Arc<Self> {
+        let is_dropped = |node: &NodeView| !node.is_self && is_excluded(node);
+        if self.nodes.values().chain(self.departed.values()).any(is_dropped) {
             let view = Arc::make_mut(&mut self);
-            view.nodes.0.retain(|_, node| !is_closed(node));
-            view.departed.0.retain(|_, node| !is_closed(node));
+            view.nodes.0.retain(|_, node| !is_dropped(node));
+            view.departed.0.retain(|_, node| !is_dropped(node));
         }
         self
     }

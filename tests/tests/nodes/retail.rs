@@ -261,11 +261,8 @@ async fn a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales
     let booked = run(&["sql", "chain/books", "--csv", "SELECT receipt FROM sales"]).await.ok();
     assert!(sold.iter().all(|receipt| booked.contains(receipt)), "{sold:?} in {booked}");
 
-    let copy = eventually("the office reads its copy", PATIENCE, async || {
-        let copy = office.sql("south", "SELECT count(*) FROM receipts").await;
-        holds(copy.stderr.contains("read-only copy from south, taken"), &copy).map(|()| copy)
-    })
-    .await;
+    let copy = office.sql("south", "SELECT count(*) FROM receipts").await;
+    assert!(copy.stderr.contains("read-only copy from south, taken"), "{copy:?}");
     assert_eq!(copy.ok().lines().nth(1), Some(sold.len().to_string().as_str()));
     assert!(office.sql("south", "DELETE FROM receipts").await.refused().contains("read-only"));
     run(&remove).await.ok();
