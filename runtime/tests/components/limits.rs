@@ -256,6 +256,22 @@ async fn a_flood_of_host_calls_ends_and_is_named() {
     ask(500).await.unwrap();
 }
 
+#[tokio::test]
+async fn log_lines_beyond_the_limit_of_a_second_are_dropped_and_the_log_says_so() {
+    assert_eq!(Limits::default().log_lines, 10_000);
+    let (engine, node) = (engine(), Node::new());
+    let limits = Limits { log_lines: 3, ..Limits::default() };
+    let flood = actor_with(&component(&engine, &wat::chatty()), "t/flood", &node, limits).unwrap();
+    let chatty = contract("test:chatty/chatty");
+    flood.call_values(context(), &chatty, "say", &[Val::U32(1_000)]).await.unwrap();
+
+    let logged: Vec<String> = node.logged().into_iter().map(|(_, _, message)| message).collect();
+    let notice = "exceeded the limit of 3 log lines per second: further lines are dropped";
+    let at = logged.iter().position(|line| line == notice).expect("the log has a notice");
+    assert_eq!(logged[at - 3..at], ["hello"; 3]);
+    assert!(logged.len() < 1_000, "{} lines", logged.len());
+}
+
 /// Code compiled in another process runs here, and a compilation that times out is not retried.
 #[tokio::test]
 async fn compiling_is_bounded() {

@@ -187,6 +187,35 @@ pub fn hostile() -> Vec<u8> {
     )
 }
 
+/// Exports `test:chatty/chatty`: `say: func(lines: u32)`, which logs `hello` that many times.
+pub fn chatty() -> Vec<u8> {
+    bytes(
+        r#"(component
+            (import "wasi:logging/logging" (instance $logging
+                (type $l (enum "trace" "debug" "info" "warn" "error" "critical"))
+                (export "level" (type $level (eq $l)))
+                (export "log" (func (param "level" $level) (param "context" string)
+                    (param "message" string)))))
+            (core module $memory (memory (export "memory") 1) (data (i32.const 0) "hello"))
+            (core instance $memory (instantiate $memory))
+            (alias core export $memory "memory" (core memory $m))
+            (core func $log (canon lower (func $logging "log") (memory $m)))
+            (core module $code
+                (import "" "log" (func $log (param i32 i32 i32 i32 i32)))
+                (func (export "say") (param $left i32)
+                    (loop $again
+                        (call $log (i32.const 2) (i32.const 0) (i32.const 0) (i32.const 0)
+                            (i32.const 5))
+                        (local.set $left (i32.sub (local.get $left) (i32.const 1)))
+                        (br_if $again (local.get $left)))))
+            (core instance $code (instantiate $code
+                (with "" (instance (export "log" (func $log))))))
+            (func $say (param "lines" u32) (canon lift (core func $code "say")))
+            (instance $e (export "say" (func $say)))
+            (export "test:chatty/chatty" (instance $e)))"#,
+    )
+}
+
 /// Imports `FROM` with `next: func(x: u32) -> u32`, and exports `TO` with the same, which calls
 /// it `times` times, adding one each time.
 pub fn step(from: &str, to: &str, times: u32) -> Vec<u8> {
