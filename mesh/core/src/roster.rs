@@ -8,6 +8,7 @@
 mod closed;
 pub mod closing;
 mod descriptions;
+mod moves;
 mod names;
 pub mod rebuild;
 #[cfg(test)]
@@ -24,6 +25,7 @@ use crate::cells::listing;
 use crate::rights::Rights;
 pub use closed::ClosedSites;
 pub use descriptions::{Description, Descriptions};
+pub use moves::PendingMove;
 pub use names::{NameError, SiteNames};
 pub use titles::SiteTitles;
 
@@ -32,6 +34,7 @@ pub use titles::SiteTitles;
 pub struct Roster {
     sites: BTreeMap<CellName, RosterSite>,
     members: BTreeMap<NodeId, RosterMember>,
+    moves: Vec<PendingMove>,
 }
 
 /// A site of the roster.
@@ -138,6 +141,11 @@ impl Roster {
         self.members.get(&node)
     }
 
+    /// The moves of members that have not been seen at their new sites.
+    pub fn pending_moves(&self) -> &[PendingMove] {
+        &self.moves
+    }
+
     /// The index of the sites' names.
     pub fn names(&self) -> SiteNames {
         let is_closed = |site: &RosterSite| matches!(site.state, SiteState::Closed(_));
@@ -145,7 +153,9 @@ impl Roster {
     }
 
     fn admit(&mut self, node: NodeId, rights: &Rights, description: Description) {
-        let bound = rights.bound_labels(node).labels().clone();
+        let bound = rights.bound_labels(node);
+        let left = Some(CellName::of(&description.labels)).filter(|it| bound.is_moved_from(it));
+        let bound = bound.labels().clone();
         let mut claimed = description.labels;
         claimed.retain(|label, _| !bound.contains_key(label));
         let member = RosterMember { name: description.name, bound, claimed };
@@ -156,6 +166,7 @@ impl Roster {
             self.site_entry(&member.site()).state = SiteState::Open;
         }
         if !is_revoked {
+            self.moves.extend(left.map(|from| PendingMove { node, from, to: member.site() }));
             self.members.insert(node, member);
         }
     }

@@ -5,7 +5,8 @@
 //! machine can deliver nothing, so the other order would lose what the site has sold meanwhile.
 
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
-use wattle_contracts::record::{DrainReport, StoreInstance};
+use wattle_contracts::record::{DrainReport, SiteLine, StoreInstance};
+use wattle_contracts::trust::UnixMillis;
 
 use crate::health::list;
 use crate::statement::Backlog;
@@ -128,6 +129,24 @@ impl StoreSpread {
             (false, true) => StoreFate::Copied,
             (false, false) => StoreFate::Lost,
         }
+    }
+}
+
+/// The times, by a site's clock, that tell whether the copy from its last bundle has its last writes.
+#[derive(Debug, Clone, Copy)]
+pub struct CarriedCopy {
+    /// The site's use of a line.
+    pub line: SiteLine,
+    /// The packing of the last bundle that the office has taken.
+    pub packed: Option<UnixMillis>,
+    /// The latest report of a member.
+    pub reported: Option<UnixMillis>,
+}
+
+impl CarriedCopy {
+    /// Whether a line may have brought the reports, and no bundle has been packed since.
+    pub fn is_old(self) -> bool {
+        !self.line.is_never() && self.packed < self.reported
     }
 }
 
@@ -320,6 +339,18 @@ mod tests {
         assert_eq!(facts.next_step(false), Ok(ClosingStep::Record));
         facts.is_closed = true;
         assert_eq!(facts.next_step(false), Ok(ClosingStep::Done));
+    }
+
+    #[test]
+    fn a_copy_is_old_if_a_line_has_brought_a_later_report() {
+        let is_old = |line, packed: u64, reported: Option<u64>| {
+            let packed = Some(UnixMillis(packed));
+            CarriedCopy { line, packed, reported: reported.map(UnixMillis) }.is_old()
+        };
+        assert!(is_old(SiteLine::Sometimes, 1, Some(2)));
+        assert!(!is_old(SiteLine::Sometimes, 3, Some(2)));
+        assert!(!is_old(SiteLine::Sometimes, 1, None));
+        assert!(!is_old(SiteLine::Never, 1, Some(2)));
     }
 
     #[test]

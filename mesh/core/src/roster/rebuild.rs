@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{Labels, NodeId};
-use wattle_contracts::record::{SiteRebuild, StoreRebuild};
+use wattle_contracts::record::{SiteRebuild, StoreInstance, StoreRebuild};
 use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::UnixMillis;
+
+use crate::rights::Rights;
 
 /// The office's knowledge of a site that is to be rebuilt.
 #[derive(Debug, Clone)]
@@ -42,6 +44,18 @@ pub enum RebuildRefusal {
 }
 
 impl RebuildFacts<'_> {
+    /// Whether the site has lost a machine, and none that is left has its store with these `homes` and `replicas`.
+    pub fn is_lost(&self, homes: &[NodeId], replicas: &[NodeId]) -> bool {
+        let is_left = |node: &NodeId| {
+            let member = self.members.iter().find(|(member, _)| member == node);
+            // A home that has moved to another site still has the data.
+            member.map_or_else(|| homes.contains(node), |(_, is_alive)| *is_alive)
+        };
+        let has_lost_machine =
+            !self.revoked.is_empty() || self.members.iter().any(|(_, is_alive)| !is_alive);
+        has_lost_machine && !homes.iter().chain(replicas).any(is_left)
+    }
+
     /// Tells the old machines from the new ones.
     pub fn plan(&self) -> Result<RebuildPlan, RebuildRefusal> {
         let order = self.last.filter(|order| is_current(order, self.revoked.iter().copied()));
@@ -75,6 +89,11 @@ impl RebuildFacts<'_> {
 /// Whether `order` is about the latest loss of a site whose `revoked` machines are these.
 pub(crate) fn is_current(order: &SiteRebuild, mut revoked: impl Iterator<Item = NodeId>) -> bool {
     revoked.all(|node| order.replaces.contains(&node))
+}
+
+/// Whether `node` will never serve `instance` again. A group without a quorum still lists such a node.
+pub fn has_left(rights: &Rights, node: NodeId, instance: &StoreInstance) -> bool {
+    rights.is_revoked(rights.present(node)) || rights.bound_labels(node).is_outside(instance, None)
 }
 
 /// A node's view of a store that an order tells it to continue.
@@ -136,6 +155,16 @@ mod tests {
         assert_eq!(serving.plan(), alive);
 
         assert_eq!(facts(&[(2, true)], &[1], None).plan().unwrap().old, []);
+    }
+
+    #[test]
+    fn a_store_is_lost_once_no_live_member_and_no_moved_home_has_it() {
+        let burnt = facts(&[(1, false), (2, true)], &[], None);
+        assert!(burnt.is_lost(&[node(1)], &[node(1), node(9)]));
+        assert!(!burnt.is_lost(&[node(1)], &[node(1), node(2)]));
+        assert!(!burnt.is_lost(&[node(9)], &[]));
+
+        assert!(!facts(&[(2, true)], &[], None).is_lost(&[], &[]));
     }
 
     #[test]

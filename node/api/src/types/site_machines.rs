@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{DrainReport, SiteRebuild};
+use wattle_mesh_core::roster::PendingMove;
 use wattle_mesh_core::statement::Backlog;
 
 /// The present and the former machines of one site.
@@ -14,6 +15,8 @@ pub struct SiteMachines {
     pub members: BTreeMap<NodeId, Handover>,
     /// Its revoked machines, each with its last labels.
     pub revoked: BTreeMap<NodeId, Labels>,
+    /// The unfinished moves from it and to it.
+    pub moves: Vec<PendingMove>,
     /// The order of its last rebuild.
     pub rebuild: Option<SiteRebuild>,
     /// The members of other sites that are not known to read the record of a closing or a rebuild.

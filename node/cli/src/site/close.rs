@@ -49,7 +49,7 @@ impl Close {
         let signer = self.signer.read(&self.node)?;
         let client = self.node.client()?;
         let roster = fetch_roster(&client).await?;
-        let mut survey = Survey::of(&self.node, &roster, self.find(&roster)?).await?;
+        let mut survey = self.survey(&roster, self.find(&roster)?).await?;
         let id = survey.site.id.clone();
 
         let mut step = self.next_step(&survey, "nothing was changed")?;
@@ -68,7 +68,7 @@ impl Close {
         if step != ClosingStep::Done && responds(&survey.site) && !survey.machines.is_drained() {
             await_reports(&client, &id, timeout).await?;
             let roster = fetch_roster(&client).await?;
-            survey = Survey::of(&self.node, &roster, NamedSite::Id(id).find(&roster)?).await?;
+            survey = self.survey(&roster, NamedSite::Id(id).find(&roster)?).await?;
             step = self.next_step(&survey, "its machines were not revoked")?;
         }
 
@@ -102,6 +102,12 @@ impl Close {
         Ok(site)
     }
 
+    async fn survey(&self, roster: &SitesReply, site: &RosterSiteInfo) -> Result<Survey> {
+        let survey = Survey::of(&self.node, roster, site).await?;
+        survey.check_moves(roster, !self.abandon_stores)?;
+        Ok(survey)
+    }
+
     /// The next step, or a refusal that states its `effect`.
     fn next_step(&self, survey: &Survey, effect: &str) -> Result<ClosingStep> {
         let step = facts(survey).next_step(self.abandon_stores);
@@ -123,9 +129,6 @@ impl Close {
         } else {
             format!("The site stops taking work and delivers its messages; then this revokes {}.", list(&names))
         });
-        if self.abandon_stores {
-            lines.extend(survey.unfinished_moves(|_| true));
-        }
 
         for store in &survey.stores {
             let instance = &store.declared.instance;

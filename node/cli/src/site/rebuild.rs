@@ -17,7 +17,7 @@ use wattle_node_api::{SitesReply, last_write_text};
 use wattle_node_local::timestamp;
 
 use super::roster::{Consent, NamedSite, fetch_roster, member_name, quoted};
-use super::survey::{SiteStore, Survey, holders, is_alive, labels_of};
+use super::survey::{SiteStore, Survey, holders, is_alive, labels_of, replicas};
 use crate::NodeArgs;
 use crate::invite::InvitationArgs;
 use crate::operator::put;
@@ -51,6 +51,7 @@ impl Rebuild {
         );
         let survey = Survey::of(&self.node, &roster, self.site.find_open(&roster)?).await?;
         let site = &survey.site;
+        survey.check_moves(&roster, false)?;
         ensure!(
             !survey.is_own(),
             "this node belongs to the site, so nothing was changed: run the command at the office"
@@ -148,14 +149,8 @@ impl Rebuild {
 /// Whether `store` is one of the site's own, and no live machine that may serve it has its data.
 fn is_lost(survey: &Survey, store: &SiteStore) -> bool {
     let declared = &store.declared;
-    let is_left = |node: NodeId| {
-        let member = survey.site.members.iter().find(|member| member.id == node);
-        // A home that has moved to another site still has the data.
-        member.map_or_else(|| declared.homes.contains(&node), is_alive)
-    };
-    let has_lost_machine =
-        !survey.machines.revoked.is_empty() || !survey.site.members.iter().all(is_alive);
-    declared.instance.cell().is_some() && has_lost_machine && !holders(declared).any(is_left)
+    let replicas: Vec<NodeId> = replicas(declared).collect();
+    declared.instance.cell().is_some() && facts(survey, false).is_lost(&declared.homes, &replicas)
 }
 
 fn facts(survey: &Survey, has_lost_store: bool) -> RebuildFacts<'_> {
@@ -201,8 +196,8 @@ fn order(
     let mut effects = Vec::new();
     for store in lost {
         let recorded = store.declared.identity.epoch.as_ref().and_then(|epoch| epoch.parse().ok());
-        let replicas = store.declared.replication.iter().flat_map(|set| &set.members);
-        let epochs = replicas.filter_map(|one| one.log).map(|(epoch, ..)| epoch);
+        let members = store.declared.replication.iter().flat_map(|set| &set.members);
+        let epochs = members.filter_map(|one| one.log).map(|(epoch, ..)| epoch);
         let after = Epoch(epochs.chain(recorded).max().unwrap_or_default());
 
         check_searched(roster, survey, store, after)?;
@@ -334,7 +329,6 @@ fn consequences(survey: &Survey, plan: &RebuildPlan, effects: Vec<String>) -> St
             list(&names)
         ));
     }
-    lines.extend(survey.unfinished_moves(|node| plan.old.contains(&node)));
     lines.extend(effects);
 
     let shared = survey.stores.iter().filter(|store| store.declared.instance.cell().is_none());

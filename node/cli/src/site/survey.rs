@@ -2,15 +2,16 @@
 
 use anyhow::{Result, bail, ensure};
 use wattle_contracts::id::{CellName, Labels, NodeId};
-use wattle_contracts::record::{ProviderSpec, StoreSite};
-use wattle_mesh_core::roster::closing::{StoreFate, StoreSpread};
+use wattle_contracts::record::{ProviderSpec, SiteLine, StoreSite};
+use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::roster::closing::{CarriedCopy, StoreFate, StoreSpread};
 use wattle_node_api::{
     BundlesReply, Client, DeclaredStore, MemberInfo, MemberStatus, NodesReply, OfficeCopy,
     ReplicaRole, RosterSiteInfo, SiteMachines, SitesReply,
 };
 
 use super::declared_app;
-use super::roster::member_name;
+use super::roster::{NamedSite, member_name};
 use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
@@ -59,17 +60,6 @@ impl Survey {
         }
 
         let nodes: NodesReply = client.get("/v1/nodes").await?;
-        // The roster has such a node at its new site, so it would be neither awaited nor revoked.
-        let mut leaving = nodes.nodes.iter().filter(|node| nodes.moving.contains_key(&node.id));
-        if let Some(node) = leaving.find(|node| node.cell == site.id) {
-            bail!(
-                "node {} is moving away from the site `{}`, and may still have its data, so nothing was changed: let it \
-                 arrive first, or revoke it if it is lost (wattle access revoke NODE)",
-                shown(&nodes.names().short(node.id)),
-                site.name
-            );
-        }
-
         let asker = Asker::new(args, &nodes)?;
         let mut survey = Self { site: site.clone(), nodes, machines, stores: Vec::new() };
         let label = StoreSite { label: CellName::LABEL.into(), value: site.id.to_string() };
@@ -98,22 +88,50 @@ impl Survey {
             let copy = found.newest()?;
             let is_searched = found.failure.is_none() || !spec.keeps_office_copy();
             let is_carried = copy.as_ref().is_some_and(|(_, copy)| !copy.is_replica);
-            let is_copy_old = is_carried && !survey.has_last_bundle(&client).await?;
+            let is_copy_old = is_carried && survey.carried_copy(&client).await?.is_old();
             survey.stores.push(SiteStore { declared, spec, copy, is_searched, is_copy_old });
         }
         Ok(survey)
     }
 
-    /// Whether the office has taken a bundle that was packed after the members' reports.
-    async fn has_last_bundle(&self, client: &Client) -> Result<bool> {
+    async fn carried_copy(&self, client: &Client) -> Result<CarriedCopy> {
         let declared = self.nodes.offline_sites.get(&self.site.id);
-        let reported = self.machines.members.values().filter_map(|member| member.reported_at).max();
-        if reported.is_none() || declared.is_some_and(|site| site.line.is_never()) {
-            return Ok(true);
-        }
         let bundles: BundlesReply = client.get("/v1/bundles").await?;
         let exchange = bundles.sites.iter().find(|one| one.site == self.site.id);
-        Ok(exchange.and_then(|one| one.last.as_ref()).map(|last| last.packed) >= reported)
+        let reports = self.machines.members.values().filter_map(|member| member.reported_at);
+
+        Ok(CarriedCopy {
+            line: declared.map_or(SiteLine::Always, |site| site.line),
+            packed: exchange.and_then(|one| one.last.as_ref()).map(|last| UnixMillis(last.packed)),
+            reported: reports.max().map(UnixMillis),
+        })
+    }
+
+    /// Checks that no unfinished move stands in the way of revoking the members, which `awaits_reports` or not.
+    pub(super) fn check_moves(&self, roster: &SitesReply, awaits_reports: bool) -> Result<()> {
+        let mut moves = self.machines.moves.iter();
+        let Some(pending) = moves.find(|it| it.delays(&self.site.id, awaits_reports)) else {
+            return Ok(());
+        };
+
+        let node = pending.node;
+        let title = |id: &CellName| roster.site(id).map_or(id.into(), |site| site.name.clone());
+        let is_open = roster.site(&pending.from).is_some_and(|site| site.closed_at.is_none());
+        let way_back = if is_open {
+            format!(
+                "\nto keep it at its old site: wattle site move {node} {}",
+                NamedSite::Id(pending.from.clone())
+            )
+        } else {
+            String::new()
+        };
+        bail!(
+            "node {} is moving from `{}` to `{}`, and may still have data of its old site, so nothing was changed: let \
+             it arrive first{way_back}\nif it is lost: wattle access revoke {node}",
+            shown(&self.nodes.names().short(node)),
+            title(&pending.from),
+            title(&pending.to)
+        )
     }
 
     /// Whether `node` is a member of the site.
@@ -130,25 +148,6 @@ impl Survey {
     pub(super) fn name(&self, node: NodeId) -> String {
         let member = self.site.members.iter().find(|member| member.id == node);
         member.map_or_else(|| node.short(), member_name)
-    }
-
-    /// A warning for each member that is to be revoked, and is not known to have finished its move to the site.
-    pub(super) fn unfinished_moves(&self, is_revoked: impl Fn(NodeId) -> bool) -> Vec<String> {
-        let unsettled = self.site.members.iter().filter(|member| {
-            is_revoked(member.id)
-                && (!is_alive(member) || self.nodes.moving.contains_key(&member.id))
-        });
-        let mut warnings = Vec::new();
-        for member in unsettled {
-            let name = member_name(member);
-            warnings.extend(member.binding.former_sites.iter().map(|former| {
-                format!(
-                    "{name} was moved here from the site {former}. If it has not arrived, it may still hold \
-                     replicas of that site's stores, which are LOST with it; see: wattle store ls --cell {former}"
-                )
-            }));
-        }
-        warnings
     }
 
     /// The effect on `store` of revoking all members; `None` if it has no data that could be affected.
@@ -188,8 +187,12 @@ pub(crate) async fn fetch_machines(client: &Client, id: &CellName) -> Result<Sit
 
 /// The nodes that have the data of `store`, as its home or as replicas.
 pub(super) fn holders(store: &DeclaredStore) -> impl Iterator<Item = NodeId> {
-    let replicas = store.replication.iter().flat_map(|set| &set.members).map(|one| one.node);
-    store.homes.iter().copied().chain(replicas)
+    store.homes.iter().copied().chain(replicas(store))
+}
+
+/// The members of the replica set of `store`.
+pub(super) fn replicas(store: &DeclaredStore) -> impl Iterator<Item = NodeId> {
+    store.replication.iter().flat_map(|set| &set.members).map(|one| one.node)
 }
 
 /// Whether `member` responds, or did so a moment ago.

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use wattle_contracts::record::{RebuildSource, ReplicationMode, StoreInstance, StoreRebuild};
 use wattle_mesh_core::desired_state::DesiredState;
-use wattle_mesh_core::roster::rebuild::LostStore;
+use wattle_mesh_core::roster::rebuild::{LostStore, has_left};
 use wattle_mesh_core::stores::{declaration, may_serve};
 use wattle_node_api::ContinueWith;
 use wattle_node_base::store_homes::home_in;
@@ -100,14 +100,11 @@ impl StoreAdmin {
         let own = replicas.statuses().into_iter().find(|one| one.instance == *instance);
         let members = own.iter().flat_map(|own| &own.status.members).map(|one| one.member);
         let mut others = members.filter(|one| !one.is_tiebreaker && mesh.present(one.node) != me);
-        // A group without a quorum still lists a node that has moved to another site.
         let rights = mesh.rights();
-        let has_left =
-            |node| self.state.is_gone(node) || rights.bound_labels(node).is_outside(instance, None);
         let known = own.iter().map(|own| own.status.lineage.epoch());
         let lost = LostStore {
             epoch: known.fold(histories.floor(), Ord::max),
-            has_replica: others.any(|one| !has_left(one.node)),
+            has_replica: others.any(|one| !has_left(&rights, one.node, instance)),
             has_new_machine: mesh
                 .view()
                 .alive()

@@ -56,8 +56,11 @@ pub(super) async fn describe(
     let directory = HomeDirectory::read(records.iter());
     let revoked = directory.revoked_at(&id).map(|(node, labels)| (node, labels.clone())).collect();
     let rebuild = records.get(&SiteRebuild::key(&id)).and_then(SiteRebuild::of);
+    let rebuild = rebuild.map(|(_, order)| order);
+    let mut moves = roster.pending_moves().to_vec();
+    moves.retain(|one| one.from == id || one.to == id);
+
     let mut outdated = mesh.behind(OPEN_RECORDS, now);
     outdated.retain(|node| !members.contains_key(node));
-    Json(SiteMachines { members, revoked, rebuild: rebuild.map(|(_, order)| order), outdated })
-        .into_response()
+    Json(SiteMachines { members, revoked, moves, rebuild, outdated }).into_response()
 }
