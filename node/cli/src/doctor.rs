@@ -1,6 +1,7 @@
 //! `wattle doctor`.
 
 mod bundles;
+mod closings;
 mod machine;
 mod network;
 mod report;
@@ -18,6 +19,7 @@ use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::output::{print_outcome, shown};
+use super::site::fetch_roster;
 
 #[derive(Args)]
 pub(super) struct Doctor {
@@ -59,6 +61,8 @@ impl Doctor {
                 let mut findings = check(&client.get("/v1/nodes").await?, &diagnosis);
                 let bundles = client.get("/v1/bundles").await.ok();
                 findings.extend(bundles.and_then(|it| bundles::contact(&it, timestamp::now().0)));
+                let roster = fetch_roster(&client).await.ok();
+                findings.extend(roster.iter().flat_map(closings::due));
                 findings
             }
             Err(error) if error.is_nobody() => machine::stopped(&error, self.node.data_folder()),

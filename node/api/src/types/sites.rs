@@ -47,6 +47,9 @@ pub struct RosterSiteInfo {
     /// The time of its closing, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_at: Option<u64>,
+    /// Whether it is closed and all its members have reported, so that `wattle site close` is due again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_closing_due: bool,
     /// Whether it exchanges bundles.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub offline: bool,

@@ -47,7 +47,11 @@ fn row(site: &RosterSiteInfo) -> [String; 5] {
     };
 
     let has_claims = site.members.iter().any(|member| !member.claimed.is_empty());
-    let remarks = [(site.offline, "exchanges bundles"), (has_claims, "claimed labels")];
+    let remarks = [
+        (site.is_closing_due, "handed over: repeat `wattle site close`"),
+        (site.offline, "exchanges bundles"),
+        (has_claims, "claimed labels"),
+    ];
     let remarks: Vec<&str> =
         remarks.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect();
 

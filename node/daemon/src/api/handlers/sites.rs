@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::{SiteRecord as _, SiteValues};
+use wattle_contracts::record::{DrainReport, SiteRecord as _, SiteValues};
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::{RosterMember, SiteState};
 use wattle_mesh_net::View;
@@ -66,14 +66,24 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
             SiteState::Closed(at) if members.contains_key(id) => ("closing", Some(at.0)),
             SiteState::Closed(at) => ("closed", Some(at.0)),
         };
+        let members = members.remove(id).unwrap_or_default();
+        let offline = desired.offline_sites().contains(id);
+        let is_drained = |member: &MemberInfo| {
+            let record = records.get(&DrainReport::key(member.id));
+            record.and_then(|it| DrainReport::of(it, id)).is_some_and(|it| it.is_drained())
+        };
+        // The second step also ends the exchange of bundles.
+        let is_unfinished = closed_at.is_some() && (offline || !members.is_empty());
+
         RosterSiteInfo {
             id: id.clone(),
             name: site.name.clone(),
             state: state.into(),
             closed_at,
-            offline: desired.offline_sites().contains(id),
+            is_closing_due: is_unfinished && members.iter().all(is_drained),
+            offline,
             values: (holds_all || *id == own).then(|| values_of(id)),
-            members: members.remove(id).unwrap_or_default(),
+            members,
         }
     });
     let sites = sites.collect();
