@@ -11,11 +11,16 @@ use wattle_contracts::trust::UnixMillis;
 use crate::health::list;
 use crate::statement::Backlog;
 
+/// The reason in the revocation of a machine whose whole site had handed everything over.
+pub const DRAINED_REASON: &str = "its site was closed";
+
 /// The office's knowledge of a site that is to close.
 #[derive(Debug, Clone, Default)]
 pub struct ClosingFacts {
     /// Whether its closing is recorded already.
     pub is_closed: bool,
+    /// Whether one of its machines was revoked for [`DRAINED_REASON`].
+    pub has_begun_revoking: bool,
     /// Whether the deciding node is in the site.
     pub is_own: bool,
     /// An offline site that exchanges its bundles with this one.
@@ -238,7 +243,8 @@ impl ClosingFacts {
             return Ok(ClosingStep::Done);
         }
 
-        if !abandons {
+        // The machines that an interrupted command has left may lack a quorum, and would never report again.
+        if !abandons && !self.has_begun_revoking {
             // One machine may lead a store for the others, so none is revoked before all have reported.
             let undrained = self.members.iter().filter(|member| !member.is_drained());
             let undrained: Vec<NodeId> = undrained.map(|member| member.node).collect();
@@ -339,6 +345,17 @@ mod tests {
         assert_eq!(facts.next_step(false), Ok(ClosingStep::Record));
         facts.is_closed = true;
         assert_eq!(facts.next_step(false), Ok(ClosingStep::Done));
+    }
+
+    #[test]
+    fn a_closing_that_was_interrupted_between_two_revocations_awaits_no_new_report() {
+        let members = vec![member(1, 0, Some(false))];
+        let left = vec![members[0].node];
+        let mut facts = ClosingFacts { is_closed: true, members, ..Default::default() };
+        assert_eq!(facts.next_step(false), Ok(ClosingStep::Wait(left.clone())));
+
+        facts.has_begun_revoking = true;
+        assert_eq!(facts.next_step(false), Ok(ClosingStep::Revoke(left)));
     }
 
     #[test]

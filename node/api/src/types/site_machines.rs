@@ -15,6 +15,8 @@ pub struct SiteMachines {
     pub members: BTreeMap<NodeId, Handover>,
     /// Its revoked machines, each with its last labels.
     pub revoked: BTreeMap<NodeId, Labels>,
+    /// Whether a closing has revoked one of them, after all had handed everything over.
+    pub has_begun_revoking: bool,
     /// The unfinished moves from it and to it.
     pub moves: Vec<PendingMove>,
     /// The order of its last rebuild.
@@ -26,9 +28,11 @@ pub struct SiteMachines {
 impl SiteMachines {
     /// Whether every member has reported that it has nothing left to hand over.
     pub fn is_drained(&self) -> bool {
-        self.members
-            .values()
-            .all(|member| member.report.as_ref().is_some_and(DrainReport::is_drained))
+        self.has_begun_revoking
+            || self
+                .members
+                .values()
+                .all(|member| member.report.as_ref().is_some_and(DrainReport::is_drained))
     }
 }
 

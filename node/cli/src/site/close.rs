@@ -10,7 +10,9 @@ use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{OfflineSite, RecordBody, SiteClosing, SiteRecord as _};
 use wattle_mesh_core::health::list;
-use wattle_mesh_core::roster::closing::{ClosingFacts, ClosingMember, ClosingStep, StoreFate};
+use wattle_mesh_core::roster::closing::{
+    ClosingFacts, ClosingMember, ClosingStep, DRAINED_REASON, StoreFate,
+};
 use wattle_node_api::{Client, MemberStatus, RosterSiteInfo, SitesReply};
 use wattle_node_local::timestamp;
 
@@ -199,8 +201,10 @@ impl Close {
     ) -> Result<()> {
         let site = &survey.site;
         let unfinished = "the closing is not complete: run the command again";
+        // A repetition without the flag must give nothing more up.
+        let reason = if self.abandon_stores { "its site was given up" } else { DRAINED_REASON };
         for node in nodes {
-            revoke(client, signer, *node, "its site was closed").await.context(unfinished)?;
+            revoke(client, signer, *node, reason).await.context(unfinished)?;
         }
         // No stick is expected from it, or packed for it, any more.
         if site.offline {
@@ -244,6 +248,7 @@ fn facts(survey: &Survey) -> ClosingFacts {
 
     ClosingFacts {
         is_closed: site.closed_at.is_some(),
+        has_begun_revoking: machines.has_begun_revoking,
         is_own: survey.is_own(),
         serves: served.next().map(|(id, _)| id.clone()),
         is_offline: site.offline && !site.members.iter().any(is_alive),

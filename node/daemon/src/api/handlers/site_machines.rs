@@ -8,11 +8,14 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::{DrainReport, SiteRebuild, SiteRecord as _};
+use wattle_contracts::record::{
+    DrainReport, RecordBody, RecordKey, Revoked, SiteRebuild, SiteRecord as _,
+};
 use wattle_contracts::wire::{OPEN_RECORDS, RELEASE_0_4};
 use wattle_mesh_core::homes::HomeDirectory;
+use wattle_mesh_core::roster::closing::DRAINED_REASON;
 use wattle_mesh_core::statement::Backlog;
-use wattle_mesh_net::WallClock;
+use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_api::{Handover, SiteMachines};
 use wattle_node_base::state::NodeState;
 
@@ -29,6 +32,10 @@ pub(super) async fn describe(
     let Some(mesh) = state.mesh() else {
         return failure(StatusCode::SERVICE_UNAVAILABLE, "this node is still starting");
     };
+    Json(machines_of(mesh, &id)).into_response()
+}
+
+pub(super) fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
     let records = mesh.records();
     let view = mesh.view();
     let now = WallClock::default().now();
@@ -45,22 +52,29 @@ pub(super) async fn describe(
         Handover {
             can_drain: !behind.contains(&node),
             backlog,
-            report: record.and_then(|record| DrainReport::of(record, &id)),
+            report: record.and_then(|record| DrainReport::of(record, id)),
             reported_at: record.map(|record| record.version.at.written().0),
         }
     };
     let roster = mesh.roster();
-    let members = roster.members().filter(|(_, member)| member.site() == id);
+    let members = roster.members().filter(|(_, member)| member.site() == *id);
     let members: BTreeMap<_, _> = members.map(|(node, _)| (node, handover(node))).collect();
 
     let directory = HomeDirectory::read(records.iter());
-    let revoked = directory.revoked_at(&id).map(|(node, labels)| (node, labels.clone())).collect();
-    let rebuild = records.get(&SiteRebuild::key(&id)).and_then(SiteRebuild::of);
+    let revoked: BTreeMap<_, _> =
+        directory.revoked_at(id).map(|(node, labels)| (node, labels.clone())).collect();
+    let has_begun_revoking = revoked.keys().any(|node| {
+        let record = records.get(&RecordKey::Revocation(Revoked::Node(*node)));
+        let body = record.map(|record| &record.body);
+        matches!(body, Some(RecordBody::Revocation(it)) if it.reason == DRAINED_REASON)
+    });
+
+    let rebuild = records.get(&SiteRebuild::key(id)).and_then(SiteRebuild::of);
     let rebuild = rebuild.map(|(_, order)| order);
     let mut moves = roster.pending_moves().to_vec();
-    moves.retain(|one| one.from == id || one.to == id);
+    moves.retain(|one| one.from == *id || one.to == *id);
 
     let mut outdated = mesh.behind(OPEN_RECORDS, now);
     outdated.retain(|node| !members.contains_key(node));
-    Json(SiteMachines { members, revoked, moves, rebuild, outdated }).into_response()
+    SiteMachines { members, revoked, has_begun_revoking, moves, rebuild, outdated }
 }

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::{DrainReport, SiteRecord as _, SiteValues};
+use wattle_contracts::record::{SiteRecord as _, SiteValues};
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::{RosterMember, SiteState};
 use wattle_mesh_net::View;
@@ -22,6 +22,7 @@ use wattle_node_base::state::NodeState;
 use super::describe::member_status;
 use super::links::change_failure;
 use super::members::absent_status;
+use super::site_machines::machines_of;
 use super::{Shared, failure};
 use crate::deploy::{Deployer, Signer};
 
@@ -68,10 +69,6 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
         };
         let members = members.remove(id).unwrap_or_default();
         let offline = desired.offline_sites().contains(id);
-        let is_drained = |member: &MemberInfo| {
-            let record = records.get(&DrainReport::key(member.id));
-            record.and_then(|it| DrainReport::of(it, id)).is_some_and(|it| it.is_drained())
-        };
         // The second step also ends the exchange of bundles.
         let is_unfinished = closed_at.is_some() && (offline || !members.is_empty());
 
@@ -80,7 +77,7 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
             name: site.name.clone(),
             state: state.into(),
             closed_at,
-            is_closing_due: is_unfinished && members.iter().all(is_drained),
+            is_closing_due: is_unfinished && machines_of(mesh, id).is_drained(),
             offline,
             values: (holds_all || *id == own).then(|| values_of(id)),
             members,
