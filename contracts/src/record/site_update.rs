@@ -200,6 +200,9 @@ pub struct SiteVerdict {
     /// The site's values that the node needs for that version, and that are missing or invalid.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lacks: BTreeSet<ConfigName>,
+    /// Whether the node has come from another site, and chose its target without knowing what this unit runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_provisional: bool,
 }
 
 /// A node's reports as a pilot. Unlike its other verdicts, they reach every site.

@@ -65,6 +65,9 @@ pub struct WindowWait {
     /// The time zone of its site, if it has one; empty if the app requires one, and the site has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+    /// Whether the node has yet to fetch the file of a provider that it may serve.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_provider_file: bool,
 }
 
 /// The units that an operator has told not to wait for their window, each with the time of that command.

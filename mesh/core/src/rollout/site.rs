@@ -9,8 +9,9 @@ use wattle_contracts::id::{
     AppName, ConfigName, LabelCondition as _, LabelSelector, Labels, NodeId,
 };
 use wattle_contracts::record::{
-    App, FailedVersion, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit, SitePlan, SiteVerdict,
-    SiteVersion, TrialSubject, Update, UpdatePolicy, UpdateVerdict, ValuePlace, Window,
+    App, FailedVersion, Hlc, PilotVerdict, Record, RecordKey, RolloutUnit, SitePlan, SiteValues,
+    SiteVerdict, SiteVersion, TrialSubject, Update, UpdatePolicy, UpdateVerdict, ValuePlace,
+    Window,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -19,7 +20,7 @@ use super::gate::SiteGate;
 use super::in_force::with_homes;
 use super::kept::{KnownVersion, Shelf, version_id};
 use super::kept_values::KnownValues;
-use super::unit::{UnitVerdicts, is_host, precedence, site_label, unit_of};
+use super::unit::{UnitVerdicts, has_left, is_host, precedence, site_label, unit_of};
 use super::values::{Choice, ValueChooser, affected_by_values};
 use super::verdicts::{Fact, Verdicts};
 use super::window::{Postponed, zone_of};
@@ -57,6 +58,7 @@ pub(super) struct SiteTrial {
     base: Option<SiteVersion>,
     /// Whether this node ran an earlier version, and has no verdict on this trial yet.
     is_behind: bool,
+    is_provisional: bool,
     /// If this node reports the trial to all sites: whether the record names its unit as a pilot.
     pilot: Option<bool>,
     abandoned: Option<String>,
@@ -74,8 +76,10 @@ struct Situation<'a> {
     unit: UnitVerdicts<'a>,
     /// The versions that the unit has run, each with whether this node ran it.
     held: Vec<(bool, SiteVersion)>,
-    /// Whether those are from the time when this node was in another unit.
+    /// Whether the values in those are not the unit's, because this node was in another one.
     has_moved: bool,
+    /// Whether this node has come from another site, and knows nothing of what the unit's other nodes run.
+    is_newcomer: bool,
     /// The update with its plan and gate; `None` if all nodes take the version at once.
     staged: Option<(&'a Update, &'a SitePlan, SiteGate)>,
 }
@@ -137,6 +141,7 @@ impl Rollouts {
                 window: window.clone(),
                 zone: zone_of(app, labels, &get),
                 since: None,
+                lacks_provider_file: false,
             })
         });
         self.sites.insert(app.name.clone(), trial);
@@ -160,23 +165,38 @@ impl<'a> Situation<'a> {
         let removed = staged.as_ref().map(|(_, plan, _)| plan.removed).unwrap_or_default();
         let mut of_unit = verdicts.unit(&app.name, &unit, removed);
         if staged.as_ref().is_some_and(|(update, ..)| update.policy.window.is_some()) {
-            of_unit.drop_premature();
+            of_unit.drop_premature(app);
         }
         let mut held = of_unit.held();
         // A neighbour's verdict may arrive before the declaration that it is about.
         held.retain(|(node, version)| *node == me || version.since <= at);
-        let mut has_moved = false;
-        if held.is_empty() {
+
+        let provisional = of_unit.provisional(me);
+        let mut is_newcomer = provisional.is_some();
+        // A moved node gets the values of its new site only after it has started there.
+        let mut has_moved = provisional.is_some_and(|own| {
+            own.target.values.iter().all(|(name, _)| name.as_str() == SiteValues::NAME)
+        });
+        if held.is_empty()
+            && let Some(own) = verdicts.get(me, &app.name)
+        {
             // The node may have been in another unit.
-            let own = verdicts.get(me, &app.name).map(|verdict| (me, verdict));
-            has_moved = own
-                .is_some_and(|(_, own)| RolloutUnit::of_trial(&own.update).as_ref() != Some(&unit));
-            held = UnitVerdicts::new(unit, own, removed).held();
+            let former = RolloutUnit::of_trial(&own.update);
+            has_moved |= former.as_ref() != Some(&unit);
+            let own = UnitVerdicts::new(unit, [(me, own)], removed);
+            if former.is_some_and(|former| has_left(&former, labels)) {
+                // It keeps its version for now. The one before that is nothing to which this unit may roll back.
+                is_newcomer = true;
+                held.extend(own.running().map(|version| (me, version)));
+            } else {
+                held = own.held();
+            }
         }
+
         let undivided = undivided.filter(|since| *since >= removed);
         held.extend(undivided.map(|at| (me, SiteVersion::new(SiteVersion::id_at(at), at))));
         let held = held.into_iter().map(|(node, version)| (node == me, version)).collect();
-        Self { app, at, labels, verdicts, unit: of_unit, held, has_moved, staged }
+        Self { app, at, labels, verdicts, unit: of_unit, held, has_moved, is_newcomer, staged }
     }
 
     /// Has `shelf` keep the versions and values that the unit runs or tries, with `target`, and those versions that
@@ -272,8 +292,9 @@ impl<'a> Situation<'a> {
 
     /// The [target](Self::target) of a unit that runs `running`, and begins no other trial.
     fn unchanged(&self, running: &SiteVersion) -> (SiteVersion, bool) {
-        match self.unit.latest().filter(|latest| (running.since..=self.at).contains(&latest.since))
-        {
+        // The first verdict of a newcomer lacks the site's values.
+        let latest = self.unit.latest().filter(|_| !(self.is_newcomer && self.has_moved));
+        match latest.filter(|latest| (running.since..=self.at).contains(&latest.since)) {
             Some(latest) => (latest.clone(), false),
             None => (running.clone(), true),
         }
@@ -377,6 +398,9 @@ impl<'a> Situation<'a> {
         let (id, deadline) = (target.trial(&unit), UnixMillis(u64::MAX));
         let is_behind = self.held.iter().any(|(is_own, _)| *is_own)
             && self.verdicts.get(me, name).is_none_or(|own| own.update != id);
+        // A trial with something to roll back to was admitted by this unit's own rules.
+        let is_provisional =
+            self.is_newcomer && base.as_ref().is_none_or(|base| base.is_same_as(&target));
         let update = Update { affected, ..Update::new(id, previous, old.at, policy, deadline) };
         let planned = self.staged.as_ref().and_then(|(_, plan, _)| plan.pilots.as_ref());
         let is_marked = |fact| self.verdicts.is_marked(name, fact, &newest);
@@ -394,6 +418,7 @@ impl<'a> Situation<'a> {
             newest: self.app.clone(),
             label: label.into(),
             is_behind,
+            is_provisional,
             pilot: planned.filter(|_| is_pilot).map(|pilots| pilots.contains(&unit)),
             abandoned: (is_marked(Fact::Failed) && !is_marked(Fact::Proven))
                 .then(|| newest.clone()),
@@ -455,11 +480,20 @@ impl SiteTrial {
         let (base, abandoned) = (self.base.clone(), self.abandoned.clone());
         let waits = self.postponed.as_ref().and_then(Postponed::report);
         let (setback, lacks) = (self.setback.clone(), self.lacks.clone());
+        let is_provisional = self.is_provisional;
         let known = last.and_then(|last| Some((last, last.site.as_deref()?)));
         let mut failed = Vec::new();
         if let Some((last, known)) = known {
             if last.update == self.target.trial(&self.unit) {
-                return SiteVerdict { base, abandoned, waits, setback, lacks, ..known.clone() };
+                return SiteVerdict {
+                    base,
+                    abandoned,
+                    waits,
+                    setback,
+                    lacks,
+                    is_provisional,
+                    ..known.clone()
+                };
             }
             failed.clone_from(&known.failed);
             if last.failure.is_some() && !failed.contains(&last.update) {
@@ -478,6 +512,7 @@ impl SiteTrial {
             waits,
             setback,
             lacks,
+            is_provisional,
         }
     }
 

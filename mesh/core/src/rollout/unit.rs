@@ -7,6 +7,7 @@ use wattle_contracts::record::{
     App, ComponentSpec, Hlc, RolloutUnit, SiteVerdict, SiteVersion, TrialSubject, UpdateFailure,
     UpdateVerdict, WindowWait,
 };
+use wattle_contracts::trust::UnixMillis;
 
 use crate::sites::{SiteSupply, reads_values};
 
@@ -57,6 +58,13 @@ pub(super) fn unit_of(app: &App, label: &str, labels: &Labels) -> RolloutUnit {
     }
 }
 
+/// Whether a node with `labels` has left the site `unit`. An app that divides its nodes anew moves none of them.
+pub(super) fn has_left(unit: &RolloutUnit, labels: &Labels) -> bool {
+    unit.site().is_some_and(|site| {
+        SiteSupply::site_of(labels).as_str() != site && labels.values().all(|value| value != site)
+    })
+}
+
 /// The unit of a node with `labels`, if the update of `app` sets its cell apart as an offline site.
 fn offline_unit(app: &App, labels: &Labels) -> Option<RolloutUnit> {
     let offline = &app.update.as_ref()?.sites.as_ref()?.offline;
@@ -87,7 +95,8 @@ pub(super) struct UnitVerdicts<'a> {
 }
 
 impl<'a> UnitVerdicts<'a> {
-    /// Those of `verdicts` that concern versions since the app was last `removed`.
+    /// Those of `verdicts` that concern versions since the app was last `removed`. The
+    /// [provisional](SiteVerdict::is_provisional) ones count only if no other says what the unit runs.
     pub(super) fn new(
         unit: RolloutUnit,
         verdicts: impl IntoIterator<Item = (NodeId, &'a UpdateVerdict)>,
@@ -95,20 +104,39 @@ impl<'a> UnitVerdicts<'a> {
     ) -> Self {
         let all = verdicts.into_iter();
         let all = all.filter_map(|(node, verdict)| Some((node, verdict, verdict.site.as_deref()?)));
-        let all = all.filter(|(_, _, site)| site.target.since >= removed).collect();
+        let all: Vec<_> = all.filter(|(_, _, site)| site.target.since >= removed).collect();
+
+        if all.iter().any(|(_, _, site)| site.is_provisional) {
+            let settled = all.iter().copied().filter(|(_, _, site)| !site.is_provisional).collect();
+            let settled = Self { unit: unit.clone(), all: settled, removed };
+            if !settled.held().is_empty() {
+                return settled;
+            }
+        }
         Self { unit, all, removed }
     }
 
     /// Drops the verdicts of new nodes that took the unit for a new one, because the app's record reached them before
     /// the other verdicts did. They would otherwise move the whole unit to the newest version or values.
-    pub(super) fn drop_premature(&mut self) {
+    pub(super) fn drop_premature(&mut self, app: &App) {
         let age = |version: &SiteVersion| (version.since, version.values.rank());
-        let Some(oldest) = self.held().iter().map(|(_, one)| age(one)).min() else { return };
-        self.all.retain(|(_, verdict, site)| {
-            // A first installation may have waited for its values, while other nodes of the site did without them.
-            let is_installed = site.target.since == oldest.0 && verdict.is_done;
-            site.base.is_some() || age(&site.target) <= oldest || is_installed
-        });
+        // A first installation may have waited for its values, while other nodes of the site did without them.
+        let unset = |version: &SiteVersion| {
+            let uses = app.site.uses.iter().filter(|one| !one.is_site_name());
+            let required = uses.filter(|one| app.site.default_of(&one.value).is_none());
+            required.filter(|one| version.values.of(&one.value) == UnixMillis(0)).count()
+        };
+
+        let held = self.held().into_iter().map(|(_, version)| version);
+        let first = held.min_by_key(|one| (one.since, unset(one), one.values.rank()));
+        let Some(first) = first else { return };
+        self.all.retain(|(_, _, site)| site.base.is_some() || age(&site.target) <= age(&first));
+    }
+
+    /// The verdict of `node`, if that is provisional and still counts.
+    pub(super) fn provisional(&self, node: NodeId) -> Option<&'a SiteVerdict> {
+        let own = self.all.iter().find(|(of, _, site)| *of == node && site.is_provisional);
+        own.map(|&(_, _, site)| site)
     }
 
     /// The waits for a maintenance window that its nodes report. A node that missed a later trial has no say.
@@ -117,6 +145,13 @@ impl<'a> UnitVerdicts<'a> {
         let current =
             self.all.iter().filter(move |(_, one, _)| latest.as_ref() == Some(&one.update));
         current.filter_map(|&(_, _, site)| site.waits.as_ref())
+    }
+
+    /// The nodes that wait for the maintenance window, and lack the file of a provider.
+    pub(super) fn fetching(&self) -> impl Iterator<Item = NodeId> {
+        let lacks_file =
+            |site: &SiteVerdict| site.waits.as_ref().is_some_and(|wait| wait.lacks_provider_file);
+        self.all.iter().filter(move |(_, _, site)| lacks_file(site)).map(|(node, ..)| *node)
     }
 
     pub(super) fn unit(&self) -> &RolloutUnit {

@@ -12,8 +12,8 @@ use wattle_contracts::id::{
     CellName, ComponentId, ConfigName, LabelCondition as _, Labels, NodeId,
 };
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, Record, RecordKey, RolloutUnit, SiteRecord as _, SiteValues,
-    UpdatePolicy, Window, WindowWait,
+    App, ComponentSpec, Hlc, ProviderSpec, Record, RecordKey, RolloutUnit, SiteRecord as _,
+    SiteValues, UpdatePolicy, Window, WindowWait,
 };
 use wattle_contracts::schedule::{Schedule, local_time};
 use wattle_contracts::trust::UnixMillis;
@@ -26,6 +26,9 @@ use crate::time::Time;
 
 /// Maximum interval between two readings of the wall clock, which may be set while a node waits.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Time that the nodes of a unit get to report the files that they lack, if a version arrives during the window.
+const REPORT_TIME: Duration = Duration::from_secs(5);
 
 /// A trial that this node's unit may begin once its window is open.
 #[derive(Debug)]
@@ -41,12 +44,18 @@ pub(super) struct Postponed {
     pub(super) zone: Option<String>,
     /// The time since which this node has waited; `None` until it has read its clock.
     pub(super) since: Option<UnixMillis>,
+    /// Whether this node has yet to fetch the file of a provider that it may serve.
+    pub(super) lacks_provider_file: bool,
 }
 
 impl Postponed {
     /// The wait, as this node reports it in its verdict.
     pub(super) fn report(&self) -> Option<WindowWait> {
-        Some(WindowWait { since: self.since?, zone: self.zone.clone() })
+        Some(WindowWait {
+            since: self.since?,
+            zone: self.zone.clone(),
+            lacks_provider_file: self.lacks_provider_file,
+        })
     }
 }
 
@@ -75,9 +84,17 @@ impl Rollouts {
             Duration::from_millis(next.max(declared).0.saturating_sub(wall.0))
         });
 
+        // Only a node that may serve a provider fetches its file. The others go by what those report.
+        let (own, others): (Vec<_>, Vec<_>) = changed_providers(&site.app, &postponed.app)
+            .partition(|spec| can_serve(spec, &site.labels));
+        let lacks_provider_file = own.into_iter().any(mesh.lacks_provider_file);
+        let has_provider_files = !lacks_provider_file
+            && (others.is_empty()
+                || (since.plus(REPORT_TIME) <= wall && !self.is_fetching(site, &others, mesh)));
+
         if !left.is_zero() {
             self.wake(now.plus(left.min(CLOCK_CHECK_INTERVAL)));
-        } else if mesh.has_joined && may_begin(site, &postponed.app, mesh) {
+        } else if mesh.has_joined && has_provider_files && may_begin(site, &postponed.app, mesh) {
             site.opened = Some(postponed.trial.clone());
             out.push(Output::Changed(site.app.name.clone()));
         } else {
@@ -86,7 +103,23 @@ impl Rollouts {
 
         if let Some(postponed) = &mut site.postponed {
             postponed.since = Some(since);
+            postponed.lacks_provider_file = lacks_provider_file;
         }
+    }
+
+    /// Whether a live node of the unit that may serve one of `providers` reports that it lacks a file.
+    fn is_fetching<P, H>(
+        &self,
+        site: &SiteTrial,
+        providers: &[&ProviderSpec],
+        mesh: &Surroundings<'_, P, H>,
+    ) -> bool {
+        let may_serve = |node: NodeId| {
+            (mesh.labels)(node)
+                .is_some_and(|labels| providers.iter().any(|spec| can_serve(spec, labels)))
+        };
+        let verdicts = self.verdicts.unit(&site.app.name, &site.unit, Hlc::default());
+        verdicts.fetching().any(may_serve)
     }
 
     /// The wait that this node has reported since its unit last began a trial.
@@ -97,23 +130,29 @@ impl Rollouts {
     }
 }
 
-/// Whether this node may begin the trial of `next` for its unit. A trial without the files would switch whenever they
-/// arrive, so it leaves that to the nodes which have them.
+/// The providers of `next` that may need another file than in the version `running`.
+fn changed_providers<'a>(
+    running: &'a App,
+    next: &'a App,
+) -> impl Iterator<Item = &'a ProviderSpec> {
+    let changed = next.providers.iter().filter(move |(name, spec)| {
+        let old = running.providers.get(*name);
+        old.is_none_or(|old| old.kind != spec.kind || old.migrations != spec.migrations)
+    });
+    changed.map(|(_, spec)| spec)
+}
+
+/// Whether a node with `labels` may serve a provider.
+fn can_serve(spec: &ProviderSpec, labels: &Labels) -> bool {
+    spec.on.matches(labels) && spec.per.as_ref().is_none_or(|per| labels.contains_key(per))
+}
+
+/// Whether this node may begin the trial of `next` for its unit. A trial without the components' files would switch
+/// whenever they arrive, so it leaves that to the nodes which have them.
 fn may_begin<P, H>(site: &SiteTrial, next: &App, mesh: &Surroundings<'_, P, H>) -> bool
 where
     P: Fn(&ComponentId, &ComponentSpec) -> Vec<NodeId>,
 {
-    // Only a node that may serve a provider fetches its files.
-    let mut changed = next.providers.iter().filter(|(name, spec)| {
-        let running = site.app.providers.get(*name);
-        spec.on.matches(&site.labels)
-            && spec.per.as_ref().is_none_or(|per| site.labels.contains_key(per))
-            && running.is_none_or(|old| old.kind != spec.kind || old.migrations != spec.migrations)
-    });
-    if changed.any(|(_, spec)| (mesh.lacks_provider_file)(spec)) {
-        return false;
-    }
-
     let recoded = next.components.iter().filter(|(name, spec)| {
         let running = site.app.components.get(*name);
         spec.max_replicas() > 0 && running.is_none_or(|old| !old.artifacts().eq(spec.artifacts()))
@@ -242,7 +281,11 @@ pub fn planned_switches(
             if is_pilot != are_pilots {
                 return None;
             }
-            let waits = hosts.iter().map(|(_, zone)| WindowWait { since, zone: zone.clone() });
+            let waits = hosts.iter().map(|(_, zone)| WindowWait {
+                since,
+                zone: zone.clone(),
+                lacks_provider_file: false,
+            });
             let next =
                 NextSwitch::earliest(waits.map(|wait| NextSwitch::of(window, &wait, since)))?;
             Some(PlannedSwitch { unit: unit.clone(), is_pilot, next })

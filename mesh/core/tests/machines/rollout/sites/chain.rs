@@ -87,6 +87,8 @@ pub(super) struct Chain {
     /// The number of declarations that were replaced.
     replaced: u64,
     pub(super) nodes: Vec<ChainNode>,
+    /// The cell of each node.
+    cells: [&'static str; 7],
     pub(super) policy: UpdatePolicy,
     /// Whether declarations override the maintenance window.
     pub(super) skips_window: bool,
@@ -113,6 +115,7 @@ impl Chain {
             writes: 0,
             replaced: 0,
             nodes: CELLS.map(node).into(),
+            cells: CELLS,
             policy: UpdatePolicy { deadline_millis: DEADLINE, first, ..UpdatePolicy::default() },
             skips_window: false,
             offline: OfflineSites::default(),
@@ -240,6 +243,15 @@ impl Chain {
         self.start(number);
     }
 
+    /// Restarts a machine as one of another site. It has the records of the office, but no verdict from that site.
+    pub(super) fn move_to(&mut self, number: usize, cell: &'static str) {
+        self.nodes[number].history = self.nodes[0].history.clone();
+        self.nodes[number].labels.insert("cell".into(), cell.into());
+        self.nodes[number].tried.clear();
+        self.cells[number] = cell;
+        self.start(number);
+    }
+
     /// The version that each node serves; 0 for none.
     pub(super) fn versions(&self) -> Vec<u64> {
         self.nodes.iter().map(|node| node.serving.unwrap_or(0)).collect()
@@ -257,14 +269,14 @@ impl Chain {
             self.wall(),
             &supplies,
         );
-        let nodes = nodes.filter(|(number, _)| CELLS[*number] == cell);
+        let nodes = nodes.filter(|(number, _)| self.cells[*number] == cell);
         report.unwrap().at(nodes.map(|(number, node)| (id(number), &node.labels))).unwrap()
     }
 
     fn sees(&self, one: usize, other: usize) -> bool {
         let is_up = |number: usize| self.nodes[number].rollouts.is_some();
-        let is_linked = CELLS[one] == CELLS[other]
-            || ((one == 0 || other == 0) && !self.cut.contains(CELLS[one.max(other)]));
+        let is_linked = self.cells[one] == self.cells[other]
+            || ((one == 0 || other == 0) && !self.cut.contains(self.cells[one.max(other)]));
         let is_isolated = one != other && [Some(one), Some(other)].contains(&self.isolated);
         is_up(one) && is_up(other) && is_linked && !is_isolated
     }
@@ -278,7 +290,7 @@ impl Chain {
             node.seen.clear();
         }
         for (key @ (by, is_pilot), report) in &from.reports {
-            let reaches = *is_pilot || *by == 0 || to == 0 || CELLS[*by] == CELLS[to];
+            let reaches = *is_pilot || *by == 0 || to == 0 || self.cells[*by] == self.cells[to];
             if reaches && node.reports.get(key).is_none_or(|known| known.0 < report.0) {
                 node.store(*key, report.clone());
             }
@@ -366,9 +378,9 @@ impl Chain {
             match output {
                 Output::Write(report) => {
                     let has_failed = report.apps.values().any(|verdict| verdict.failure.is_some());
-                    self.failures.extend(
-                        target.filter(|_| has_failed).map(|version| (CELLS[number], version)),
-                    );
+                    let cell = self.cells[number];
+                    self.failures
+                        .extend(target.filter(|_| has_failed).map(|version| (cell, version)));
                     node.store((number, false), (self.writes, Arc::new(Report::Verdicts(report))));
                 }
                 Output::WritePilot(report) => {

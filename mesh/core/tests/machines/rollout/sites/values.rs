@@ -36,6 +36,27 @@ fn selling(seed: u64, first: LabelSelector) -> Chain {
     mesh
 }
 
+/// A chain that has installed `app`, and switches from 02:00 to 03:00 UTC. Its sites begin with the tax rate 20.
+fn nightly(seed: u64, app: App) -> Chain {
+    let mut mesh = Chain::new(seed, LabelSelector::new());
+    let cron = "0 2 * * *".into();
+    mesh.policy.window =
+        Some(Window { cron, open_seconds: 3600, zone: None, latest_seconds: None });
+    for shop in ["north", "south", "east"] {
+        set(&mut mesh, shop, ("tax", "20"), 0);
+    }
+    mesh.deploy(app, ALL, 10);
+    mesh
+}
+
+/// Lets a machine run without contact for long enough to finish its trial, and then with the others.
+fn arrive_alone(mesh: &mut Chain, number: usize) {
+    mesh.isolated = Some(number);
+    mesh.run(20);
+    mesh.isolated = None;
+    mesh.run(20);
+}
+
 /// Sets a value of a site, and lets `seconds` pass.
 fn set(mesh: &mut Chain, cell: &str, (name, value): (&str, &str), seconds: u64) {
     let key = SiteValues::key(&cell.parse().unwrap());
@@ -326,11 +347,69 @@ fn a_machine_that_moves_to_another_site_leaves_the_values_of_its_own_behind() {
     set(&mut mesh, "north", ("tax", "20"), 15);
     set(&mut mesh, "south", ("tax", "7"), 15);
 
-    // The office passes on the records of all sites with a declaration.
-    mesh.deploy(taxed(1), ALL, 5);
-    mesh.nodes[2].labels.insert("cell".into(), "south".into());
-    mesh.nodes[2].tried.clear();
-    mesh.start(2);
+    mesh.move_to(2, "south");
     mesh.run(15);
     assert_eq!(mesh.nodes[2].tried, BTreeSet::from([701]));
+}
+
+#[test]
+fn a_moved_or_new_machine_does_not_make_its_site_take_a_value_outside_the_window() {
+    let mut mesh = nightly(14, taxed(1));
+    set(&mut mesh, "north", ("tax", "21"), 5);
+
+    mesh.move_to(3, "north");
+    arrive_alone(&mut mesh, 3);
+    mesh.replace(2);
+    arrive_alone(&mut mesh, 2);
+    assert_eq!(mesh.versions()[1..4], [2001; 3]);
+    assert_eq!(mesh.nodes[1].tried, [2001].into());
+    assert!(matches!(mesh.state("north"), SiteUpdate::AwaitsWindow(_)));
+
+    mesh.run_at(2, 30);
+    assert_eq!(mesh.versions()[1..4], [2101; 3]);
+}
+
+#[test]
+fn a_machine_from_a_site_with_another_version_takes_that_of_its_new_site() {
+    let mut mesh = nightly(15, taxed(1));
+    mesh.deploy(taxed(2), ALL, 5);
+    mesh.skips_window = true;
+    mesh.deploy(taxed(2), &cell("south"), 20);
+    assert_eq!(shops(&mesh), [2001, 2002, 2001]);
+
+    mesh.move_to(3, "north");
+    arrive_alone(&mut mesh, 3);
+    mesh.move_to(5, "south");
+    arrive_alone(&mut mesh, 5);
+    assert_eq!(mesh.versions()[1..], [2001, 2001, 2001, 2002, 2002, 2001]);
+    assert_eq!(mesh.nodes[1].tried, [2001].into());
+}
+
+#[test]
+fn the_first_machine_of_a_site_takes_its_values_at_once_also_if_it_was_moved_there() {
+    let mut mesh = nightly(16, taxed(1));
+    mesh.deploy(taxed(2), ALL, 5);
+    mesh.move_to(2, "west");
+    mesh.run(20);
+    set(&mut mesh, "west", ("tax", "7"), 20);
+    assert_eq!(mesh.versions()[2], 701);
+
+    set(&mut mesh, "west", ("tax", "8"), 20);
+    assert_eq!(mesh.versions()[2], 701);
+    mesh.run_at(2, 30);
+    assert_eq!(mesh.versions()[2], 802);
+}
+
+#[test]
+fn a_machine_that_moves_to_a_site_without_a_required_value_serves_nothing() {
+    let mut mesh = Chain::new(17, LabelSelector::new());
+    mesh.nodes.iter_mut().for_each(|node| _ = node.refuses.insert(LACKING));
+    set(&mut mesh, "north", ("plc", "a"), 0);
+    mesh.deploy(with_plc(1), ALL, 20);
+
+    mesh.move_to(2, "south");
+    mesh.run(20);
+    assert_eq!(mesh.versions()[1..5], [1901, 0, 0, 0]);
+    set(&mut mesh, "south", ("plc", "b"), 20);
+    assert_eq!(mesh.versions()[1..5], [1901; 4]);
 }

@@ -153,6 +153,27 @@ fn a_site_waits_for_the_files_of_a_provider_only_if_it_may_serve_it() {
 }
 
 #[test]
+fn a_till_that_does_not_serve_a_provider_waits_until_its_neighbour_has_the_file() {
+    let mut mesh = nightly(11, LabelSelector::new(), None);
+    mesh.nodes[2].labels.insert("gpu".into(), "yes".into());
+    mesh.nodes[2].lacks_provider_file = true;
+    let mut app = chain(2, 2);
+    let provider = ProviderSpec {
+        on: [("gpu".into(), "yes".into())].into(),
+        per: Some("cell".into()),
+        ..ProviderSpec::new(ProviderKind::HttpClient { hosts: Vec::new() })
+    };
+    app.providers.insert("model".parse().unwrap(), provider);
+    mesh.run_at(NORTH_NIGHT, 0);
+    mesh.deploy(app, ALL, 30);
+    assert_eq!(mesh.versions(), [1; 7]);
+
+    mesh.nodes[2].lacks_provider_file = false;
+    mesh.run(30);
+    assert_eq!(mesh.versions(), [1, 2, 2, 1, 1, 1, 1]);
+}
+
+#[test]
 fn the_others_wait_for_the_window_of_the_pilot_and_then_for_their_own() {
     let mut mesh = nightly(5, cell("east"), None);
     let values = CELLS.map(|cell| match cell {
