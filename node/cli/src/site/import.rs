@@ -49,10 +49,6 @@ impl Import {
 
         let plan = Plan::new(&sheet, &roster, &known, self.allow_unknown);
         self.refuse(plan.problems.clone())?;
-        let changed: Vec<&PlannedSite> = plan.sites.iter().filter(|it| it.is_changed()).collect();
-        if changed.is_empty() {
-            return self.report(&plan, &known, &plan.notes);
-        }
 
         // The unchanged rows are checked too, since they may lack a required value.
         let all = self.request(plan.sites.iter(), &known);
@@ -63,6 +59,11 @@ impl Import {
             why: problem.why,
         });
         self.refuse(problems.collect())?;
+
+        let changed: Vec<&PlannedSite> = plan.sites.iter().filter(|it| it.is_changed()).collect();
+        if changed.is_empty() {
+            return self.report(&plan, &known, &plan.notes);
+        }
 
         let differences: String = changed.iter().map(|site| site.difference() + "\n").collect();
         self.consent.ask(&(differences + &notes(&plan.notes)))?;

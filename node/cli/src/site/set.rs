@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use anyhow::{Result, ensure};
 use clap::Args;
 use serde_json::json;
-use wattle_contracts::id::ConfigName;
+use wattle_contracts::id::{ConfigName, IdError};
 use wattle_node_api::{ClientError, RosterSiteInfo, SiteChange, SiteChanges};
 
 use super::roster::{NamedSite, fetch_roster, quoted};
@@ -48,6 +48,17 @@ struct Edit {
     site: NamedSite,
     values: BTreeMap<ConfigName, Option<String>>,
     allow_unknown: bool,
+}
+
+/// An argument that is not `NAME=VALUE`.
+#[derive(Debug, thiserror::Error)]
+enum AssignmentError {
+    #[error("expected NAME=VALUE, such as tax=19")]
+    NoValue,
+    #[error("no value may be called `{0}`: an export has the site's name there")]
+    Reserved(String),
+    #[error(transparent)]
+    Name(#[from] IdError),
 }
 
 impl Set {
@@ -175,12 +186,10 @@ impl Edit {
     }
 }
 
-fn assignment(text: &str) -> Result<(ConfigName, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as tax=19")?;
+fn assignment(text: &str) -> Result<(ConfigName, String), AssignmentError> {
+    let (name, value) = text.split_once('=').ok_or(AssignmentError::NoValue)?;
     if name.eq_ignore_ascii_case(SITE_COLUMN) {
-        return Err(format!(
-            "no value may be called `{name}`: an export has the site's name there"
-        ));
+        return Err(AssignmentError::Reserved(name.into()));
     }
-    Ok((name.parse().map_err(|error| format!("{error}"))?, value.to_owned()))
+    Ok((name.parse()?, value.to_owned()))
 }

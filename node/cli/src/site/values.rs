@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, ensure};
 use http::Method;
-use wattle_contracts::id::{AppName, CellName, ConfigName};
+use wattle_contracts::id::{AppName, CellName, ConfigName, SiteName};
 use wattle_contracts::record::{Site, SiteRecord as _, SiteValues};
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{
@@ -15,6 +14,14 @@ use wattle_node_local::timestamp;
 
 /// The values that a node holds, as the base of a change.
 pub(super) struct KnownValues(pub(super) SiteValuesReply);
+
+/// A site whose values the connected node lacks.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this node has the values of its own site only, and not those of `{0}`: run the command at a \
+     central site, such as the office"
+)]
+pub(super) struct NotHeld(SiteName);
 
 impl KnownValues {
     pub(super) async fn fetch(client: &Client) -> Result<Self, ClientError> {
@@ -85,12 +92,6 @@ impl KnownValues {
 }
 
 /// Refuses a site whose values the connected node lacks.
-pub(super) fn check_is_held(site: &RosterSiteInfo) -> Result<()> {
-    ensure!(
-        site.values.is_some(),
-        "this node has the values of its own site only, and not those of `{}`: run the command at a \
-         central site, such as the office",
-        site.name
-    );
-    Ok(())
+pub(super) fn check_is_held(site: &RosterSiteInfo) -> Result<(), NotHeld> {
+    if site.values.is_some() { Ok(()) } else { Err(NotHeld(site.name.clone())) }
 }

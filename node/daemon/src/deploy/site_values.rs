@@ -36,6 +36,17 @@ pub(super) struct Findings {
     pub(super) remaining: Vec<String>,
 }
 
+/// The reason why a file of sites could not hold a value.
+#[derive(Debug, thiserror::Error)]
+enum FormError {
+    #[error("`{0}` is the site's name: change it with wattle site rename")]
+    SiteName(ConfigName),
+    #[error("the value `{0}` is empty: remove it with wattle site unset")]
+    Empty(ConfigName),
+    #[error("the value `{0}` contains a line break or another control character")]
+    ControlCharacter(ConfigName),
+}
+
 impl<'a> ValuesCheck<'a> {
     pub(super) fn new(
         request: &'a SiteChanges,
@@ -59,6 +70,7 @@ impl<'a> ValuesCheck<'a> {
         let is_changed = |name: &ConfigName| before.get(name) != after.get(name);
         let changed = after.iter().filter(|(name, _)| is_changed(name));
         let refusals = changed.filter_map(|(name, value)| check_form(name, value).err());
+        let refusals = refusals.map(|why| why.to_string());
         let mut findings = Findings { refusals: refusals.collect(), remaining: Vec::new() };
 
         let bytes = serde_json::to_vec(after).map_or(usize::MAX, |json| json.len());
@@ -188,13 +200,13 @@ pub(super) fn check_is_unchanged(
 }
 
 /// Refuses a value that a file of sites could not hold.
-fn check_form(name: &ConfigName, value: &str) -> Result<(), String> {
+fn check_form(name: &ConfigName, value: &str) -> Result<(), FormError> {
     if name.as_str() == SiteValues::NAME {
-        Err(format!("`{name}` is the site's name: change it with wattle site rename"))
+        Err(FormError::SiteName(name.clone()))
     } else if value.trim().is_empty() {
-        Err(format!("the value `{name}` is empty: remove it with wattle site unset"))
+        Err(FormError::Empty(name.clone()))
     } else if value.contains(char::is_control) {
-        Err(format!("the value `{name}` contains a line break or another control character"))
+        Err(FormError::ControlCharacter(name.clone()))
     } else {
         Ok(())
     }

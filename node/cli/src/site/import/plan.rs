@@ -1,8 +1,9 @@
 //! The difference between a file and the sites of the mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
-use wattle_contracts::id::{CellName, ConfigName, SiteName};
+use wattle_contracts::id::{CellName, ConfigName, IdError, SiteName};
 use wattle_contracts::record::SiteValues;
 use wattle_node_api::{SiteChange, SitesReply};
 
@@ -44,6 +45,25 @@ pub(super) struct RowProblem {
     pub(super) why: String,
 }
 
+/// A heading that names no value.
+#[derive(Debug, thiserror::Error)]
+enum ColumnError {
+    #[error("the column `{shown}` may be any of these values, so spell it as one of them: {names}")]
+    Ambiguous { shown: String, names: String },
+    #[error(
+        "the column `{0}` is no value: a site's name belongs in the column `site`, and changes with \
+         wattle site rename"
+    )]
+    SiteName(String),
+    #[error(
+        "unknown column `{shown}`: no app declares such a value in its [site] table (known: \
+         {names}); correct or delete the column, or store it for a later app with --allow-unknown"
+    )]
+    Unknown { shown: String, names: String },
+    #[error(transparent)]
+    Invalid(#[from] IdError),
+}
+
 impl Plan {
     pub(super) fn new(
         sheet: &Sheet,
@@ -69,6 +89,10 @@ impl Plan {
                 Ok(found) => plan.add_row(row, found, &columns, known),
                 Err(why) => plan.refuse(row.number, why),
             }
+        }
+
+        for (row, why) in finder.ambiguous_rows(&sheet.rows) {
+            plan.refuse(row, why);
         }
 
         let more = plan.notes.len().saturating_sub(MAX_NOTES);
@@ -136,8 +160,8 @@ impl Plan {
         self.sites.push(PlannedSite { row: row.number, id, name, is_new, before, after });
     }
 
-    fn refuse(&mut self, row: usize, why: String) {
-        self.problems.push(RowProblem { row, why });
+    fn refuse(&mut self, row: usize, why: impl Display) {
+        self.problems.push(RowProblem { row, why: why.to_string() });
     }
 }
 
@@ -183,7 +207,7 @@ fn column(
     heading: &str,
     names: &BTreeSet<&ConfigName>,
     allow_unknown: bool,
-) -> Result<ConfigName, String> {
+) -> Result<ConfigName, ColumnError> {
     let letters = |text: &str| -> String {
         text.to_lowercase().chars().filter(|c| c.is_alphanumeric()).collect()
     };
@@ -194,22 +218,18 @@ fn column(
 
     match (exact, similar.as_slice()) {
         (Some(name), _) | (None, &[name]) => Ok(ConfigName::clone(name)),
-        (None, [_, _, ..]) => Err(format!(
-            "the column `{shown}` may be any of these values, so spell it as one of them: {}",
-            listed(similar.iter().map(|name| name.as_str()))
-        )),
-        _ if heading.eq_ignore_ascii_case(SiteValues::NAME) => Err(format!(
-            "the column `{shown}` is no value: a site's name belongs in the column `site`, and \
-             changes with wattle site rename"
-        )),
+        (None, [_, _, ..]) => Err(ColumnError::Ambiguous {
+            shown,
+            names: listed(similar.iter().map(|name| name.as_str())),
+        }),
+        _ if heading.eq_ignore_ascii_case(SiteValues::NAME) => Err(ColumnError::SiteName(shown)),
         _ if allow_unknown => {
             let words: Vec<&str> = heading.split_whitespace().collect();
-            words.join("-").to_lowercase().parse().map_err(|error| format!("{error}"))
+            Ok(words.join("-").to_lowercase().parse()?)
         }
-        _ => Err(format!(
-            "unknown column `{shown}`: no app declares such a value in its [site] table (known: \
-             {}); correct or delete the column, or store it for a later app with --allow-unknown",
-            listed(names.iter().map(|name| name.as_str()))
-        )),
+        _ => Err(ColumnError::Unknown {
+            shown,
+            names: listed(names.iter().map(|name| name.as_str())),
+        }),
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::id::{CellName, SiteName};
+use wattle_contracts::id::{CellName, IdError, SiteName};
 use wattle_mesh_core::roster::{NameError, SiteNames};
 use wattle_node_api::{RosterSiteInfo, SitesReply};
 
 use crate::site::roster::quoted;
 use crate::site::sheet::{Row, SITE_COLUMN, cell};
-use crate::site::values::check_is_held;
+use crate::site::values::{NotHeld, check_is_held};
 
 /// The usual names of a row of sums.
 const TOTALS: [&str; 7] = ["total", "totals", "totale", "grand total", "sum", "summe", "gesamt"];
@@ -32,6 +32,42 @@ pub(super) struct Found {
     pub(super) note: Option<String>,
 }
 
+/// The reason why a row has no site.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RowError {
+    #[error("the column `{SITE_COLUMN}` is empty")]
+    Empty,
+    #[error("duplicate site: `{name}` is in row {first} already")]
+    Duplicate { name: SiteName, first: usize },
+    #[error("the site `{0}` is closed: delete the row, {advice}", advice = or_add(.0))]
+    Closed(SiteName),
+    #[error(
+        "`{name}` differs from the site `{other}` only in leading zeros: write the name exactly, {}",
+        or_add(.name)
+    )]
+    OtherZeros { name: SiteName, other: SiteName },
+    #[error(
+        "`{name}` may be the site `{other}` without its leading zeros: give that site a row too, or \
+         write the id of the one that you mean, {id} or {other_id}"
+    )]
+    LostZeros { name: SiteName, id: CellName, other: SiteName, other_id: CellName },
+    #[error("`{0}` looks like a row of sums: delete it, {advice}", advice = or_add(.0))]
+    Total(SiteName),
+    #[error("the name `{name}` {damage}")]
+    Damaged { name: SiteName, damage: &'static str },
+    #[error(
+        "`{name}` may be a former name or another spelling of the site `{other}`: write that name, {}",
+        or_add(.name)
+    )]
+    FormerName { name: SiteName, other: SiteName },
+    #[error(transparent)]
+    Invalid(#[from] IdError),
+    #[error(transparent)]
+    Name(#[from] NameError),
+    #[error(transparent)]
+    NotHeld(#[from] NotHeld),
+}
+
 impl<'a> SiteFinder<'a> {
     pub(super) fn new(roster: &'a SitesReply) -> Self {
         let mut finder = Self {
@@ -47,11 +83,11 @@ impl<'a> SiteFinder<'a> {
     }
 
     /// The site of the next row, or the reason why it has none.
-    pub(super) fn find(&mut self, row: &Row) -> Result<Found, String> {
+    pub(super) fn find(&mut self, row: &Row) -> Result<Found, RowError> {
         if row.site.is_empty() {
-            return Err(format!("the column `{SITE_COLUMN}` is empty"));
+            return Err(RowError::Empty);
         }
-        let name: SiteName = row.site.parse().map_err(|error| format!("{error}"))?;
+        let name: SiteName = row.site.parse()?;
 
         let (id, note) = match self.names.find(&name).cloned() {
             Ok(id) => (id, None),
@@ -61,30 +97,49 @@ impl<'a> SiteFinder<'a> {
                 }
                 None => (self.add(&name)?, None),
             },
-            Err(error) => return Err(error.to_string()),
+            Err(error) => return Err(error.into()),
         };
 
         let name = self.names.name(&id).cloned().unwrap_or(name);
         if let Some(first) = self.rows.get(&id) {
-            return Err(format!("duplicate site: `{name}` is in row {first} already"));
+            return Err(RowError::Duplicate { name, first: *first });
         }
         self.rows.insert(id.clone(), row.number);
 
         let existing = self.existing.get(&id);
         if let Some(site) = existing {
             if site.closed_at.is_some() {
-                return Err(format!(
-                    "the site `{name}` is closed: delete the row, {}",
-                    or_add(&name)
-                ));
+                return Err(RowError::Closed(name));
             }
-            check_is_held(site).map_err(|error| error.to_string())?;
+            check_is_held(site)?;
         }
         Ok(Found { is_new: existing.is_none(), id, name, note })
     }
 
+    /// The numbers of those `rows` that name one site exactly, and may have lost the zeros of another. Call it after
+    /// all were [found](Self::find): a site with a row of its own is not the one that they mean.
+    pub(super) fn ambiguous_rows(&self, rows: &[Row]) -> Vec<(usize, RowError)> {
+        let ambiguous = |row: &Row| {
+            let same = self.numbered.get(cell::without_zeros(&row.site)?)?;
+            let (id, name) = same.iter().find(|(id, _)| self.rows.get(id) == Some(&row.number))?;
+            let (other_id, other) = same.iter().find(|(id, full)| {
+                cell::has_lost_zeros(&row.site, full.as_str())
+                    && !self.names.is_closed(id)
+                    && !self.rows.contains_key(id)
+            })?;
+            let why = RowError::LostZeros {
+                name: name.clone(),
+                id: id.clone(),
+                other: other.clone(),
+                other_id: other_id.clone(),
+            };
+            Some((row.number, why))
+        };
+        rows.iter().filter_map(ambiguous).collect()
+    }
+
     /// The only site whose name is the number `name` with more leading zeros, which spreadsheets drop.
-    fn with_more_zeros(&self, name: &SiteName) -> Result<Option<(CellName, SiteName)>, String> {
+    fn with_more_zeros(&self, name: &SiteName) -> Result<Option<(CellName, SiteName)>, RowError> {
         let same = cell::without_zeros(name.as_str()).and_then(|number| self.numbered.get(number));
         // As with names, open sites take precedence over closed ones.
         let (closed, open): (Vec<_>, Vec<_>) =
@@ -94,33 +149,26 @@ impl<'a> SiteFinder<'a> {
             [(id, full)] if cell::has_lost_zeros(name.as_str(), full.as_str()) => {
                 Ok(Some((id.clone(), full.clone())))
             }
-            [(_, other), ..] => Err(format!(
-                "`{name}` differs from the site `{other}` only in leading zeros: write the name \
-                 exactly, {}",
-                or_add(name)
-            )),
+            [(_, other), ..] => {
+                Err(RowError::OtherZeros { name: name.clone(), other: other.clone() })
+            }
         }
     }
 
     /// The id of a new site, unless `name` more likely means something else.
-    fn add(&mut self, name: &SiteName) -> Result<CellName, String> {
+    fn add(&mut self, name: &SiteName) -> Result<CellName, RowError> {
         if TOTALS.contains(&name.folded().trim_end_matches(':')) {
-            return Err(format!("`{name}` looks like a row of sums: delete it, {}", or_add(name)));
+            return Err(RowError::Total(name.clone()));
         }
         if let Some(damage) = cell::damage(name.as_str()) {
-            return Err(format!("the name `{name}` {damage}"));
+            return Err(RowError::Damaged { name: name.clone(), damage });
         }
         // A renamed site has kept the id that it got for its first name.
         if let Some(site) = self.existing.get(&name.preferred_id()) {
-            return Err(format!(
-                "`{name}` may be a former name or another spelling of the site `{}`: write that \
-                 name, {}",
-                site.name,
-                or_add(name)
-            ));
+            return Err(RowError::FormerName { name: name.clone(), other: site.name.clone() });
         }
 
-        let (id, _) = self.names.find_or_add(name).map_err(|error| error.to_string())?;
+        let (id, _) = self.names.find_or_add(name)?;
         self.index_number(&id, name);
         Ok(id)
     }

@@ -75,6 +75,17 @@ fn dropped_leading_zeros_add_no_site_and_change_no_value() {
 }
 
 #[test]
+fn a_number_that_may_mean_two_sites_is_refused_unless_both_have_a_row() {
+    let mesh = Mesh::new(&[("site-42", "42", json!({})), ("site-0042", "0042", json!({}))]);
+    let problems = mesh.plan("site,zip\n42,1\n").problems;
+    assert!(problems[0].why.contains("site-42 or site-0042"), "{problems:?}");
+
+    assert_eq!(mesh.differences("site,zip\nsite-42,1\n"), ["change 42: zip=1"]);
+    assert_eq!(mesh.differences("site,zip\n0042,1\n"), ["change 0042: zip=1"]);
+    assert_eq!(mesh.differences("site,zip\n42,1\n0042,\n"), ["change 42: zip=1"]);
+}
+
+#[test]
 fn a_decimal_comma_changes_no_equal_number_and_is_noted_in_a_new_one() {
     let mesh = Mesh::new(&[("north", "north", json!({ "tax-rate": "7.7" }))]);
     let file = "site;tax-rate\nnorth;7,7\nsouth;8,1\n";
