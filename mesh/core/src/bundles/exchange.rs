@@ -197,11 +197,14 @@ impl Exchange {
         self.advance();
     }
 
-    /// Notes an [outdated](Arrival::Outdated) bundle. Its sender may have been restored, and so have lost the base of this
-    /// cell's inventory. The answer therefore has a whole one.
-    pub fn note_outdated(&mut self) {
-        if self.has_their_base {
+    /// Notes an [outdated](Arrival::Outdated) bundle, whose sender has `seen` this sequence.
+    ///
+    /// The sender may have been restored, and so have lost the base of this cell's inventory. The answer therefore has a
+    /// whole one. If this cell was restored too, only `seen` keeps that answer from being outdated in turn.
+    pub fn note_outdated(&mut self, seen: u64) {
+        if self.has_their_base || self.sequence < seen {
             self.has_their_base = false;
+            self.sequence = self.sequence.max(seen);
             self.advance();
         }
     }
@@ -231,4 +234,34 @@ impl Exchange {
 
 fn hash(tags: &Tags) -> Tag {
     Tag::of(&Digest::of(&tags.iter().flat_map(|tag| tag.0).collect::<Vec<u8>>()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_answer_to_an_outdated_bundle_is_new_even_if_both_ends_were_restored() {
+        // Each end has taken a bundle that the other packed with a clock far ahead, and has forgotten its own.
+        const AHEAD: u64 = 1 << 50;
+        let now = EARLIEST_TIME;
+        let mut office = Exchange::default();
+        office.finish(Trip {
+            index: Digest::of(b"ahead"),
+            sequence: AHEAD,
+            signer: NodeId::from_bytes([1; 32]),
+            packed: UnixMillis(AHEAD),
+            taken: now,
+            items: BTreeMap::new(),
+            is_complete: true,
+        });
+        let mut ship = office.clone();
+
+        let (sequence, seen, _) = office.pack(now, Tags::new(), Vec::new());
+        assert!(sequence < AHEAD);
+        ship.note_outdated(seen);
+
+        let (answer, ..) = ship.pack(now, Tags::new(), Vec::new());
+        assert!(answer > AHEAD);
+    }
 }

@@ -86,7 +86,7 @@ impl Bundles {
         let (mut staged, accepted) = self.stage_head(upload)?;
         let mut accepted = accepted.inspect_err(|why| self.note_refusal(&staged, why))?;
         if matches!(accepted.arrival, Arrival::Outdated { .. }) {
-            accepted.exchange.note_outdated();
+            accepted.exchange.note_outdated(staged.index.seen);
             self.wait(self.share_exchange(&staged.index.from, &accepted.exchange))??;
         }
         if accepted.arrival != Arrival::New {

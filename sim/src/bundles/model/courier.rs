@@ -111,7 +111,7 @@ impl Run {
         }
         self.note(|| format!("{at:?} finds bundle {} {arrival:?}", stick.serial));
         if matches!(arrival, Arrival::Outdated { .. }) {
-            exchange.note_outdated();
+            exchange.note_outdated(accepted.index.seen);
             self.share(at.0, exchange);
             return Ok(());
         }
