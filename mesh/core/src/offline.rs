@@ -8,11 +8,12 @@ mod apps;
 
 use std::collections::BTreeMap;
 
-use wattle_contracts::id::{CellName, Labels, NodeId};
+use wattle_contracts::id::{CellName, Labels, NodeId, SiteName};
 use wattle_contracts::record::{OfflineSite, Record, SiteLine, Summary};
 use wattle_contracts::trust::UnixMillis;
 
 use crate::cells::listing;
+use crate::roster::{SiteTitles, quoted};
 pub use apps::OfflinePilot;
 pub(crate) use apps::is_confined_to;
 
@@ -29,20 +30,21 @@ pub struct OfflineSites {
 pub enum OfflineSiteError {
     /// The cell is its own counterpart.
     #[error("{0} can't exchange bundles with itself: name the connected site with --via")]
-    OwnVia(CellName),
+    OwnVia(SiteName),
     /// The counterpart is offline too.
     #[error("{0} is an offline site itself: name a connected site with --via")]
-    OfflineVia(CellName),
+    OfflineVia(SiteName),
     /// Another site depends on the cell.
     #[error(
         "{cell} exchanges the bundles of the offline site {site}, so it must stay connected: first \
-         assign {site} to another site (wattle bundle offline {site} --via SITE)"
+         assign {site} to another site (wattle bundle offline {} --via SITE)",
+        quoted(.site)
     )]
     Serves {
         /// The cell.
-        cell: CellName,
+        cell: SiteName,
         /// The other site.
-        site: CellName,
+        site: SiteName,
     },
     /// The counterpart names the cell as its own.
     #[error(
@@ -50,9 +52,9 @@ pub enum OfflineSiteError {
     )]
     Mutual {
         /// The cell.
-        cell: CellName,
+        cell: SiteName,
         /// Its counterpart.
-        site: CellName,
+        site: SiteName,
     },
     /// The list of addresses is too long.
     #[error(
@@ -149,23 +151,31 @@ impl OfflineSites {
     }
 
     /// Checks that `cell` may be declared as `site`. Sites form a star around connected cells.
-    pub fn check(&self, cell: &CellName, site: &OfflineSite) -> Result<(), OfflineSiteError> {
+    pub fn check(
+        &self,
+        cell: &CellName,
+        site: &OfflineSite,
+        titles: &SiteTitles,
+    ) -> Result<(), OfflineSiteError> {
         if site.via == *cell {
-            return Err(OfflineSiteError::OwnVia(cell.clone()));
+            return Err(OfflineSiteError::OwnVia(titles.of(cell)));
         }
         if self.contains(&site.via) {
-            return Err(OfflineSiteError::OfflineVia(site.via.clone()));
+            return Err(OfflineSiteError::OfflineVia(titles.of(&site.via)));
         }
         if site.addresses.len() > OfflineSite::MAX_ADDRESSES {
             return Err(OfflineSiteError::TooManyAddresses);
         }
         if self.online.get(&site.via).is_some_and(|other| other.via == *cell) {
-            return Err(OfflineSiteError::Mutual { cell: cell.clone(), site: site.via.clone() });
+            return Err(OfflineSiteError::Mutual {
+                cell: titles.of(cell),
+                site: titles.of(&site.via),
+            });
         }
 
         match self.iter().find(|(_, other)| other.via == *cell && !site.is_online()) {
             Some((other, _)) => {
-                Err(OfflineSiteError::Serves { cell: cell.clone(), site: other.clone() })
+                Err(OfflineSiteError::Serves { cell: titles.of(cell), site: titles.of(other) })
             }
             None => Ok(()),
         }
@@ -198,11 +208,14 @@ mod tests {
         let cell = |name: &str| name.parse::<CellName>().unwrap();
         let sites: OfflineSites =
             [(cell("ship"), OfflineSite::new(cell("hq")))].into_iter().collect();
-        let check = |site, via| sites.check(&cell(site), &OfflineSite::new(cell(via)));
+        let name = |text: &str| text.parse::<SiteName>().unwrap();
+        let titles = SiteTitles::from_iter([(cell("ship"), name("North Star"))]);
+        let check = |site, via| sites.check(&cell(site), &OfflineSite::new(cell(via)), &titles);
         assert_eq!((check("rig", "hq"), check("ship", "port")), (Ok(()), Ok(())));
-        assert_eq!(check("rig", "rig"), Err(OfflineSiteError::OwnVia(cell("rig"))));
-        assert_eq!(check("rig", "ship"), Err(OfflineSiteError::OfflineVia(cell("ship"))));
-        let serves = OfflineSiteError::Serves { cell: cell("hq"), site: cell("ship") };
+        assert_eq!(check("rig", "rig"), Err(OfflineSiteError::OwnVia(name("rig"))));
+        assert_eq!(check("rig", "ship"), Err(OfflineSiteError::OfflineVia(name("North Star"))));
+        let serves = OfflineSiteError::Serves { cell: name("hq"), site: name("North Star") };
+        assert!(serves.to_string().contains("wattle bundle offline 'North Star' --via"));
         assert_eq!(check("hq", "port"), Err(serves));
     }
 
@@ -225,7 +238,11 @@ mod tests {
         assert_eq!(relation("ship", "ferry"), (true, false));
         assert_eq!(relation("hq", "north"), (false, true));
         assert!(sites.exchanges_bundles(&cell("north")));
-        let mutual = OfflineSiteError::Mutual { cell: cell("hq"), site: cell("north") };
-        assert_eq!(sites.check(&cell("hq"), &OfflineSite::new(cell("north"))), Err(mutual));
+        let mutual = OfflineSiteError::Mutual {
+            cell: "hq".parse().unwrap(),
+            site: "north".parse().unwrap(),
+        };
+        let reversed = OfflineSite::new(cell("north"));
+        assert_eq!(sites.check(&cell("hq"), &reversed, &SiteTitles::default()), Err(mutual));
     }
 }

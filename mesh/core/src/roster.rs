@@ -27,7 +27,7 @@ pub use closed::ClosedSites;
 pub use descriptions::{Description, Descriptions};
 pub use moves::PendingMove;
 pub use names::{NameError, SiteNames};
-pub use titles::SiteTitles;
+pub use titles::{SiteTitles, quoted};
 
 /// The sites and members of a mesh.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

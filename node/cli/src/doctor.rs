@@ -58,9 +58,13 @@ impl Doctor {
             Ok(_) => {
                 // The tests take seconds, in which connections may end.
                 let diagnosis = client.post("/v1/diagnosis", &json!({})).await?;
-                let mut findings = check(&client.get("/v1/nodes").await?, &diagnosis);
+                let nodes: NodesReply = client.get("/v1/nodes").await?;
+                let mut findings = check(&nodes, &diagnosis);
+                let titles = nodes.site_titles();
                 let bundles = client.get("/v1/bundles").await.ok();
-                findings.extend(bundles.and_then(|it| bundles::contact(&it, timestamp::now().0)));
+                findings.extend(
+                    bundles.and_then(|it| bundles::contact(&it, &titles, timestamp::now().0)),
+                );
                 let roster = fetch_roster(&client).await.ok();
                 findings.extend(roster.iter().flat_map(closings::due));
                 findings

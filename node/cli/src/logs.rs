@@ -76,6 +76,9 @@ impl LogsVerb {
             let known: BTreeSet<&str> =
                 nodes.nodes.iter().filter_map(|node| site_of(node, &site.label)).collect();
             if !known.contains(site.value.as_str()) {
+                let titles = nodes.site_titles();
+                let known: Vec<&str> =
+                    known.iter().map(|value| titles.title(&site.label, value)).collect();
                 let known =
                     if known.is_empty() { "none".into() } else { listed(known.into_iter()) };
                 bail!("this node knows no node with {site}; it knows these sites: {known}");

@@ -88,11 +88,12 @@ impl Nodes {
 
 /// Removes everything about other cells.
 fn keep_cell(reply: &mut NodesReply, cell: &CellName) -> Result<()> {
-    let cells: BTreeSet<String> = reply.nodes.iter().map(|node| node.cell.to_string()).collect();
+    let cells: BTreeSet<&CellName> = reply.nodes.iter().map(|node| &node.cell).collect();
     ensure!(
-        cells.contains(cell.as_str()),
-        "this node knows no site `{cell}`, only {}",
-        first_few(cells.into_iter().collect())
+        cells.contains(cell),
+        "this node knows no site `{}`, only {}",
+        reply.site_title(cell),
+        first_few(cells.iter().map(|cell| reply.site_title(cell).to_owned()).collect())
     );
     reply.nodes.retain(|node| node.cell == *cell);
     reply.differs.retain(|one| reply.nodes.iter().any(|node| node.id == one.of));
@@ -181,7 +182,11 @@ pub(crate) fn link_warnings(reply: &NodesReply) -> String {
 pub(crate) fn member_notices(reply: &NodesReply) -> Vec<LinkWarning> {
     let names = reply.names();
     let moves = reply.moving.iter().map(|(node, site)| LinkWarning {
-        text: format!("{} is moving to {site}, and still hands over its data", names.short(*node)),
+        text: format!(
+            "{} is moving to {}, and still hands over its data",
+            names.short(*node),
+            reply.site_title(site)
+        ),
         remedy: "if that lasts, see its log, and: wattle store ls".into(),
     });
     let renewers = reply.ending_renewers.iter().map(|(node, until)| {
@@ -244,8 +249,9 @@ fn splits(reply: &NodesReply) -> String {
     let names = reply.names();
     let text = reply.split_cells.iter().map(|(cell, [one, other])| {
         format!(
-            "\nthe site {cell} is split: {} and {} don't reach each other. Check its network; if \
+            "\nthe site {} is split: {} and {} don't reach each other. Check its network; if \
              they are in different places, give each place its own label `cell`\n",
+            reply.site_title(cell),
             names.short(*one),
             names.short(*other)
         )

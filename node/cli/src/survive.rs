@@ -11,14 +11,15 @@ use wattle_node_api::{CutInfo, CutSideInfo, FailureInfo, Loss, SurviveReply};
 
 use super::NodeArgs;
 use super::output::{print, print_json, shown, table};
+use super::site::flag::{self, SiteFlag};
 
 #[derive(Args)]
 pub(super) struct Survive {
     /// An app. Default: all apps.
     app: Option<AppName>,
-    /// Show what goes on and what stops on each side if this site loses its line, such as `cell=north`.
-    #[arg(long, value_name = "LABEL=VALUE")]
-    cut: Option<String>,
+    /// Show what goes on and what stops on each side if this site loses its line, such as `north` or `line=3`.
+    #[arg(id = flag::SITE, long = "cut", value_name = "NAME|LABEL=VALUE", value_parser = SiteFlag::site)]
+    cut: Option<SiteFlag>,
     #[command(flatten)]
     node: NodeArgs,
 }
@@ -26,7 +27,8 @@ pub(super) struct Survive {
 impl Survive {
     pub(super) async fn run(self) -> Result<()> {
         let app = self.app.as_ref().map(|app| format!("app={app}"));
-        let cut = self.cut.as_ref().map(|site| utf8_percent_encode(site, NON_ALPHANUMERIC));
+        let cut = self.cut.as_ref().map(|site| site.label().to_string());
+        let cut = cut.as_ref().map(|site| utf8_percent_encode(site, NON_ALPHANUMERIC));
         let query: Vec<String> =
             app.into_iter().chain(cut.map(|site| format!("cut={site}"))).collect();
         let query = if query.is_empty() { String::new() } else { format!("?{}", query.join("&")) };
@@ -36,7 +38,7 @@ impl Survive {
                 bail!("the node is too old for --cut, which needs Wattle 0.3; upgrade it")
             }
             _ if self.node.json => print_json(&reply),
-            (Some(_), Some(cut)) => print(&cut_text(cut)),
+            (Some(site), Some(cut)) => print(&cut_text(site.typed(), cut)),
             (None, _) => print(&text(&reply)),
         }
     }
@@ -102,8 +104,8 @@ pub(super) fn text(reply: &SurviveReply) -> String {
     text
 }
 
-fn cut_text(CutInfo { sites, inside, outside }: &CutInfo) -> String {
-    let site = shown(&list(sites));
+fn cut_text(site: &str, CutInfo { inside, outside, .. }: &CutInfo) -> String {
+    let site = shown(site);
     let verdict = match (inside.stops.len(), outside.stops.len()) {
         (0, 0) => "nothing that runs on either side stops",
         (_, 0) => "something stops there",

@@ -29,9 +29,8 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use wattle_contracts::bundle::CargoKind;
-use wattle_contracts::id::{CellName, NodeId};
+use wattle_contracts::id::{CellName, NodeId, SiteName};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{Site, SiteRecord as _};
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_net::Mesh;
 use wattle_node_base::state::NodeState;
@@ -92,7 +91,9 @@ impl Bundles {
     fn route_to(&self, peer: &CellName) -> Result<Route, BundleError> {
         let (own, records) = (self.own_cell()?, self.mesh()?.records());
         let route = Route::between(&own, peer, |key| records.get(key));
-        route.ok_or_else(|| BundleError::undeclared(own, peer, &records))
+        route.ok_or_else(|| {
+            BundleError::undeclared(&own, peer, &records, self.state.desired().site_titles())
+        })
     }
 
     fn cargo_of(&self, kind: CargoKind) -> Option<&dyn Cargo> {
@@ -106,10 +107,8 @@ impl Bundles {
     }
 
     /// A site's name, or else its id.
-    fn site_name(&self, cell: &CellName) -> String {
-        let records = self.state.mesh().map(Mesh::records).unwrap_or_default();
-        let site = records.get(&Site::key(cell)).and_then(Site::of);
-        site.map_or_else(|| cell.to_string(), |(_, site)| site.name.to_string())
+    fn site_name(&self, cell: &CellName) -> SiteName {
+        self.state.desired().site_titles().of(cell)
     }
 
     /// Waits until no other bundle is packed or taken, and keeps an upgrade from restarting the node meanwhile.

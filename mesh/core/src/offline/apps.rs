@@ -4,21 +4,27 @@
 
 use std::collections::BTreeSet;
 
-use wattle_contracts::id::{CellName, LabelCondition as _, LabelSelector, Labels, LocalName};
+use wattle_contracts::id::{
+    CellName, LabelCondition as _, LabelSelector, Labels, LocalName, SiteName,
+};
 use wattle_contracts::record::{
     App, ComponentSpec, DuringPartition, ProviderKind, ReplicationMode,
 };
 
 use super::OfflineSites;
 use crate::health::list;
+use crate::roster::SiteTitles;
 
 /// An offline site that `first` selects.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`first` selects the offline site {0}, so every other site would wait for its bundles: choose a connected pilot, or \
-     try the version there with --only cell={0}"
+    "`first` selects the offline site {name}, so every other site would wait for its bundles: choose a connected pilot, or \
+     try the version there with --only cell={id}"
 )]
-pub struct OfflinePilot(CellName);
+pub struct OfflinePilot {
+    id: CellName,
+    name: SiteName,
+}
 
 impl OfflineSites {
     /// Checks that no offline site is among the pilots that `first` selects.
@@ -26,9 +32,12 @@ impl OfflineSites {
         &self,
         first: &LabelSelector,
         nodes: &[&Labels],
+        titles: &SiteTitles,
     ) -> Result<(), OfflinePilot> {
         match self.selected_by(first, nodes).first() {
-            Some(site) if !first.is_empty() => Err(OfflinePilot((*site).clone())),
+            Some(site) if !first.is_empty() => {
+                Err(OfflinePilot { id: (*site).clone(), name: titles.of(site) })
+            }
             _ => Ok(()),
         }
     }
@@ -61,7 +70,7 @@ impl OfflineSites {
     }
 
     /// Warnings about the parts of `app` that don't work across a gap as they do across a network.
-    pub fn warnings(&self, app: &App, nodes: &[&Labels]) -> Vec<String> {
+    pub fn warnings(&self, app: &App, nodes: &[&Labels], titles: &SiteTitles) -> Vec<String> {
         let connected: Vec<_> = nodes.iter().filter(|one| self.site_of(one).is_none()).collect();
         let is_connected = |on: &LabelSelector| connected.iter().any(|labels| on.matches(labels));
         let id = |name: &LocalName| format!("`{}/{name}`", app.name);
@@ -77,7 +86,7 @@ impl OfflineSites {
                     "{} also runs offline at {}, with replicas of its own; if that is intended, write \
                      per = \"cell\", and otherwise on = {{ cell = \"{via}\" }}",
                     id(name),
-                    named(&sites),
+                    named(&sites, titles),
                 ));
             }
             for link in app.links.iter().filter(|link| link.from == *name) {
@@ -99,7 +108,7 @@ impl OfflineSites {
                          durable messages",
                         id(name),
                         id(&link.to),
-                        named(&cut_off),
+                        named(&cut_off, titles),
                     )
                 }));
             }
@@ -112,7 +121,7 @@ impl OfflineSites {
                 format!(
                     "the timer {} needs a majority, and so never fires offline at {}",
                     id(&timer.name),
-                    named(&yielding)
+                    named(&yielding, titles)
                 )
             }));
         }
@@ -125,7 +134,7 @@ impl OfflineSites {
                     "store {} has no tiebreaker offline at {}: it serves there, but fails over only \
                      with three replicas",
                     id(name),
-                    named(&cut_off)
+                    named(&cut_off, titles)
                 )
             }));
         }
@@ -142,8 +151,8 @@ fn is_per_cell(per: &Option<String>) -> bool {
     per.as_deref() == Some(CellName::LABEL)
 }
 
-fn named(sites: &BTreeSet<&CellName>) -> String {
-    list(&sites.iter().map(|cell| cell.as_str()).collect::<Vec<_>>())
+fn named(sites: &BTreeSet<&CellName>, titles: &SiteTitles) -> String {
+    list(&sites.iter().map(|cell| titles.title(CellName::LABEL, cell.as_str())).collect::<Vec<_>>())
 }
 
 #[cfg(test)]
@@ -169,7 +178,10 @@ mod tests {
             let (contract, (name, options)) =
                 ("wasi:keyvalue".parse().unwrap(), Default::default());
             app.links.push(LinkSpec { from, contract, name, to, options });
-            (sites.warnings(&app, &[&office]), sites.needing_units(&app, &[&office]).len())
+            (
+                sites.warnings(&app, &[&office], &SiteTitles::default()),
+                sites.needing_units(&app, &[&office]).len(),
+            )
         };
         let (both, units) = warnings(None, &[]);
         assert!(both[0].starts_with("`shop/web` also runs offline at ship") && units == 1);

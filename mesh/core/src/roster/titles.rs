@@ -15,6 +15,11 @@ impl SiteTitles {
         self.0.extend(Site::of(record).map(|(id, site)| (id.to_string(), site.name)));
     }
 
+    /// The name of the site `id`.
+    pub fn of(&self, id: &CellName) -> SiteName {
+        self.0.get(id.as_str()).cloned().unwrap_or_else(|| id.into())
+    }
+
     /// The recorded name of the site that has this `value` of `label`. Only sites of the label `cell` have one.
     pub fn name(&self, label: &str, value: &str) -> Option<&SiteName> {
         self.0.get(value).filter(|_| label == CellName::LABEL)
@@ -23,5 +28,37 @@ impl SiteTitles {
     /// That name, or else `value`.
     pub fn title<'a>(&'a self, label: &str, value: &'a str) -> &'a str {
         self.name(label, value).map_or(value, SiteName::as_str)
+    }
+}
+
+impl FromIterator<(CellName, SiteName)> for SiteTitles {
+    fn from_iter<I: IntoIterator<Item = (CellName, SiteName)>>(names: I) -> Self {
+        Self(names.into_iter().map(|(id, name)| (id.to_string(), name)).collect())
+    }
+}
+
+/// The name as one word of a shell command.
+pub fn quoted(name: &SiteName) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,/+:@".contains(c);
+    if name.as_str().chars().all(is_plain) {
+        name.to_string()
+    } else {
+        format!("'{}'", name.as_str().replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn advice_quotes_a_name_so_that_a_shell_reads_it_as_text() {
+        for (name, word) in [
+            ("München", "München"),
+            ("Old Town", "'Old Town'"),
+            ("Ann's $(shop)", r"'Ann'\''s $(shop)'"),
+        ] {
+            assert_eq!(quoted(&name.parse().unwrap()), word);
+        }
     }
 }

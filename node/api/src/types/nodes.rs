@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId, SiteName};
 use wattle_contracts::record::OfflineSite;
 use wattle_mesh_core::line;
+use wattle_mesh_core::roster::SiteTitles;
 
 use crate::{MemberStatus, Names, Reachability, Transport};
 
@@ -96,6 +97,11 @@ impl NodesReply {
     /// The name of the site with this id.
     pub fn site_title<'a>(&'a self, id: &'a CellName) -> &'a str {
         self.site_names.get(id).map_or(id.as_str(), SiteName::as_str)
+    }
+
+    /// The names of the sites.
+    pub fn site_titles(&self) -> SiteTitles {
+        self.site_names.clone().into_iter().collect()
     }
 
     /// The names of the nodes.

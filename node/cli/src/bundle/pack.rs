@@ -137,17 +137,22 @@ impl Packed {
         writer: &mut StickWriter,
         requests: Vec<PackRequest>,
     ) {
-        let (mut used, count) = (0, requests.len() as u64);
+        let sites = Sites::fetch(client).await;
+        let count = requests.len() as u64;
+        let mut used = 0;
         for (mut request, left) in requests.into_iter().zip((1..=count).rev()) {
             request.max_size = request.max_size.map(|all| all.saturating_sub(used) / left);
+            let name = sites.name(&request.to);
             match transfer::pack(client, writer, &request).await {
                 Ok(report) => {
-                    let lacks = |what| format!("the bundle for {} lacks {what}", report.to);
+                    let lacks = |what| format!("the bundle for {name} lacks {what}");
                     self.errors.extend(report.failures.iter().map(lacks));
                     used += report.bytes;
                     self.reports.push(report);
                 }
-                Err(error) => self.errors.push(format!("{error:#}")),
+                Err(error) => {
+                    self.errors.push(format!("can't pack a bundle for {name}: {error:#}"))
+                }
             }
         }
     }

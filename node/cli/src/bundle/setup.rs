@@ -94,7 +94,8 @@ impl Setup {
 
         let mut packed = Packed::default();
         let (mut taken, mut answers) = (Vec::new(), Vec::new());
-        for bundle in sync::addressed(&stick, &self.stick, &own, &mut packed.errors)? {
+        let sites = Sites::fetch(&client).await;
+        for bundle in sync::addressed(&stick, &self.stick, &own, &sites, &mut packed.errors)? {
             let from = &bundle.index.from;
             let report = sync::take(&client, &bundle)
                 .await

@@ -49,7 +49,8 @@ impl SyncVerb {
         let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
         let mut errors = Vec::new();
         let mut own: BundlesReply = client.get("/v1/bundles").await?;
-        let bundles = addressed(&stick, &self.stick, &own, &mut errors)?;
+        let sites = Sites::fetch(&client).await;
+        let bundles = addressed(&stick, &self.stick, &own, &sites, &mut errors)?;
         let is_answered = |bundle: &Bundle| !self.no_answer && !bundle.index.is_one_way;
         let writer = bundles.iter().any(is_answered).then(|| stick.writer()).transpose();
         let writer = writer.context(
@@ -63,7 +64,7 @@ impl SyncVerb {
                 Ok(report) => report,
                 Err(error) => {
                     let files = stick.folder().join(format!("{from}.{}.*.index", own.cell));
-                    let name = Sites::fetch(&client).await.name(from);
+                    let name = sites.name(from);
                     errors.push(format!("can't take the bundle from {name}: {error:#}. The next one from there replaces it; to discard it, delete {}", files.display()));
                     // The stick is about to leave. It should take this site's data along, and the reason.
                     if is_answered(bundle) && is_from_office(&client, &own, bundle).await {
@@ -155,6 +156,7 @@ pub(super) fn addressed(
     stick: &Stick,
     path: &Path,
     own: &BundlesReply,
+    sites: &Sites,
     errors: &mut Vec<String>,
 ) -> Result<Vec<Bundle>> {
     let (mut bundles, mut others) = (Vec::new(), Vec::new());
@@ -163,7 +165,9 @@ pub(super) fn addressed(
             Ok((_, index)) if index.mesh() != own.mesh => {
                 others.push(format!("one of another mesh ({})", index.mesh()));
             }
-            Ok((_, index)) if index.to != own.cell => others.push(format!("one for {}", index.to)),
+            Ok((_, index)) if index.to != own.cell => {
+                others.push(format!("one for {}", sites.name(&index.to)))
+            }
             Ok((file, index)) => bundles.push(Bundle { parts: stick.parts(), file, index }),
             Err(_) if named_receiver.is_some_and(|cell| cell != own.cell) => {}
             Err(why) => errors.push(format!(
@@ -177,13 +181,13 @@ pub(super) fn addressed(
         others.dedup();
         let others =
             if others.is_empty() { String::new() } else { format!(", only {}", others.join(", ")) };
-        let (path, cell) = (path.display(), &own.cell);
-        let advice = if is_end(own, cell) {
+        let path = path.display();
+        let advice = if is_end(own, &own.cell) {
             format!(". To send one from here: wattle bundle pack {path}")
         } else {
             String::new()
         };
-        bail!("{path} has no bundle for the site {cell}{others}{advice}");
+        bail!("{path} has no bundle for the site {}{others}{advice}", sites.name(&own.cell));
     }
     // A copy of an older bundle then changes nothing.
     bundles.sort_by_key(|bundle| {

@@ -92,7 +92,7 @@ pub(super) async fn pack(
 ) -> Result<PackReport> {
     let report = receive(client, writer, request).await;
     writer.abort();
-    report.with_context(|| format!("can't pack a bundle for {}", request.to))
+    report
 }
 
 async fn receive(

@@ -206,7 +206,8 @@ fn notices(state: &MeshState, called: &Called, cells: &Cells<'_>) -> Vec<Notice>
     }
     for (cell, [one, other]) in &state.nodes.split_cells {
         let text = format!(
-            "the site {cell} is split: {} and {} don't reach each other",
+            "the site {} is split: {} and {} don't reach each other",
+            state.nodes.site_title(cell),
             name(one),
             name(other)
         );

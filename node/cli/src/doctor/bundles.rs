@@ -1,6 +1,7 @@
 //! The check of a site that exchanges bundles: whether a line or a stick still reaches it.
 
 use wattle_contracts::record::SiteLine;
+use wattle_mesh_core::roster::{SiteTitles, quoted};
 use wattle_node_api::{BundlesReply, OfflineSiteInfo};
 
 use super::Finding;
@@ -10,9 +11,11 @@ use crate::status::ago;
 const DEFAULT_EXPECT_SECONDS: u64 = 30 * 24 * 3600;
 
 /// The contact of the node's site with its office at `now`, if it exchanges bundles with one.
-pub(super) fn contact(bundles: &BundlesReply, now: u64) -> Option<Finding> {
+pub(super) fn contact(bundles: &BundlesReply, titles: &SiteTitles, now: u64) -> Option<Finding> {
     let info = bundles.sites.iter().find(|info| info.site == bundles.cell)?;
     let OfflineSiteInfo { site, via, line, .. } = info;
+    let site = quoted(&titles.of(site));
+    let via = titles.of(via);
     if info.is_connected {
         return Some(Finding::ok("bundles", format!("this site has a line to {via}")));
     }
@@ -69,7 +72,8 @@ mod tests {
             });
             let bundles =
                 json!({ "mesh": MeshId::from_bytes([1; 32]), "cell": "ship", "sites": [site] });
-            contact(&serde_json::from_value(bundles).unwrap(), days * DAY).unwrap().level
+            let bundles = serde_json::from_value(bundles).unwrap();
+            contact(&bundles, &SiteTitles::default(), days * DAY).unwrap().level
         };
 
         assert_eq!(level("sometimes", false, 9), Level::Ok);

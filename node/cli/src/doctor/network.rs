@@ -151,7 +151,8 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
         Finding::problem("membership", text, REMEDY)
     });
     let splits = nodes.split_cells.iter().map(|(cell, parts)| {
-        let text = format!("at the site {cell}, {} don't reach each other", names.all(parts));
+        let site = nodes.site_title(cell);
+        let text = format!("at the site {site}, {} don't reach each other", names.all(parts));
         let remedy =
             "check its network; if they are in different places, give each its own label `cell`";
         Finding::warning("membership", text, remedy)

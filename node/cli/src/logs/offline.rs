@@ -73,7 +73,8 @@ impl OfflineSites {
     ) -> Result<Vec<NodeLine>, ClientError> {
         if self.is_at_site() {
             if let Some(cell) = query.cell.as_ref().filter(|cell| self.is_across(cell)) {
-                eprintln!("this site is offline, and bundles don't bring the logs of {cell} here");
+                let site = nodes.site_title(cell);
+                eprintln!("this site is offline, and bundles don't bring the logs of {site} here");
             }
             return Ok(Vec::new());
         }
@@ -127,10 +128,10 @@ impl OfflineSites {
         let cells = sites.map(|(cell, _)| cell).filter(|cell| !is_in_port(cell));
         let mut cells: Vec<_> =
             cells.filter(|cell| query.cell.is_some() || runs(cell) || has_logged(cell)).collect();
-        let more: Vec<String> =
-            cells.split_off(cells.len().min(MAX_NOTES)).iter().map(ToString::to_string).collect();
+        let more = cells.split_off(cells.len().min(MAX_NOTES));
+        let more: Vec<String> = more.iter().map(|cell| nodes.site_title(cell).to_owned()).collect();
         for cell in cells {
-            eprintln!("{}", note(cell, arrived.get(cell), &names));
+            eprintln!("{}", note(nodes.site_title(cell), arrived.get(cell), &names));
         }
         if !more.is_empty() {
             eprintln!(
@@ -142,15 +143,15 @@ impl OfflineSites {
     }
 }
 
-fn note(cell: &CellName, arrived: Option<&BTreeMap<NodeId, Option<u64>>>, names: &Names) -> String {
+fn note(site: &str, arrived: Option<&BTreeMap<NodeId, Option<u64>>>, names: &Names) -> String {
     let Some(arrived) = arrived else {
         return format!(
-            "{cell} is offline, and no reachable node has taken a bundle with its logs"
+            "{site} is offline, and no reachable node has taken a bundle with its logs"
         );
     };
     let Some(newest) = arrived.values().copied().max().flatten() else {
         return format!(
-            "{cell} is offline: only a part of its logs has fitted into its bundles so far"
+            "{site} is offline: only a part of its logs has fitted into its bundles so far"
         );
     };
     let lagging = arrived.iter().filter(|(_, at)| at.is_none_or(|at| newest - at > MAX_LAG));
@@ -160,5 +161,5 @@ fn note(cell: &CellName, arrived: Option<&BTreeMap<NodeId, Option<u64>>>, names:
     });
     let lagging = first_few(lagging.collect());
     let lagging = if lagging.is_empty() { lagging } else { format!(" ({lagging})") };
-    format!("{cell} is offline: bundles have brought its logs up to {}{lagging}", rfc3339(newest))
+    format!("{site} is offline: bundles have brought its logs up to {}{lagging}", rfc3339(newest))
 }

@@ -182,9 +182,10 @@ impl OutboxHolders {
     /// The lines that name the nodes whose messages are missing from a result.
     pub(super) fn gaps(&self, unanswered: &[UnansweredHolder<'_>]) -> String {
         let line = |UnansweredHolder { holder, why }: &UnansweredHolder<'_>| {
-            let [node, cell] = self.place(holder.node);
-            let (node, why, known) = (shown(&node), shown(why), last_known(holder));
-            format!("{node} (site {cell}) could not be asked: {why}; {known}\n")
+            let node = shown(&self.names.short(holder.node));
+            let site = holder.cell.as_ref().map_or("-", |cell| self.nodes.site_title(cell));
+            let known = last_known(holder);
+            format!("{node} (site {site}) could not be asked: {}; {known}\n", shown(why))
         };
         let partial = self.nodes.partial_note().filter(|_| self.is_partial);
         unanswered.iter().map(line).chain(partial.map(|note| format!("{note}\n"))).collect()

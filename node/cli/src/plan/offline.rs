@@ -13,6 +13,7 @@ pub(super) fn check(
 ) -> (Vec<String>, Vec<String>) {
     let sites: OfflineSites = nodes.offline_sites.clone().into_iter().collect();
     let labels: Vec<_> = nodes.nodes.iter().map(|node| &node.labels).collect();
-    let refusal = sites.check_pilots(&manifest.update.first, &labels).err();
-    (refusal.iter().map(ToString::to_string).collect(), sites.warnings(app, &labels))
+    let titles = nodes.site_titles();
+    let refusal = sites.check_pilots(&manifest.update.first, &labels, &titles).err();
+    (refusal.iter().map(ToString::to_string).collect(), sites.warnings(app, &labels, &titles))
 }

@@ -65,6 +65,11 @@ impl SiteFlag {
         SiteLabel { label: self.typed.label.clone(), value }
     }
 
+    /// The name or value as it was typed.
+    pub(crate) fn typed(&self) -> &str {
+        &self.typed.value
+    }
+
     fn new(label: &str, value: &str, lookup: Lookup) -> Self {
         let typed = SiteLabel { label: label.into(), value: value.into() };
         Self { typed, lookup, id: Arc::default() }

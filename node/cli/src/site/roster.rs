@@ -8,6 +8,7 @@ use clap::Args;
 use http::Method;
 use wattle_contracts::id::{CellName, IdError, SiteName};
 use wattle_contracts::record::{Site, SiteRecord as _};
+pub(crate) use wattle_mesh_core::roster::quoted;
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{
     ChangeReply, Client, ClientError, MemberInfo, RosterSiteInfo, SiteChange, SiteChanges,
@@ -111,16 +112,6 @@ pub(crate) async fn record_name(
     client.declare(Method::PATCH, "/v1/sites", &changes, &asked).await
 }
 
-/// The name as one word of a shell command.
-pub(crate) fn quoted(name: &SiteName) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_.,/+:@".contains(c);
-    if name.as_str().chars().all(is_plain) {
-        name.to_string()
-    } else {
-        format!("'{}'", name.as_str().replace('\'', r"'\''"))
-    }
-}
-
 /// The name of a member, or else its short id.
 pub(crate) fn member_name(member: &MemberInfo) -> String {
     member.name.as_deref().map_or_else(|| member.id.short(), shown)
@@ -129,17 +120,6 @@ pub(crate) fn member_name(member: &MemberInfo) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn advice_quotes_a_name_so_that_a_shell_reads_it_as_text() {
-        for (name, word) in [
-            ("München", "München"),
-            ("Old Town", "'Old Town'"),
-            ("Ann's $(shop)", r"'Ann'\''s $(shop)'"),
-        ] {
-            assert_eq!(quoted(&name.parse().unwrap()), word);
-        }
-    }
 
     #[test]
     fn a_site_is_named_by_its_name_or_as_a_label() {

@@ -113,7 +113,8 @@ impl Cargo for AuditCargo {
             let arriving =
                 Arriving { folder, source: section.node, rights, copies: BTreeMap::new() };
             let arrived = journal::add_frames(arriving, frames, Arriving::add).await?;
-            let (audit, site) = (Arc::clone(&self.audit), turn.route.site.clone());
+            let audit = Arc::clone(&self.audit);
+            let site = self.state.desired().site_titles().of(&turn.route.site);
             on_disk(move || {
                 let mut taken = Taken::default();
                 for (node, mut copy) in arrived.copies {

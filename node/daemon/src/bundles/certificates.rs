@@ -40,9 +40,11 @@ impl Bundles {
                     "wattle mesh renew {node} --days {days} (automatically: wattle mesh renewer NODE --papers {days}d)"
                 )
             };
-            let (name, via) = (self.name_of(*node), &route.declared.via);
+            let name = self.name_of(*node);
+            let site = self.site_name(cell);
+            let via = self.site_name(&route.declared.via);
             format!(
-                "the certificate of {name} in {cell} {end}; in {via}, run this and then pack: {remedy}"
+                "the certificate of {name} in {site} {end}; in {via}, run this and then pack: {remedy}"
             )
         };
         let more = all.len().saturating_sub(MAX_NAMED);

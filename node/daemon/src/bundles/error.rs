@@ -4,13 +4,14 @@ use std::io;
 
 use wattle_contracts::bundle::IndexError;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::CellName;
+use wattle_contracts::id::{CellName, SiteName};
 use wattle_contracts::quantity::format_size;
 use wattle_contracts::record::OfflineSite;
 use wattle_contracts::secret::SecretError;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::bundles::BundleRefusal;
+use wattle_mesh_core::roster::{SiteTitles, quoted};
 use wattle_mesh_net::{PutError, RecordSnapshot};
 use wattle_node_bundle::{FrameError, ReadError};
 use wattle_node_local::timestamp::rfc3339;
@@ -21,14 +22,13 @@ pub(crate) enum BundleError {
     #[error("this node is starting or stopping; run the command again")]
     NotRunning,
     #[error(
-        "{0} is not an offline site; to declare it: wattle bundle offline {0}. If only its line is \
-         down: wattle bundle online {0}"
+        "{site} is not an offline site; to declare it: wattle bundle offline {word}. If only its line is \
+         down: wattle bundle online {word}",
+        word = quoted(.site)
     )]
-    NotOffline(CellName),
-    #[error(
-        "the offline site {site} exchanges bundles only with the cell {via}, and this node is in {own}"
-    )]
-    OtherEnd { site: CellName, via: CellName, own: CellName },
+    NotOffline { site: SiteName },
+    #[error("the offline site {site} exchanges bundles only with {via}, and this node is at {own}")]
+    OtherEnd { site: SiteName, via: SiteName, own: SiteName },
     #[error("this machine's clock says {}: set it, and run the command again", rfc3339(.0.0))]
     ClockUnset(UnixMillis),
     #[error(
@@ -36,7 +36,7 @@ pub(crate) enum BundleError {
          correct the clock that is wrong",
         rfc3339(.now.0), rfc3339(.packed.0)
     )]
-    Clocks { now: UnixMillis, packed: UnixMillis, from: CellName },
+    Clocks { now: UnixMillis, packed: UnixMillis, from: SiteName },
     #[error(
         "--max-size is too small for the inventory and the records about members, which every bundle needs"
     )]
@@ -72,21 +72,28 @@ pub(crate) enum BundleError {
 
 impl BundleError {
     /// The reason why no route leads from the cell `own` to `peer`.
-    pub(super) fn undeclared(own: CellName, peer: &CellName, records: &RecordSnapshot) -> Self {
+    pub(super) fn undeclared(
+        own: &CellName,
+        peer: &CellName,
+        records: &RecordSnapshot,
+        titles: &SiteTitles,
+    ) -> Self {
         let declared =
             |cell| records.get(&OfflineSite::key(cell)).and_then(OfflineSite::offline_or_online);
-        match declared(&own).or_else(|| declared(peer)) {
-            Some((site, declared)) => Self::OtherEnd { site, via: declared.via, own },
-            None => Self::NotOffline(peer.clone()),
+        match declared(own).or_else(|| declared(peer)) {
+            Some((site, declared)) => Self::OtherEnd {
+                site: titles.of(&site),
+                via: titles.of(&declared.via),
+                own: titles.of(own),
+            },
+            None => Self::NotOffline { site: titles.of(peer) },
         }
     }
 
-    /// The refusal of a bundle that the cell `from` has packed.
-    pub(super) fn refused(why: BundleRefusal, from: &CellName) -> Self {
+    /// The refusal of a bundle that the site `from` has packed.
+    pub(super) fn refused(why: BundleRefusal, from: SiteName) -> Self {
         match why {
-            BundleRefusal::Clocks { now, packed } => {
-                Self::Clocks { now, packed, from: from.clone() }
-            }
+            BundleRefusal::Clocks { now, packed } => Self::Clocks { now, packed, from },
             other => Self::Refused(other),
         }
     }

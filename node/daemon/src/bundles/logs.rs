@@ -199,10 +199,11 @@ impl Cargo for LogCargo {
             let copy = on_disk(move || LogCopy::open(folder, held)).await?;
             let copy = journal::add_frames(copy, frames, LogCopy::add).await?;
             let source = section.node.short();
+            let name = self.state.desired().site_titles().of(site);
             let gap = |(app, lines)| {
                 let lines = CargoKind::LOGS.count(lines);
                 format!(
-                    "missing from {source} in {site}: {lines} of {app}; see: wattle logs {app} --cell {site}"
+                    "missing from {source} in {name}: {lines} of {app}; see: wattle logs {app} --cell {site}"
                 )
             };
             Ok(Taken {

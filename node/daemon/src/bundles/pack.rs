@@ -86,7 +86,8 @@ impl Bundles {
         if let Some(why) = &request.not_taken {
             let why = shortened(why, MAX_REFUSAL_BYTES);
             omitted.push(format!(
-                "the outcome of the last bundle from {to}, which it did not take: {why}"
+                "the outcome of the last bundle from {}, which it did not take: {why}",
+                self.site_name(&to)
             ));
         }
         if packed != now {
@@ -357,7 +358,8 @@ impl Packer<'_> {
         {
             if encoding == Encoding::Encrypted && turn.known.recipients.is_empty() {
                 let why = format!(
-                    "no node of {peer} is known to encrypt it for; take a bundle from there first"
+                    "no node of {} is known to encrypt it for; take a bundle from there first",
+                    bundles.site_name(&peer)
                 );
                 return Err(internal(why).into());
             }

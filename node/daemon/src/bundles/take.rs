@@ -152,7 +152,7 @@ impl Bundles {
         let (mesh, cell, now) = (self.mesh()?, &self.own_cell()?, WallClock::default().now());
         let (certificate, rights) = (&mesh.watch_certificate().borrow().clone(), &*mesh.rights());
         check(Receiver { cell, certificate, rights, now })
-            .map_err(|why| BundleError::refused(why, &staged.index.from))
+            .map_err(|why| BundleError::refused(why, self.site_name(&staged.index.from)))
     }
 
     fn accept(self: &Arc<Self>, staged: &Staged) -> Result<Accepted, BundleError> {
@@ -185,7 +185,8 @@ impl Bundles {
         self.state.wake_scheduler();
         self.take_records(records, &mut tally)?;
         if review.is_from_future {
-            let (now, from) = (WallClock::default().now(), index.from.clone());
+            let now = WallClock::default().now();
+            let from = self.site_name(&index.from);
             let why = BundleError::Clocks { now, packed: index.packed, from };
             tally.failures.push(format!("its newest records wait, since {why}"));
         }

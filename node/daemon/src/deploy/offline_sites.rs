@@ -5,6 +5,7 @@ use wattle_contracts::record::{App, OfflineSite, RecordBody, ReplicationMode, Si
 use wattle_contracts::wire::{RELEASE_0_3, RELEASE_0_4};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::offline::OfflineSites;
+use wattle_mesh_core::roster::quoted;
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_net::{JoinTarget, Mesh, View};
 use wattle_node_base::change_error::ChangeError;
@@ -23,28 +24,33 @@ impl Deployer {
         let _one_by_one = self.declaring.lock().await;
         let mesh = self.state.mesh_started().map_err(|error| ChangeError::Node(error.message))?;
         let desired = self.refresher.fresh_desired_state();
-        let checked = desired.offline_sites().check(cell, site);
-        checked.map_err(|why| ChangeError::Invalid(why.to_string()))?;
-        for address in &site.addresses {
-            address.parse::<JoinTarget>().map_err(|why| ChangeError::Invalid(why.to_string()))?;
-        }
+        let titles = desired.site_titles();
+        let name = titles.of(cell);
+        let via = titles.of(&site.via);
+        let word = quoted(&name);
         let view = mesh.view();
-        if !view.nodes.values().any(|node| node.cell == site.via) {
-            return Err(ChangeError::Unknown(format!(
-                "no node of the site {} is known, so nothing could exchange bundles with {cell}; \
-                 see: wattle node ls",
-                site.via
-            )));
-        }
+
         // The declaration of an offline site makes its office a hub; that of an online one does not.
         let is_own_leaf = site.via == self.state.cell() && !self.state.holds_all_sites();
         if site.is_online() && (is_own_leaf || view.leaves.contains(&site.via)) {
             return Err(ChangeError::Unknown(format!(
-                "{} lacks the values and secrets of other sites, so it can't pack bundles for \
-                 {cell}: run this at a central site, such as the office",
-                site.via
+                "{via} lacks the values and secrets of other sites, so it can't pack bundles for \
+                 {name}: run this at a central site, such as the office"
             )));
         }
+
+        let checked = desired.offline_sites().check(cell, site, titles);
+        checked.map_err(|why| ChangeError::Invalid(why.to_string()))?;
+        for address in &site.addresses {
+            address.parse::<JoinTarget>().map_err(|why| ChangeError::Invalid(why.to_string()))?;
+        }
+        if !view.nodes.values().any(|node| node.cell == site.via) {
+            return Err(ChangeError::Unknown(format!(
+                "no node of the site {via} is known, so nothing could exchange bundles with {name}; \
+                 see: wattle node ls"
+            )));
+        }
+
         let behind = members_behind(mesh, RELEASE_0_3).await;
         if let Some(node) = behind.first() {
             return Err(ChangeError::Unknown(format!(
@@ -60,10 +66,9 @@ impl Deployer {
             if site.line.is_never() { None } else { older_node(mesh, [cell, &site.via]).await };
         if let Some(node) = older.as_ref().filter(|_| site.line == SiteLine::Sometimes) {
             return Err(ChangeError::Unknown(format!(
-                "--dial needs Wattle 0.4 at {cell} and at {}, and the node {node} is not known to \
+                "--dial needs Wattle 0.4 at {name} and at {via}, and the node {node} is not known to \
                  have it, so nothing was changed: upgrade it first (wattle mesh upgrade), or revoke \
-                 it if it is gone for good",
-                site.via
+                 it if it is gone for good"
             )));
         }
 
@@ -71,11 +76,11 @@ impl Deployer {
         if site.is_online() {
             return Ok(vec![match older {
                 None => format!(
-                    "if the site has no contact, a stick tells it to dial: wattle bundle pack STICK --for {cell}"
+                    "if the site has no contact, a stick tells it to dial: wattle bundle pack STICK --for {word}"
                 ),
                 Some(node) => format!(
                     "the node {node} is not known to have Wattle 0.4, so a stick may not tell the \
-                     site. If only the site can dial: wattle bundle offline {cell}, upgrade it by \
+                     site. If only the site can dial: wattle bundle offline {word}, upgrade it by \
                      stick, and repeat this"
                 ),
             }]);
@@ -86,8 +91,8 @@ impl Deployer {
         let mut notes = self.offline_warnings(&sites, apps);
         notes.extend(stranded_stores(&desired, &view, cell).map(|store| {
             format!(
-                "store `{store}` has data at {cell}, which other sites can no longer use; to move it: \
-                 wattle bundle online {cell}, and then wattle store mv"
+                "store `{store}` has data at {name}, which other sites can no longer use; to move it: \
+                 wattle bundle online {word}, and then wattle store mv"
             )
         }));
         Ok(notes)
@@ -101,7 +106,10 @@ impl Deployer {
     ) -> Vec<String> {
         let view = self.state.view().unwrap_or_default();
         let nodes: Vec<_> = view.nodes.values().map(|node| &node.about.labels).collect();
-        apps.into_iter().flat_map(|app| sites.warnings(app, &nodes)).collect()
+        let desired = self.state.desired();
+        apps.into_iter()
+            .flat_map(|app| sites.warnings(app, &nodes, desired.site_titles()))
+            .collect()
     }
 
     /// Ends the declaration, so that `cell` is dialled again, and exchanges no more bundles.
@@ -112,7 +120,8 @@ impl Deployer {
     ) -> Result<Vec<String>, ChangeError> {
         let desired = self.refresher.fresh_desired_state();
         if desired.offline_sites().offline_or_online(cell).is_none() {
-            let why = format!("{cell} is not an offline site; see: wattle bundle status");
+            let name = desired.site_titles().of(cell);
+            let why = format!("{name} is not an offline site; see: wattle bundle status");
             return Err(ChangeError::NotThere(why));
         }
         self.change(signer, OfflineSite::key(cell), RecordBody::Tombstone).await?;

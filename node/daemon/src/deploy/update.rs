@@ -78,7 +78,7 @@ impl Deployer {
         let (desired, is_paused) = (self.state.desired(), request.pause);
         let offline = desired.offline_sites();
         let labels: Vec<_> = nodes.iter().map(|(labels, _)| *labels).collect();
-        offline.check_pilots(&policy.first, &labels)?;
+        offline.check_pilots(&policy.first, &labels, desired.site_titles())?;
         let skips_window = request.now;
         let asked =
             UpdateRequest { policy, is_paused, skips_window, only, nodes: &nodes, offline, now };

@@ -98,7 +98,7 @@ impl MeshSnapshot<'_> {
         } else {
             let down = self.already_down(deployment, &apps);
             let down = down.or_else(|| tolerance.missing.first().map(|(need, _)| missing(need)));
-            summary(&tolerance, down, machines, &names)
+            summary(&tolerance, down, machines, &names, self.desired.site_titles())
         };
         let single = tolerance.single.iter().map(|(node, needs)| (vec![*node], needs));
         let pairs = tolerance.pairs.iter().map(|((one, other), needs)| (vec![*one, *other], needs));

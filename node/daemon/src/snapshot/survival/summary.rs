@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_mesh_core::fault_tolerance::{FaultTolerance, Need, SiteNeed};
+use wattle_mesh_core::roster::SiteTitles;
 use wattle_node_api::Names;
 
 /// Maximum number of machines, or groups of alike machines, that are named.
@@ -14,6 +15,7 @@ pub(super) fn summary(
     down: Option<String>,
     machines: usize,
     names: &Names,
+    titles: &SiteTitles,
 ) -> String {
     let FaultTolerance { single, pairs, .. } = tolerance;
     let (fresh, remaining, exceptions) = match (single.len(), pairs.len()) {
@@ -25,12 +27,12 @@ pub(super) fn summary(
             let pairs = pairs.iter().map(|((one, other), needs)| {
                 (format!("{} and {}", names.short(*one), names.short(*other)), needs)
             });
-            let named = named(pairs, "two machines", "on those two");
+            let named = named(pairs, "two machines", "on those two", titles);
             ("Any one machine may fail", "any one may fail", format!(", but not both of {named}"))
         }
         (count, _) => {
             let single = single.iter().map(|(node, needs)| (names.short(*node), needs));
-            let named = named(single, "one machine", "on it");
+            let named = named(single, "one machine", "on it", titles);
             match machines {
                 1 => ("The only machine may not fail", "none may fail", format!(": {named}")),
                 _ if machines == count => {
@@ -53,21 +55,24 @@ fn named<'n, 'a: 'n>(
     machines: impl Iterator<Item = (String, &'n BTreeSet<SiteNeed<'a>>)>,
     some: &str,
     there: &str,
+    titles: &SiteTitles,
 ) -> String {
     let (mut named, mut at_sites) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for (name, needs) in machines {
         match needs.first() {
-            Some((need, Some(site))) => at_sites.entry(need).or_default().push((name, site.name)),
+            Some((need, Some(site))) => at_sites.entry(need).or_default().push((name, *site)),
             Some((need, None)) => named.push(format!("{name}: {}", dependence(need, there))),
             None => {}
         }
     }
     let alike = at_sites.into_iter().map(|(need, machines)| {
         // A quorum depends on several machines of each site.
-        let sites: BTreeSet<&str> = machines.iter().map(|(_, site)| *site).collect();
+        let sites: BTreeSet<_> = machines.iter().map(|(_, site)| *site).collect();
         let names: Vec<&str> = machines.iter().map(|(name, _)| name.as_str()).collect();
         let place = match sites.first() {
-            Some(site) if sites.len() == 1 => format!("{} at {site}", names.join(", or ")),
+            Some(site) if sites.len() == 1 => {
+                format!("{} at {}", names.join(", or "), titles.title(site.label, site.name))
+            }
             _ => format!("{some} at each of {} sites", sites.len()),
         };
         format!("{place}: {}", dependence(need, there))
@@ -120,8 +125,9 @@ mod tests {
         let (db, short) = (names.short(one), names.short(other));
         let store = |site| BTreeSet::from([(Need::Store("shop/carts".parse().unwrap()), site)]);
         let web = BTreeSet::from([(Need::Component("shop/web".parse().unwrap()), None)]);
-        let said =
-            |tolerance: &FaultTolerance<'_>, machines| summary(tolerance, None, machines, &names);
+        let said = |tolerance: &FaultTolerance<'_>, machines| {
+            summary(tolerance, None, machines, &names, &SiteTitles::default())
+        };
 
         let mut tolerance = FaultTolerance::default();
         assert_eq!(said(&tolerance, 4), "Any two machines may fail at once");
@@ -144,7 +150,13 @@ mod tests {
         let at = |name| store(Some(SiteRef { label: "cell", name }));
         tolerance.single = [(one, at("north")), (other, at("south"))].into();
         assert_eq!(
-            summary(&tolerance, Some("shop fails at west".into()), 5, &names),
+            summary(
+                &tolerance,
+                Some("shop fails at west".into()),
+                5,
+                &names,
+                &SiteTitles::default()
+            ),
             "Right now, shop fails at west. Of the machines that are up, any one may fail, except one machine at \
              each of 2 sites: shop's store carts is on it"
         );
