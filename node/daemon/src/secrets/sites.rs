@@ -4,7 +4,6 @@
 //! secret is also sealed to, and that all sites reach. It does so as soon as it joins, and records the key that it
 //! gets, since it may be cut off when its component first reads the secret or when it restarts.
 
-use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use wattle_mesh_net::{Mesh, NodeView};
 use wattle_node_base::pace::Pace;
 use wattle_node_base::refresh::StateRefresher;
 
-use super::{SecretService, bound_site, owner};
+use super::{SecretService, owner};
 
 /// Maximum number of custodians of a secret, besides the node through which it is put.
 pub(super) const CUSTODIANS: usize = 2;
@@ -95,12 +94,12 @@ impl SecretService {
             }
             _ => None,
         });
-        let bound = LazyCell::new(|| bound_site(&mesh.roster(), self.state.id()));
+        let bound = mesh.rights().bound_labels(self.state.id()).site();
         let needed = secrets.filter(|(about, secret, version)| {
             let owner = owner(desired, &about.component);
             owner.is_ok_and(|owner| {
                 let is_fetched_early = match about.site() {
-                    Some(site) => *bound == Some(site),
+                    Some(site) => bound == Some(site),
                     None => is_offline || owner.per().is_some(),
                 };
                 is_fetched_early && owner.may_run_on(desired.labels())
