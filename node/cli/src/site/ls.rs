@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use wattle_mesh_core::roster::SiteNames;
 use wattle_node_api::{MemberStatus, RosterSiteInfo, SitesReply};
 
 use super::roster::fetch_roster;
@@ -28,13 +29,14 @@ impl Ls {
 fn describe(roster: &SitesReply) -> String {
     let mut sites: Vec<&RosterSiteInfo> = roster.sites.iter().collect();
     sites.sort_by_cached_key(|site| (site.closed_at.is_some(), site.name.folded()));
-    let rows: Vec<[String; 5]> = sites.into_iter().map(row).collect();
+    let names = roster.names();
+    let rows: Vec<[String; 5]> = sites.into_iter().map(|site| row(site, &names)).collect();
 
     let partial = if roster.partial { format!("\n{PARTIAL}\n") } else { String::new() };
     table(["SITE", "ID", "STATE", "MACHINES", "NOTE"], &rows) + &partial
 }
 
-fn row(site: &RosterSiteInfo) -> [String; 5] {
+fn row(site: &RosterSiteInfo, names: &SiteNames) -> [String; 5] {
     let count = site.members.len();
     let has = |status: MemberStatus| {
         site.members.iter().filter(|member| member.status.as_ref() == Some(&status)).count()
@@ -47,7 +49,10 @@ fn row(site: &RosterSiteInfo) -> [String; 5] {
     };
 
     let has_claims = site.members.iter().any(|member| !member.claimed.is_empty());
+    // Two sides of a partition can give one name to two sites.
+    let is_ambiguous = site.closed_at.is_none() && names.find(&site.name).is_err();
     let remarks = [
+        (is_ambiguous, "name used twice: rename one by its id"),
         (site.is_closing_due, "handed over: repeat `wattle site close`"),
         (site.offline, "exchanges bundles"),
         (has_claims, "claimed labels"),
