@@ -9,6 +9,7 @@ mod closed;
 pub mod closing;
 mod descriptions;
 mod moves;
+pub mod moving;
 mod names;
 pub mod rebuild;
 #[cfg(test)]

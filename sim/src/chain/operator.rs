@@ -16,6 +16,7 @@ use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::rollout::UpdateRequest;
 use wattle_mesh_core::roster::closing::{ClosingFacts, ClosingMember, ClosingStep, StoreSpread};
+use wattle_mesh_core::roster::moving::MoveFacts;
 use wattle_mesh_core::roster::rebuild::RebuildFacts;
 use wattle_mesh_core::statement::Backlog;
 use wattle_mesh_core::stores::CopiedSite;
@@ -267,21 +268,53 @@ impl Run {
         }
     }
 
-    /// `site move`, of a till that is not the last one of its shop.
+    /// `site move`, of a till of a shop.
     pub(super) fn move_till(&mut self, from: &CellName) {
         let members = self.members(from);
         let targets =
             self.shops.iter().filter(|(id, it)| *id != from && !it.is_ship && !it.is_closed);
         let Some(to) = targets.map(|(id, _)| id.clone()).choose(&mut self.rng) else { return };
-        if members.len() < 2 || self.shops[from].is_ship || self.members(&to).len() >= MAX_TILLS {
+        if self.shops[from].is_ship || self.members(&to).len() >= MAX_TILLS {
             return;
         }
 
-        let till = members[self.rng.random_range(0..members.len())];
-        let mut binding = self.machines[OFFICE].rights().binding_to_change(self.machines[till].id);
-        binding.move_between(from, &to);
-        self.log.push(format!("site move {till} from {from} to {to}"));
-        self.declare(binding.key(), binding.to_body());
+        let till = match members.as_slice() {
+            [] => return,
+            [only] => *only,
+            several => several[self.rng.random_range(0..several.len())],
+        };
+        let binding = self.move_facts(till, from).binding_to(&to);
+        self.log
+            .push(format!("site move {till} from {from} to {to}: {:?}", binding.as_ref().err()));
+        if let Ok(binding) = binding {
+            self.declare(binding.key(), binding.to_body());
+        }
+    }
+
+    fn move_facts(&self, till: usize, from: &CellName) -> MoveFacts {
+        let office = &self.machines[OFFICE];
+        let machine = &self.machines[till];
+        let store = &self.shops[from].store;
+        let members: Vec<&Machine> =
+            self.members(from).into_iter().map(|it| &self.machines[it]).collect();
+        let is_drained = |member: &&Machine| {
+            let record = office.get(&DrainReport::key(member.id));
+            record.and_then(|it| DrainReport::of(it, from)).is_some_and(|it| it.is_drained())
+        };
+        let with_replica = self.shops.iter().filter(|(_, it)| it.store.tills.contains(&till));
+
+        MoveFacts {
+            node: machine.id,
+            binding: office.rights().binding_to_change(machine.id),
+            runs_at: machine.cell.clone(),
+            from: from.clone(),
+            members: members.iter().map(|it| (it.id, it.cell == *from)).collect(),
+            is_draining: office.knows_closing_of(from) && !members.iter().all(is_drained),
+            stores: Vec::from_iter((!store.tills.is_empty()).then(|| instance_at(from).store)),
+            // The office has a copy of each shop's store.
+            only_copy: None,
+            replicas: with_replica.map(|(site, _)| instance_at(site)).collect(),
+        }
     }
 
     /// `site rebuild`, after a fire or as a repetition. The operator consents only to the revocation of burnt machines.

@@ -198,6 +198,11 @@ impl Run {
     fn handover(&self, number: usize) -> Handover {
         let machine = &self.machines[number];
         let site = &machine.cell;
+        let stays = |node: NodeId| machine.site_of(node).as_ref() == Some(site);
+        if machine.knows_closing_of(site) && !self.machines.iter().any(|it| stays(it.id)) {
+            return Handover::SetAside;
+        }
+
         let member = |voter: usize| Member {
             id: voter as u64,
             node: self.machines[voter].id,
@@ -207,7 +212,6 @@ impl Run {
         let voters = self.voters(site, &self.shops[site].store.tills);
         let members: Vec<Member> = voters.iter().copied().map(member).collect();
 
-        let stays = |node: NodeId| machine.site_of(node).as_ref() == Some(site);
         let is_in_contact = |node: NodeId| {
             voters.iter().any(|it| self.machines[*it].id == node && self.reaches(number, *it))
         };

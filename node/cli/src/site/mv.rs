@@ -5,16 +5,18 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::wire::RELEASE_0_4;
-use wattle_node_api::{Client, MemberStatus, NodeInfo, NodesReply, RosterSiteInfo};
+use wattle_mesh_core::roster::moving::MoveFacts;
+use wattle_node_api::{Client, MemberInfo, MemberStatus, NodeInfo, NodesReply, RosterSiteInfo};
 
 use super::ls::PARTIAL;
 use super::roster::{Consent, NamedSite, fetch_roster, quoted};
+use super::survey::fetch_machines;
 use crate::NodeArgs;
 use crate::operator::{Signer, put};
 use crate::output::{print_outcome, shown};
@@ -66,11 +68,13 @@ impl Move {
             let signer = self.signer.read(&self.node)?;
             let plan = MovePlan { node, name: &name, from, to };
             plan.check_releases(&nodes)?;
-            let holdings = plan.check_stores(&client).await?;
-            self.consent.ask(&plan.consequences(&holdings))?;
+            let holdings = Holdings::of(&client, node.id).await?;
+            let facts = plan.facts(&client, &nodes, member, &holdings).await?;
+            let binding = facts.binding_to(&to.id).with_context(|| {
+                format!("can't move {name} from `{}`, and nothing was changed", from.name)
+            })?;
 
-            let mut binding = member.binding.clone();
-            binding.move_between(&from.id, &to.id);
+            self.consent.ask(&plan.consequences(&facts, &holdings))?;
             put(&client, &signer, binding.key(), binding.to_body()).await?;
         }
 
@@ -125,49 +129,45 @@ impl MovePlan<'_> {
         Ok(())
     }
 
-    /// Refuses a move that would take data from the old site. Returns the node's data.
-    async fn check_stores(&self, client: &Client) -> Result<Holdings> {
-        let Self { node, name, from, .. } = self;
+    async fn facts(
+        &self,
+        client: &Client,
+        nodes: &NodesReply,
+        member: &MemberInfo,
+        holdings: &Holdings,
+    ) -> Result<MoveFacts> {
+        let Self { node, from, .. } = self;
         let site = format!("{}={}", CellName::LABEL, from.id);
         let mut stores = declared_stores(client, &[("site", &site)]).await?;
         stores
             .retain(|it| it.instance.site.is_some() && it.per.as_deref() == Some(CellName::LABEL));
         stores.retain(|it| !it.homes.is_empty() || it.replication.is_some());
-        let with_data: Vec<String> =
-            stores.iter().map(|it| it.instance.store.to_string()).collect();
-        if from.members.len() == 1 && !with_data.is_empty() {
-            let site = quoted(&from.name);
-            bail!(
-                "{name} is the last machine of `{}`, which has data in {}, so nothing was changed. \
-                 If the site has only got another name: wattle site rename {site} NAME. If it has \
-                 ended: wattle site close {site}, and join the machine as a new node",
-                from.name,
-                with_data.join(", ")
-            );
-        }
 
-        let holdings = Holdings::of(client, node.id).await?;
-        if let Some(store) = holdings.only_copy() {
-            bail!(
-                "{name} has the only copy of {store}, so nothing was changed: move that to a node \
-                 that stays (wattle store mv {store} --to NODE), and repeat this command"
-            );
-        }
-
-        // Its new site may be a leaf, which the others neither reach nor share their data with.
-        let mut replicas = holdings.replicas().iter().map(|(instance, _)| instance);
-        if let Some(copy) = replicas.find(|instance| instance.is_of_other_cell(from.id.as_str())) {
-            bail!(
-                "{name} is the tiebreaker of {copy}, and that copy must not go to another site, so \
-                 nothing was changed: revoke the node (wattle access revoke NODE), and join the \
-                 machine there with a new data folder"
-            );
-        }
-        Ok(holdings)
+        let is_draining =
+            from.closed_at.is_some() && !fetch_machines(client, &from.id).await?.is_drained();
+        let members = from.members.iter().map(|it| (it.id, !nodes.moving.contains_key(&it.id)));
+        Ok(MoveFacts {
+            node: node.id,
+            binding: member.binding.clone(),
+            runs_at: node.cell.clone(),
+            from: from.id.clone(),
+            members: members.collect(),
+            is_draining,
+            stores: stores.into_iter().map(|it| it.instance.store).collect(),
+            only_copy: holdings.only_copy().cloned(),
+            replicas: holdings.replicas().iter().map(|(instance, _)| instance.clone()).collect(),
+        })
     }
 
-    fn consequences(&self, holdings: &Holdings) -> String {
+    fn consequences(&self, facts: &MoveFacts, holdings: &Holdings) -> String {
         let Self { name, from, to, .. } = self;
+        if facts.runs_at == to.id {
+            return format!(
+                "This withdraws the move of {name} to `{}`. If it has left `{}` meanwhile, it moves back.\n",
+                from.name, to.name
+            );
+        }
+
         let mut text =
             format!("The node {name} will move from `{}` to `{}`.\n", from.name, to.name);
         for (instance, serves_without) in
@@ -187,7 +187,7 @@ impl MovePlan<'_> {
             to.id,
             to.name
         );
-        let staying = from.members.len().saturating_sub(1);
+        let staying = facts.staying();
         let _ = writeln!(
             text,
             "Its undelivered messages still count for `{}`, which keeps {staying} machine(s).",
