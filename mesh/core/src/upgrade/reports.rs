@@ -21,6 +21,10 @@ pub struct Reports {
     nodes: BTreeMap<NodeId, UpgradeReport>,
     /// The nodes whose reports reach only their own leaf and the hubs.
     in_leaves: BTreeSet<NodeId>,
+    /// The nodes that were moved away from the site in their report. Their next report may be held up at the new site.
+    moved: BTreeSet<NodeId>,
+    /// The time of each site's latest report.
+    last_reported: BTreeMap<CellName, UnixMillis>,
     outcomes: BTreeMap<NodeId, UpgradeOutcome>,
     closed: ClosedSites,
 }
@@ -65,6 +69,13 @@ impl Reports {
         for record in records {
             let writer = record.version.writer;
             if let Some(report) = UpgradeReport::of(record).filter(|it| counts(writer, it)) {
+                if rights.binding(writer).is_some_and(|it| it.former_sites.contains(&report.cell)) {
+                    reports.moved.insert(writer);
+                }
+                let written = record.version.at.written();
+                let last = reports.last_reported.entry(report.cell.clone()).or_insert(written);
+                *last = written.max(*last);
+
                 reports.add_report(writer, report, leaf_of(record).is_some());
             } else if let Some(mut outcome) = UpgradeOutcome::of(record)
                 && is_member(writer)
@@ -164,7 +175,7 @@ impl Reports {
             Peer {
                 node: one.node,
                 is_alive: one.is_alive,
-                is_neighbour: one.cell == cell,
+                is_neighbour: one.cell == cell && (one.is_alive || !self.moved.contains(&one.node)),
                 report: report.map(|report| (report.upgrade, report.state)),
                 place: report.and_then(|report| report.place.clone()),
             }
@@ -220,6 +231,8 @@ impl Reports {
         let reports: BTreeMap<NodeId, &UpgradeReport> = of_site.collect();
         let has_ticket =
             |report: &UpgradeReport| report.place.as_ref().is_some_and(|it| it.ticket.is_some());
+        let is_recent = |at: UnixMillis| wall <= at.plus(trial_time(upgrade));
+        let last_reported = self.last_reported.get(cell).copied().unwrap_or(id.written());
         let is_pending = |one: &Seen<'_>| {
             let report = reports.get(&one.node).copied();
             if one.is_alive {
@@ -227,13 +240,16 @@ impl Reports {
             }
             // Its claim may not have arrived.
             report.is_some_and(|report| match one.last_contact {
-                Some(at) => !report.state.is_final() && wall <= at.plus(trial_time(upgrade)),
-                None => has_ticket(report),
+                Some(at) => !report.state.is_final() && is_recent(at),
+                None => has_ticket(report) && is_recent(last_reported),
             })
+        };
+        let is_on_trial = |(node, report): (&NodeId, &&UpgradeReport)| {
+            report.state.has_turn() && (!self.moved.contains(node) || is_recent(last_reported))
         };
 
         reports.values().any(|report| report.state == UpgradeState::Done)
-            && !reports.values().any(|report| report.state.has_turn())
+            && !reports.iter().any(is_on_trial)
             && !seen.iter().filter(|one| one.cell == cell).any(is_pending)
     }
 

@@ -99,7 +99,7 @@ pub struct Peer {
     pub node: NodeId,
     /// Whether it is alive.
     pub is_alive: bool,
-    /// Whether it is in this node's site.
+    /// Whether it is in this node's site. One that has gone silent after a move away from it is not.
     pub is_neighbour: bool,
     /// The upgrade and state in its last report.
     pub report: Option<(Hlc, UpgradeState)>,
