@@ -7,6 +7,7 @@
 
 mod supply;
 mod values;
+mod zone;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,6 +21,7 @@ pub use values::{
     ValueProblem, check_values, declared_values, fill_values, lacking_values, reads_values,
     unfit_values,
 };
+pub use zone::site_zone;
 
 /// The site of a node's own instance of a component or provider. A shared one has all nodes in it.
 #[derive(Debug, Clone, Copy, Default)]

@@ -19,8 +19,7 @@ use tokio::time::{sleep, timeout};
 use wattle_contracts::artifact;
 use wattle_contracts::id::{CellName, ComponentId, Digest, NodeId};
 use wattle_contracts::record::{
-    Hlc, ReleaseFile, Revoked, SiteRecord as _, SiteValues, Upgrade, UpgradePlace, UpgradeReport,
-    UpgradeState, WindowWaiver,
+    Hlc, ReleaseFile, Revoked, Upgrade, UpgradePlace, UpgradeReport, UpgradeState, WindowWaiver,
 };
 use wattle_mesh_core::upgrade::{
     Attempts, ContactWatch, Delay, Release, Standing, Surroundings, Trial, Turn, Turns,
@@ -83,14 +82,6 @@ fn report_of(records: &RecordSnapshot, node: NodeId) -> Option<UpgradeReport> {
 /// The last permission to switch outside a window.
 fn waiver_of(records: &RecordSnapshot) -> Option<WindowWaiver> {
     WindowWaiver::of(records.get(&WindowWaiver::key())?)
-}
-
-/// The time zone of the site `cell`, if it has one.
-fn zone_of(records: &RecordSnapshot, cell: &CellName) -> Option<String> {
-    let (_, site) = SiteValues::of(records.get(&SiteValues::key(cell))?)?;
-    site.values
-        .into_iter()
-        .find_map(|(name, zone)| (name.as_str() == SiteValues::ZONE).then_some(zone))
 }
 
 impl Upgrader {
@@ -231,7 +222,10 @@ impl Upgrader {
             self.report_at(id, state, reason, Some(turns.place().clone())).await;
 
             sleep(CHECK_INTERVAL).await;
-            if matches!(turn, Turn::Wait(Delay::Failed | Delay::Pilots | Delay::Window)) {
+            if matches!(
+                turn,
+                Turn::Wait(Delay::Failed | Delay::Pilots | Delay::Window | Delay::NoZone)
+            ) {
                 _ = timeout(IDLE_CHECK_INTERVAL, records.changed()).await;
             }
         }

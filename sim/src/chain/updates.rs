@@ -9,19 +9,20 @@ use wattle_contracts::id::{
     NodeId, PublisherKey,
 };
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, Record, RecordKey, ReleaseVersion, SiteRecord as _, SiteValues,
-    Upgrade, UpgradeOutcome, UpgradePlace, UpgradeReport, UpgradeState, ValuePlace, ValueUse,
-    Version, Window,
+    App, ComponentSpec, Hlc, Record, RecordKey, ReleaseVersion, SiteValues, Upgrade,
+    UpgradeOutcome, UpgradePlace, UpgradeReport, UpgradeState, ValuePlace, ValueUse, Version,
+    Window,
 };
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::rollout::{self, Health, KeptVersions, Output, Rollouts};
 use wattle_mesh_core::roster::ClosedSites;
+use wattle_mesh_core::sites::site_zone;
 use wattle_mesh_core::timers::JOIN_TIME;
 use wattle_mesh_core::upgrade::{self, Opening, Reports, Seen, Turn, Turns, Vote};
 
 use super::machine::{Machine, Power, labels_at};
 use super::oracles::Oracle;
-use super::{HOUR_MILLIS, Mutant, OFFICE, ROUND, Run};
+use super::{HOUR_MILLIS, Mutant, OFFICE, ROUND, Run, ZONES};
 use crate::simulated_mesh::clock::BEGINNING;
 
 /// The local hours of the maintenance window.
@@ -163,12 +164,6 @@ impl Machine {
         let mut closed = ClosedSites::default();
         self.current().for_each(|record| closed.add(record));
         Reports::of(self.current(), self.rights(), &closed)
-    }
-
-    fn zone(&self) -> Option<String> {
-        let (_, site) = SiteValues::of(self.get(&SiteValues::key(&self.cell))?)?;
-        let name: ConfigName = SiteValues::ZONE.parse().unwrap();
-        site.values.get(&name).cloned()
     }
 }
 
@@ -334,9 +329,7 @@ impl Run {
     fn switch_release(&mut self, number: usize, release: ReleaseVersion) {
         self.log.push(format!("{number} switches to Wattle {release}"));
         let machine = &self.machines[number];
-        // A till that lacks its site's values does not know the local hour, and sells nothing.
-        let is_at_work = number == OFFICE || machine.zone().is_some();
-        if is_at_work && !self.is_in_window(&machine.cell) {
+        if !self.is_in_window(&machine.cell) {
             self.fail(Oracle::Window, format!("{number} switches to Wattle {release}"));
         }
 
@@ -366,7 +359,10 @@ impl Run {
 
         let reports = machine.upgrade_reports();
         let seen = self.seen_by(number);
-        let zone = machine.zone();
+        let zone = match number {
+            OFFICE => Some(ZONES[0].0.to_owned()),
+            _ => site_zone(&machine.cell, |key| machine.get(key)),
+        };
         let opening = if self.is_broken(Mutant::UpgradeIgnoresWindow) {
             Opening::Now
         } else {

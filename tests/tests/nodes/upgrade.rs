@@ -203,7 +203,7 @@ async fn shops_wait_for_their_window_and_the_pilot_and_hear_of_a_rollback_in_ano
     declare.arg("--key").arg(mesh.key());
     declare.args(["--pilot", "north", "--window", "0 2 29 2 *", "--for", "1min", "--no-wait"]);
     let (code, said) = finished(declare).await;
-    assert!(code == Some(0) && said.contains("is in UTC: hq, south;"), "{said}");
+    assert!(code == Some(0) && said.contains("no time zone, so they wait: hq, south;"), "{said}");
     for part in ["outside its maintenance window", "-02-29 02:00 Asia/Tokyo", "the pilot has not"] {
         prints(&office, ["upgrade", "status"], part).await;
     }

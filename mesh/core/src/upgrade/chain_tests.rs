@@ -429,8 +429,14 @@ fn a_late_pilot_does_not_use_up_the_latest_time_of_the_other_sites() {
     let outcome = UpgradeOutcome { upgrade: ID, piloted_at: Some(at(300)), failure: None };
     reports.add_outcome(NodeId::from_bytes([0; 32]), outcome);
 
-    let opening = |site| Opening::of(ID, &upgrade, &reports, None, &cell(site), None, at(310));
-    assert_eq!((opening(1), opening(2)), (Opening::Now, Opening::At(at(360))));
+    let opening =
+        |site, zone| Opening::of(ID, &upgrade, &reports, None, &cell(site), zone, at(310));
+    assert_eq!(opening(1, Some("UTC")), Opening::Now);
+    assert_eq!(opening(2, Some("UTC")), Opening::At(at(360)));
+
+    // Without a time zone, only the latest time ends the wait.
+    assert_eq!(opening(1, None), Opening::Now);
+    assert_eq!(opening(2, None), Opening::NoZone);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The maintenance window of an upgrade, at one site.
 
+use std::time::Duration;
+
 use wattle_contracts::id::CellName;
 use wattle_contracts::record::{Hlc, Upgrade, WindowWaiver};
 use wattle_contracts::schedule::ScheduleError;
@@ -17,6 +19,8 @@ pub enum Opening {
     At(UnixMillis),
     /// Its window does not open again.
     Never,
+    /// It has no time zone, or that has not reached this node yet. A window in UTC could open at its noon.
+    NoZone,
     /// Its window can't be computed.
     Invalid(ScheduleError),
 }
@@ -37,7 +41,13 @@ impl Opening {
             return Self::Now;
         }
 
-        match window.next_switch(zone, reports.admitted_at(id, upgrade, cell, wall), wall) {
+        let admitted = reports.admitted_at(id, upgrade, cell, wall);
+        if zone.is_none() && window.zone.is_none() {
+            let latest = window.latest_seconds.map(|it| admitted.plus(Duration::from_secs(it)));
+            return if latest.is_some_and(|at| at <= wall) { Self::Now } else { Self::NoZone };
+        }
+
+        match window.next_switch(zone, admitted, wall) {
             Ok(Some(at)) if at <= wall => Self::Now,
             Ok(Some(at)) => Self::At(at),
             Ok(None) => Self::Never,

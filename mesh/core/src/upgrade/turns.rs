@@ -144,6 +144,9 @@ pub enum Delay {
     /// Its window is closed.
     #[error("it is outside its maintenance window")]
     Window,
+    /// It does not know the local time.
+    #[error("its maintenance window can't open without the time zone of its site")]
+    NoZone,
     /// Its window can't be computed.
     #[error("its maintenance window can't open: {0}")]
     InvalidWindow(ScheduleError),
@@ -429,6 +432,7 @@ fn own_delay(around: &Surroundings) -> Option<Delay> {
         (_, Some(why), _) => Some(Delay::Program(why.clone())),
         (Gate::Pilots, ..) => Some(Delay::Pilots),
         (.., Opening::At(_) | Opening::Never) => Some(Delay::Window),
+        (.., Opening::NoZone) => Some(Delay::NoZone),
         (.., Opening::Invalid(error)) => Some(Delay::InvalidWindow(error.clone())),
         _ if around.is_cut_off => Some(Delay::CutOff),
         _ => around.is_busy.then_some(Delay::Busy),

@@ -26,7 +26,7 @@ pub struct UpgradeReply {
     /// The permission to switch outside the upgrade's window, if an admin has given one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiver: Option<WindowWaiver>,
-    /// The unfinished sites whose window is in UTC, because they have no value `zone`.
+    /// The unfinished sites whose window can't open, because they have no value `zone`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub sites_without_zone: BTreeSet<CellName>,
 }

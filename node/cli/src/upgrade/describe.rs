@@ -54,8 +54,9 @@ pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
     let sites = reply.offline_sites.iter().filter(|site| {
         let mut nodes = reply.nodes.iter().filter(|node| node.cell == **site).peekable();
         // A node that waits for anything else than the record gives a reason.
-        let lacks_it =
-            |node: &NodeUpgrade| node.state == UpgradeState::Waiting && node.reason.is_none();
+        let lacks_it = |node: &NodeUpgrade| {
+            node.is_offline && node.state == UpgradeState::Waiting && node.reason.is_none()
+        };
         upgrade.covers(site) && (nodes.peek().is_none() || nodes.any(lacks_it))
     });
     let mut notes: Vec<String> = sites
@@ -70,7 +71,9 @@ pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
         notes.push(format!("unreachable nodes upgrade when they return: {away}"));
     }
 
-    if reply.awaits_pilots {
+    if let Some(why) = unable_pilot(reply) {
+        notes.push(why);
+    } else if reply.awaits_pilots {
         let pilots = listed(upgrade.pilots.iter().map(|id| site(reply, id)), ", ");
         notes.push(format!(
             "the other sites begin once the release has proven itself at {pilots}; to choose another pilot, repeat \
@@ -94,13 +97,30 @@ pub(super) fn absentees(reply: &UpgradeReply) -> Vec<String> {
     notes
 }
 
-/// A note about the sites whose window is in UTC for lack of a time zone, if there are any.
+/// The advice if all nodes of a pilot have finished without the release, or if no pilot has a node any more.
+pub(super) fn unable_pilot(reply: &UpgradeReply) -> Option<String> {
+    let pilots = &reply.upgrade.as_ref().filter(|_| reply.awaits_pilots)?.release.pilots;
+    let is_unable = |pilot: &&CellName| {
+        let mut nodes = reply.nodes.iter().filter(|node| node.cell == **pilot).peekable();
+        nodes.peek().is_some()
+            && nodes.all(|node| matches!(node.state, UpgradeState::OptedOut | UpgradeState::Unable))
+    };
+
+    let why = if !reply.partial && !reply.nodes.iter().any(|node| pilots.contains(&node.cell)) {
+        format!("the pilot {} is closed, or has no machine", site(reply, pilots.first()?))
+    } else {
+        let pilot = pilots.iter().find(is_unable)?;
+        format!("no node of the pilot {} can run the release", site(reply, pilot))
+    };
+    Some(format!("{why}, so the other sites wait: repeat the upgrade with another pilot, or none"))
+}
+
+/// A note about the sites that wait for a time zone, if there are any.
 pub(super) fn missing_zones(reply: &UpgradeReply) -> Option<String> {
     let sites = listed(reply.sites_without_zone.iter().map(|id| site(reply, id)), ", ");
     (!sites.is_empty()).then(|| {
         format!(
-            "these sites have no time zone, so their window is in UTC: {sites}; to set one: wattle site set NAME \
-             zone=Europe/Berlin"
+            "these sites have no time zone, so they wait: {sites}; to set one: wattle site set NAME zone=Europe/Berlin"
         )
     })
 }

@@ -11,7 +11,7 @@ use wattle_mesh_core::upgrade::trial_time;
 use wattle_node_api::{Client, NodeUpgrade, UpgradeReply};
 
 use super::PATH;
-use super::describe::{absentees, covered, failure, line, listed, site, summary};
+use super::describe::{absentees, covered, failure, line, listed, summary, unable_pilot};
 use crate::output::{notes, shown};
 use crate::transfers::Arrivals;
 
@@ -94,12 +94,8 @@ async fn follow_nodes(
         if let Some(failed) = failure(&reply) {
             break Err(anyhow!("the upgrade has stopped: {}", line(failed)));
         }
-        if let Some(pilot) = unable_pilot(&reply) {
-            break Err(anyhow!(
-                "no node of the pilot {} can run the release, so the other sites wait: repeat the upgrade with another \
-                 pilot; see: wattle mesh upgrade status",
-                site(&reply, pilot)
-            ));
+        if let Some(why) = unable_pilot(&reply) {
+            break Err(anyhow!("{why}; see: wattle mesh upgrade status"));
         }
 
         let is_awaited = |node: &&NodeUpgrade| {
@@ -163,25 +159,16 @@ pub(crate) async fn settle(client: &Client, cell: &CellName, wait: Duration) -> 
 /// Whether `node` waits for its window, or for a pilot that is across an air gap or waits for its own window.
 fn is_postponed(reply: &UpgradeReply, node: &NodeUpgrade) -> bool {
     let Some(pilots) = reply.upgrade.as_ref().map(|it| &it.release.pilots) else { return false };
+    let awaits_window = |node: &NodeUpgrade| {
+        node.window.is_some()
+            || (node.state == UpgradeState::Waiting
+                && reply.sites_without_zone.contains(&node.cell))
+    };
     let is_held = |pilot: &CellName| {
         let mut nodes = reply.nodes.iter().filter(|other| other.cell == *pilot).peekable();
-        nodes.peek().is_none() || nodes.any(|other| other.window.is_some() || other.is_offline)
+        nodes.peek().is_none() || nodes.any(|other| awaits_window(other) || other.is_offline)
     };
     let awaits_pilots =
         reply.awaits_pilots && node.state == UpgradeState::Waiting && !pilots.contains(&node.cell);
-    node.window.is_some() || (awaits_pilots && pilots.iter().any(is_held))
-}
-
-/// A pilot whose nodes have all finished without the release, or the first one if none has a node any more.
-fn unable_pilot(reply: &UpgradeReply) -> Option<&CellName> {
-    let pilots = &reply.upgrade.as_ref().filter(|_| reply.awaits_pilots)?.release.pilots;
-    if !reply.partial && !reply.nodes.iter().any(|node| pilots.contains(&node.cell)) {
-        return pilots.first();
-    }
-
-    pilots.iter().find(|pilot| {
-        let mut nodes = reply.nodes.iter().filter(|node| node.cell == **pilot).peekable();
-        nodes.peek().is_some()
-            && nodes.all(|node| matches!(node.state, UpgradeState::OptedOut | UpgradeState::Unable))
-    })
+    awaits_window(node) || (awaits_pilots && pilots.iter().any(is_held))
 }

@@ -18,7 +18,7 @@ use crate::units::lifetime;
 #[derive(Args)]
 pub(super) struct WindowArgs {
     /// Switch only from the times of this cron pattern on, such as '0 2 * * *'. Each site reads it in the time zone
-    /// of its value `zone`.
+    /// of its value `zone`, and waits if it has none.
     #[arg(long, value_name = "CRON", requires = "open_for")]
     window: Option<String>,
     /// The time for which the window stays open, such as 3h.

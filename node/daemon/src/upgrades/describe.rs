@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{Hlc, OfflineSite, Upgrade, UpgradeReport, UpgradeState};
-use wattle_contracts::schedule::Schedule;
 use wattle_mesh_core::roster::{ClosedSites, Roster};
+use wattle_mesh_core::sites::site_zone;
 use wattle_mesh_core::upgrade::{Opening, Reports};
 use wattle_mesh_net::{Mesh, NodeStatus, RecordSnapshot, View, WallClock};
 use wattle_node_api::{DeclaredUpgrade, NodeUpgrade, UpgradeOpening, UpgradeReply};
 
-use super::{declared, waiver_of, zone_of};
+use super::{declared, waiver_of};
 use crate::apps::signer;
 
 /// The sources of the nodes' rows.
@@ -109,8 +109,10 @@ impl Sources<'_> {
 
         let name = seen.and_then(|seen| seen.name.clone());
         let version = report.map(|report| report.version.clone());
-        let is_offline = cell != *self.own_cell
+        let is_across_gap = cell != *self.own_cell
             && (self.offline_sites.contains(self.own_cell) || self.offline_sites.contains(&cell));
+        // A ship in port has a line.
+        let is_offline = is_across_gap && seen.is_none_or(|seen| self.view.is_offline(seen));
         Some(NodeUpgrade {
             node,
             name: name.or_else(|| report?.name.clone()).or_else(|| member?.name.clone()),
@@ -144,17 +146,16 @@ fn add_windows(
             && (!reply.partial || node.cell == *own_cell)
     };
     for node in reply.nodes.iter_mut().filter(waits) {
-        let zone = window.zone.clone().or_else(|| zone_of(records, &node.cell));
+        let zone = window.zone.clone().or_else(|| site_zone(&node.cell, |key| records.get(key)));
         let waiver = reply.waiver.as_ref();
-        if zone.is_none() && !waiver.is_some_and(|waiver| waiver.covers(id, &node.cell)) {
-            reply.sites_without_zone.insert(node.cell.clone());
-        }
-
-        if let Opening::At(at) =
-            Opening::of(id, upgrade, reports, waiver, &node.cell, zone.as_deref(), wall)
-        {
-            let zone = zone.unwrap_or_else(|| Schedule::DEFAULT_ZONE.into());
-            node.window = Some(UpgradeOpening { opens_at: at.0, zone });
+        match Opening::of(id, upgrade, reports, waiver, &node.cell, zone.as_deref(), wall) {
+            Opening::At(at) => {
+                node.window = zone.map(|zone| UpgradeOpening { opens_at: at.0, zone });
+            }
+            Opening::NoZone => {
+                reply.sites_without_zone.insert(node.cell.clone());
+            }
+            Opening::Now | Opening::Never | Opening::Invalid(_) => {}
         }
     }
 }

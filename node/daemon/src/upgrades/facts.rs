@@ -5,12 +5,13 @@ use wattle_contracts::id::{CellName, ComponentId};
 use wattle_contracts::record::{Hlc, Site, SiteRecord as _, StoreInstance, Upgrade};
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_mesh_core::desired_state::Target;
+use wattle_mesh_core::sites::site_zone;
 use wattle_mesh_core::upgrade::{Baseline, Contact, Opening, Reports, Seen, Surroundings, Vote};
 use wattle_mesh_net::{NodeStatus, NodeView, RecordSnapshot, View, WallClock};
 use wattle_node_api::{Client, Status, UpgradeReply};
 use wattle_node_stores::ProviderAccess as _;
 
-use super::{Upgrader, waiver_of, zone_of};
+use super::{Upgrader, waiver_of};
 
 impl Upgrader {
     /// The state of the other nodes in the upgrade `id`, and of the stores that this node shares with them.
@@ -29,7 +30,7 @@ impl Upgrader {
         let votes = self.votes(&records);
 
         let waiver = waiver_of(&records);
-        let zone = zone_of(&records, &cell);
+        let zone = site_zone(&cell, |key| records.get(key));
         let wall = WallClock::default().now();
         Surroundings {
             gate: reports.gate(id, upgrade, &cell),
