@@ -35,6 +35,9 @@ use crate::stores::seeds;
 
 const STEPS: usize = 40;
 
+/// The seeds that have found a fault. They join the sample of the tests.
+const REGRESSIONS: [u64; 6] = [108, 571, 770, 1212, 1542, 1897];
+
 /// The time that one round of all machines takes.
 const ROUND: Duration = Duration::from_secs(5);
 
@@ -272,7 +275,9 @@ fn office_cell() -> CellName {
 #[test]
 fn a_year_of_steps_in_any_order_loses_no_sale_and_leaves_no_site_behind() {
     let failed = |seed| Some((seed, Run::new(seed, None).run().violation?));
-    let found: Vec<_> = Remembered::default().during(|| seeds(8).filter_map(failed).collect());
+    let is_sample = std::env::var_os("WATTLE_MODEL_SEEDS").is_none();
+    let all = seeds(8).chain(REGRESSIONS.into_iter().filter(|_| is_sample));
+    let found: Vec<_> = Remembered::default().during(|| all.filter_map(failed).collect());
     let Some((seed, _)) = found.first() else { return };
 
     let story = Run::new(*seed, None).run().story();

@@ -140,7 +140,7 @@ impl Run {
                     self.pack_stick(false);
                     (0..self.sticks.len()).for_each(|_| self.take_stick(0));
                 }
-                self.close(site, false);
+                self.close(site, self.shops[site].is_abandoned);
             }
         }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use wattle_contracts::id::{CellName, Labels, NodeId};
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::RecordKey;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::roster::{ClosedSites, RosterMember};
@@ -38,7 +38,7 @@ pub(super) fn complete(
         for node in reply.nodes.iter_mut().filter(|node| is_silent(node)) {
             if let Some(member) = roster.member(node.id).filter(|member| member.is_described()) {
                 node.name = node.name.take().or_else(|| member.name.clone());
-                node.labels = labels(member);
+                node.labels = member.labels();
                 node.cell = member.site();
             }
         }
@@ -93,10 +93,6 @@ fn is_joining(mesh: &Mesh, node: NodeId, now: UnixMillis) -> bool {
     record.is_none_or(|record| now <= record.version.at.written().plus(JOINING_TIME))
 }
 
-fn labels(member: &RosterMember) -> Labels {
-    member.claimed.clone().into_iter().chain(member.bound.clone()).collect()
-}
-
 /// A member of which only the roster knows.
 fn absent(
     mesh: &Mesh,
@@ -129,7 +125,7 @@ fn absent(
         rtt_micros: None,
         addresses: Vec::new(),
         found_by: NodeInfo::FOUND_BY_ROSTER.into(),
-        labels: labels(member),
+        labels: member.labels(),
         version: String::new(),
         reads: mesh.reported_version(id),
         http: None,
