@@ -9,7 +9,6 @@ mod closed;
 pub mod closing;
 mod descriptions;
 mod moves;
-pub mod moving;
 mod names;
 pub mod rebuild;
 #[cfg(test)]
@@ -26,7 +25,7 @@ use crate::cells::listing;
 use crate::rights::Rights;
 pub use closed::ClosedSites;
 pub use descriptions::{Description, Descriptions};
-pub use moves::PendingMove;
+pub use moves::{MoveFacts, MoveRefusal, PendingMove};
 pub use names::{NameError, SiteNames};
 pub use titles::{SiteTitles, quoted};
 

@@ -5,19 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::Rng as _;
 use rand::seq::IteratorRandom as _;
 use wattle_contracts::bundle::RecordBatch;
-use wattle_contracts::id::{CellName, ConfigName, LabelSelector, Labels, SiteName};
+use wattle_contracts::id::{CellName, ConfigName, LabelSelector, Labels, NodeId, SiteName};
 use wattle_contracts::record::{
     App, AppVersion, DrainReport, OfflineSite, RebuildSource, RecordBody, RecordKey, Revocation,
     Revoked, Site, SiteClosing, SiteLine, SiteRebuild, SiteRecord, SiteValues, StoreRebuild,
     UpdatePolicy, Upgrade,
 };
-use wattle_mesh_core::homes::HomeDirectory;
 use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::rollout::UpdateRequest;
-use wattle_mesh_core::roster::closing::{ClosingFacts, ClosingMember, ClosingStep, StoreSpread};
-use wattle_mesh_core::roster::moving::MoveFacts;
+use wattle_mesh_core::roster::closing::{
+    CarriedCopy, ClosingFacts, ClosingMember, ClosingStep, DRAINED_REASON, StoreSpread,
+};
 use wattle_mesh_core::roster::rebuild::RebuildFacts;
+use wattle_mesh_core::roster::{MoveFacts, PendingMove};
 use wattle_mesh_core::statement::Backlog;
 use wattle_mesh_core::stores::CopiedSite;
 
@@ -220,12 +221,12 @@ impl Run {
     }
 
     /// `access revoke`. Returns whether it was not interrupted.
-    fn revoke(&mut self, number: usize) -> bool {
+    fn revoke(&mut self, number: usize, reason: &str) -> bool {
         let id = self.machines[number].id;
         let office = &self.machines[OFFICE];
         let own = office.current().chain(office.lost()).filter(|it| it.version.writer == id);
         let retained = own.map(|record| record.fingerprint().unwrap()).collect();
-        let body = RecordBody::Revocation(Revocation { reason: String::new(), retained });
+        let body = RecordBody::Revocation(Revocation { reason: reason.into(), retained });
 
         self.log.push(format!("revoke {number}"));
         let is_revoked = self.declare(RecordKey::Revocation(Revoked::Node(id)), body);
@@ -235,22 +236,32 @@ impl Run {
         is_revoked
     }
 
-    /// The machines that the roster lists elsewhere, and that have not left `site` yet. They delay its closing or rebuild.
-    fn leaving(&self, site: &CellName) -> Vec<usize> {
-        let is_leaving = |number: &usize| {
-            let machine = &self.machines[*number];
-            machine.cell == *site
-                && self.machines[OFFICE].site_of(machine.id).is_some_and(|to| to != *site)
-        };
-        (0..self.machines.len()).filter(is_leaving).collect()
+    /// The moves of members that do not run at their new sites yet, each with its machine.
+    fn moves(&self) -> impl Iterator<Item = (usize, PendingMove)> {
+        self.machines.iter().enumerate().filter_map(|(number, machine)| {
+            let to = self.machines[OFFICE].site_of(machine.id).filter(|to| *to != machine.cell)?;
+            Some((number, PendingMove { node: machine.id, from: machine.cell.clone(), to }))
+        })
     }
 
+    /// Revokes the burnt machines of `site`, also those that were to leave it.
     pub(super) fn revoke_burnt(&mut self, site: &CellName) {
-        for member in [self.members(site), self.leaving(site)].concat() {
+        let leaving = self.moves().filter(|(_, it)| it.from == *site).map(|(number, _)| number);
+        for member in [self.members(site), leaving.collect()].concat() {
             if self.machines[member].power == Power::Burnt {
-                self.revoke(member);
+                self.revoke(member, "");
             }
         }
+    }
+
+    /// The revoked machines that belonged to `site`, or last ran there.
+    fn revoked_at(&self, site: &CellName) -> BTreeSet<NodeId> {
+        let rights = self.machines[OFFICE].rights();
+        let is_of_site = |machine: &&Machine| {
+            machine.cell == *site || rights.bound_labels(machine.id).site().as_ref() == Some(site)
+        };
+        let revoked = self.machines.iter().filter(|machine| rights.is_revoked(machine.id));
+        revoked.filter(is_of_site).map(|machine| machine.id).collect()
     }
 
     /// Replaces a till that has delivered its receipts, and that its store can spare.
@@ -263,7 +274,7 @@ impl Run {
             && self.store_status(site, till).can_spare(machine.id);
         if is_spare && !self.shops[site].is_closed {
             self.stop(till, Power::Off);
-            self.revoke(till);
+            self.revoke(till, "");
             self.staff(site);
         }
     }
@@ -295,21 +306,20 @@ impl Run {
         let office = &self.machines[OFFICE];
         let machine = &self.machines[till];
         let store = &self.shops[from].store;
-        let members: Vec<&Machine> =
-            self.members(from).into_iter().map(|it| &self.machines[it]).collect();
-        let is_drained = |member: &&Machine| {
-            let record = office.get(&DrainReport::key(member.id));
-            record.and_then(|it| DrainReport::of(it, from)).is_some_and(|it| it.is_drained())
-        };
+        let closing = self.closing_facts(from);
+        let is_drained =
+            |it: &ClosingMember| it.report.as_ref().is_some_and(DrainReport::is_drained);
         let with_replica = self.shops.iter().filter(|(_, it)| it.store.tills.contains(&till));
 
         MoveFacts {
             node: machine.id,
             binding: office.rights().binding_to_change(machine.id),
-            runs_at: machine.cell.clone(),
             from: from.clone(),
-            members: members.iter().map(|it| (it.id, it.cell == *from)).collect(),
-            is_draining: office.knows_closing_of(from) && !members.iter().all(is_drained),
+            members: closing.members.iter().map(|member| member.node).collect(),
+            moves: self.moves().map(|(_, pending)| pending).collect(),
+            is_draining: closing.is_closed
+                && !closing.has_begun_revoking
+                && !closing.members.iter().all(is_drained),
             stores: Vec::from_iter((!store.tills.is_empty()).then(|| instance_at(from).store)),
             // The office has a copy of each shop's store.
             only_copy: None,
@@ -324,22 +334,23 @@ impl Run {
         if shop.is_closed || (!shop.needs_rebuild && last.is_none()) {
             return;
         }
-        if !self.leaving(site).is_empty() {
+        if self.moves().any(|(_, pending)| pending.delays(site, false)) {
             return self.revoke_burnt(site);
         }
 
         let members = self.members(site);
-        let is_left = |till: &usize| members.contains(till) && self.reaches(OFFICE, *till);
-        let directory = HomeDirectory::read(self.machines[OFFICE].current());
-        let facts = RebuildFacts {
+        let mut facts = RebuildFacts {
             members: members
                 .iter()
                 .map(|it| (self.machines[*it].id, self.reaches(OFFICE, *it)))
                 .collect(),
-            revoked: directory.revoked_at(site).map(|(node, _)| node).collect(),
+            revoked: self.revoked_at(site),
             last: last.as_ref(),
-            has_lost_store: !shop.store.tills.iter().any(is_left),
+            has_lost_store: false,
         };
+        let replicas: Vec<NodeId> =
+            shop.store.tills.iter().map(|it| self.machines[*it].id).collect();
+        facts.has_lost_store = facts.is_lost(&[], &replicas);
         let plan = facts.plan();
         self.log.push(format!("site rebuild {site}: {plan:?}"));
 
@@ -360,7 +371,7 @@ impl Run {
                 .insert(instance_at(site).store, StoreRebuild { source, after: shop.store.epoch });
         }
         if self.declare(SiteRebuild::key(site), order.to_body())
-            && old.into_iter().all(|machine| self.revoke(machine))
+            && old.into_iter().all(|machine| self.revoke(machine, ""))
         {
             self.staff(site);
         }
@@ -368,7 +379,7 @@ impl Run {
 
     /// `site close`, as far as it gets without waiting.
     pub(super) fn close(&mut self, site: &CellName, abandons: bool) {
-        if !self.leaving(site).is_empty() {
+        if self.moves().any(|(_, pending)| pending.delays(site, !abandons)) {
             return self.revoke_burnt(site);
         }
 
@@ -386,7 +397,7 @@ impl Run {
                 self.shop(site).is_abandoned |= abandons;
                 for node in nodes {
                     let number = self.machines.iter().position(|it| it.id == node).unwrap();
-                    if self.revoke(number) {
+                    if self.revoke(number, if abandons { "" } else { DRAINED_REASON }) {
                         self.machines[number].is_abandoned = abandons;
                     }
                 }
@@ -415,15 +426,21 @@ impl Run {
 
         let reported =
             members.iter().filter_map(|it| report(*it)).map(|it| it.version.at.written());
-        let reported = reported.max();
+        let packed = shop.store.carried.map(|copy| copy.taken);
+        let carried = CarriedCopy { line: SiteLine::Sometimes, packed, reported: reported.max() };
         let spread = StoreSpread {
             has_copy: shop.store.lengths.contains_key(&OFFICE),
-            is_copy_old: shop.is_ship && shop.store.carried.map(|copy| copy.taken) < reported,
+            is_copy_old: shop.is_ship && carried.is_old(),
             ..StoreSpread::default()
         };
         let is_founded = !shop.store.tills.is_empty();
+        let was_drained = |node: NodeId| {
+            let body = office.get(&RecordKey::Revocation(Revoked::Node(node))).map(|it| &it.body);
+            matches!(body, Some(RecordBody::Revocation(it)) if it.reason == DRAINED_REASON)
+        };
         ClosingFacts {
             is_closed: office.knows_closing_of(site),
+            has_begun_revoking: self.revoked_at(site).into_iter().any(was_drained),
             is_offline: shop.is_ship && !members.iter().any(|it| self.reaches(OFFICE, *it)),
             members: members.iter().copied().map(member).collect(),
             stores: is_founded.then(|| (instance_at(site), spread.fate())).into_iter().collect(),

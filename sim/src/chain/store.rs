@@ -12,7 +12,7 @@ use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::deployment::StoreStatus;
 use wattle_mesh_core::homes::HomeDirectory;
-use wattle_mesh_core::roster::rebuild::LostStore;
+use wattle_mesh_core::roster::rebuild::{LostStore, has_left};
 use wattle_mesh_core::stores::{CopyAge, Handover, newest_copy};
 
 use super::machine::Power;
@@ -149,14 +149,14 @@ impl Run {
 
         let directory = HomeDirectory::read(office.current());
         let store = &self.shops[site].store;
-        let is_member =
-            |till: &usize| office.site_of(self.machines[*till].id).as_ref() == Some(site);
+        let instance = instance_at(site);
+        let stays = |till: &usize| !has_left(office.rights(), self.machines[*till].id, &instance);
         let lost = LostStore {
             epoch: store.epoch,
-            has_replica: store.tills.iter().any(is_member),
+            has_replica: store.tills.iter().any(stays),
             has_new_machine: self.reached_at(site).is_some(),
         };
-        directory.rebuilds().get(&instance_at(site)).is_some_and(|order| lost.is_due(order))
+        directory.rebuilds().get(&instance).is_some_and(|order| lost.is_due(order))
     }
 
     /// Continues the store from the office's copy.

@@ -447,16 +447,16 @@ fn a_till_of_the_pilot_that_is_switched_off_in_line_holds_the_others_up_for_one_
     let in_line = UpgradePlace { ticket: Some(1), ..UpgradePlace::default() };
     chain.report(2, UpgradeState::Waiting, Some(in_line));
 
-    let is_proven = |last_contact: Option<UnixMillis>, after: Duration| {
+    let is_proven = |last_contact: Option<UnixMillis>, wall: UnixMillis| {
         let node = chain.nodes[2].id;
         let off = Seen { node, cell: &chain.sites[1].cell, is_alive: false, last_contact };
         let reports = chain.reports_at(OFFICE);
-        let wall = chain.wall().plus(after);
         reports.outcome_to_state(chain.nodes[OFFICE].id, ID, &chain.upgrade, &[off], wall).is_some()
     };
     let trial = trial_time(&chain.upgrade);
     for last_contact in [Some(chain.wall()), None] {
-        assert!(!is_proven(last_contact, trial));
-        assert!(is_proven(last_contact, trial + Duration::from_secs(1)));
+        let end = last_contact.unwrap_or(ID.written()).plus(trial);
+        assert!(!is_proven(last_contact, end));
+        assert!(is_proven(last_contact, end.plus(Duration::from_secs(1))));
     }
 }

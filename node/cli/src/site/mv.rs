@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::wire::RELEASE_0_4;
-use wattle_mesh_core::roster::moving::MoveFacts;
+use wattle_mesh_core::roster::MoveFacts;
 use wattle_node_api::{Client, MemberInfo, MemberStatus, NodeInfo, NodesReply, RosterSiteInfo};
 
 use super::ls::PARTIAL;
@@ -69,7 +69,7 @@ impl Move {
             let plan = MovePlan { node, name: &name, from, to };
             plan.check_releases(&nodes)?;
             let holdings = Holdings::of(&client, node.id).await?;
-            let facts = plan.facts(&client, &nodes, member, &holdings).await?;
+            let facts = plan.facts(&client, member, &holdings).await?;
             let binding = facts.binding_to(&to.id).with_context(|| {
                 format!("can't move {name} from `{}`, and nothing was changed", from.name)
             })?;
@@ -132,7 +132,6 @@ impl MovePlan<'_> {
     async fn facts(
         &self,
         client: &Client,
-        nodes: &NodesReply,
         member: &MemberInfo,
         holdings: &Holdings,
     ) -> Result<MoveFacts> {
@@ -143,16 +142,14 @@ impl MovePlan<'_> {
             .retain(|it| it.instance.site.is_some() && it.per.as_deref() == Some(CellName::LABEL));
         stores.retain(|it| !it.homes.is_empty() || it.replication.is_some());
 
-        let is_draining =
-            from.closed_at.is_some() && !fetch_machines(client, &from.id).await?.is_drained();
-        let members = from.members.iter().map(|it| (it.id, !nodes.moving.contains_key(&it.id)));
+        let machines = fetch_machines(client, &from.id).await?;
         Ok(MoveFacts {
             node: node.id,
             binding: member.binding.clone(),
-            runs_at: node.cell.clone(),
             from: from.id.clone(),
-            members: members.collect(),
-            is_draining,
+            members: from.members.iter().map(|member| member.id).collect(),
+            is_draining: from.closed_at.is_some() && !machines.is_drained(),
+            moves: machines.moves,
             stores: stores.into_iter().map(|it| it.instance.store).collect(),
             only_copy: holdings.only_copy().cloned(),
             replicas: holdings.replicas().iter().map(|(instance, _)| instance.clone()).collect(),
@@ -161,7 +158,7 @@ impl MovePlan<'_> {
 
     fn consequences(&self, facts: &MoveFacts, holdings: &Holdings) -> String {
         let Self { name, from, to, .. } = self;
-        if facts.runs_at == to.id {
+        if *facts.runs_at(facts.node) == to.id {
             return format!(
                 "This withdraws the move of {name} to `{}`. If it has left `{}` meanwhile, it moves back.\n",
                 from.name, to.name
