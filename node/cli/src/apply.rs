@@ -23,6 +23,7 @@ pub(crate) use self::signed_app::{SignedApp, as_declared};
 use super::NodeArgs;
 use super::compiling;
 use super::output::{notes, print, print_json};
+use super::site::flag::{self, SiteFlag};
 use super::transfers::Arrivals;
 use super::units::{SECONDS, duration};
 use super::up::label;
@@ -74,6 +75,9 @@ pub(crate) struct Changes {
     /// The audit log records this.
     #[arg(long, conflicts_with = "at_once")]
     now: bool,
+    /// With --now, skip the window only at this site. The others still switch in their windows.
+    #[arg(id = flag::SITE, long = "site", value_name = "NAME|LABEL=VALUE", value_parser = SiteFlag::site, requires = "now", conflicts_with_all = ["pause", "only"])]
+    now_at: Option<SiteFlag>,
     /// Update only the sites or nodes with this label, or try a failed version there again; exit status 0 then only
     /// means that it runs there. The same command without this flag updates the others. Repeat it for more sites.
     #[arg(long, value_name = "LABEL=VALUE", value_parser = label, conflicts_with_all = ["pause", "at_once"])]
@@ -89,6 +93,7 @@ impl Changes {
         at_once: true,
         pause: false,
         now: false,
+        now_at: None,
         only: Vec::new(),
     };
 }

@@ -187,7 +187,7 @@ impl Run {
         let request = UpdateRequest {
             policy: &policy,
             is_paused: false,
-            skips_window: false,
+            skips_window: None,
             only: &LabelSelector::new(),
             nodes: &nodes,
             offline: &offline,

@@ -44,7 +44,7 @@ impl Machine {
         let request = UpdateRequest {
             policy,
             is_paused: false,
-            skips_window: false,
+            skips_window: None,
             only,
             nodes: &nodes,
             offline,

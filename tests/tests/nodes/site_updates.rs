@@ -119,7 +119,8 @@ async fn a_site_switches_only_in_its_own_window_or_when_it_is_told_to() {
     assert_eq!(apps["apps"][0]["health"]["sites"][0]["versions"], serde_json::json!([1]), "{apps}");
     reaches(&office, "done scheduled").await;
 
-    let now = [OsStr::new("apply"), second.as_os_str(), OsStr::new("--now")];
+    office.verb(["site", "rename", "south", "Süd", "--yes"]).await.ok();
+    let now = ["apply", second.to_str().unwrap(), "--now", "--site", "Süd"];
     assert!(office.verb(now).await.ok().starts_with("applied"));
     reaches(&office, "done done").await;
     assert!(office.verb(["revert", "counter"]).await.ok().contains("applied counter"));

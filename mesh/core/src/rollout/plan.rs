@@ -25,8 +25,8 @@ pub struct UpdateRequest<'a> {
     pub policy: &'a UpdatePolicy,
     /// Whether the update stops after its first nodes or sites.
     pub is_paused: bool,
-    /// Whether the sites switch without waiting for their maintenance window.
-    pub skips_window: bool,
+    /// The sites that switch without waiting for their maintenance window; empty for all that the update includes.
+    pub skips_window: Option<&'a LabelSelector>,
     /// The nodes to which it is confined; empty for no limit.
     pub only: &'a LabelSelector,
     /// The labels of all known nodes, each with whether the node is alive.
@@ -114,12 +114,13 @@ impl Rollouts {
         let is_only_version = declared.is_none() || repeated.is_some();
         let (update, mut plan) =
             repeated.unwrap_or_else(|| self.succeed(record, app, label, request));
+        let urgent = request.skips_window.map(|sites| if sites.is_empty() { &only } else { sites });
         if policy.window.is_none() {
             plan.overrides = WindowOverrides::default();
-        } else if request.skips_window && only.is_empty() {
+        } else if urgent.is_some_and(LabelSelector::is_empty) {
             plan.overrides = WindowOverrides::everywhere(now);
-        } else if request.skips_window {
-            let selected = nodes.iter().filter(|(labels, _)| only.matches(labels));
+        } else if let Some(urgent) = urgent {
+            let selected = nodes.iter().filter(|(labels, _)| urgent.matches(labels));
             selected.for_each(|(labels, _)| plan.overrides.add(unit_of(app, label, labels), now));
         }
         // Nothing needs protection from the first version, or from the one that was released last.

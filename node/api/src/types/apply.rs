@@ -33,6 +33,9 @@ pub struct ApplyRequest {
     /// Whether the sites switch without waiting for their maintenance window.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub now: bool,
+    /// The sites to which `now` applies, while the others wait for their window; empty for all.
+    #[serde(default, skip_serializing_if = "LabelSelector::is_empty")]
+    pub now_at: LabelSelector,
     /// The nodes or sites to which the update is confined; empty for no limit. Nodes before version 0.3 ignore it.
     #[serde(default, skip_serializing_if = "LabelSelector::is_empty")]
     pub only: LabelSelector,

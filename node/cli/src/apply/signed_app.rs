@@ -19,6 +19,7 @@ use wattle_node_api::{AppFiles, ApplyReply, ApplyRequest, ArtifactReply, Client,
 use wattle_node_local::input::read_file;
 
 use super::Changes;
+use crate::site::flag::SiteFlag;
 use crate::versions::{self, NOT_COUNTED};
 use crate::{registry, sign};
 
@@ -273,7 +274,7 @@ async fn declare(
     changes: Changes,
 ) -> Result<ApplyReply> {
     let (file, files, command) = (app.file.clone(), app.files.clone(), app.command.clone());
-    let Changes { if_version, take_over, new_stores, at_once, pause, now, only } = changes;
+    let Changes { if_version, take_over, new_stores, at_once, pause, now, now_at, only } = changes;
     if !only.is_empty() {
         let NodesReply { nodes, .. } = client.get("/v1/nodes").await?;
         if !nodes.iter().any(|node| node.is_self && node.reads >= Some(wire::RELEASE_0_3)) {
@@ -312,6 +313,7 @@ async fn declare(
         at_once,
         pause,
         now,
+        now_at: now_at.iter().map(SiteFlag::label).map(|site| (site.label, site.value)).collect(),
         only: only.into_iter().collect(),
         if_version,
         command,

@@ -71,7 +71,11 @@ impl Deployer {
         let nodes: Vec<_> =
             nodes.map(|one| (&one.about.labels, one.status == NodeStatus::Alive)).collect();
         let is_known = |one: &LabelSelector| nodes.iter().any(|(labels, _)| one.matches(labels));
-        if let Some((_, _, unknown)) = only.alternatives().find(|(_, _, one)| !is_known(one)) {
+        let unknown = only
+            .alternatives()
+            .chain(request.now_at.alternatives())
+            .find(|(_, _, it)| !is_known(it));
+        if let Some((_, _, unknown)) = unknown {
             return Err(ApplyError::NoSuchSite(unknown));
         }
         let record = records.get(&RecordKey::App(app.name.clone()));
@@ -79,7 +83,7 @@ impl Deployer {
         let offline = desired.offline_sites();
         let labels: Vec<_> = nodes.iter().map(|(labels, _)| *labels).collect();
         offline.check_pilots(&policy.first, &labels, desired.site_titles())?;
-        let skips_window = request.now;
+        let skips_window = request.now.then_some(&request.now_at);
         let asked =
             UpdateRequest { policy, is_paused, skips_window, only, nodes: &nodes, offline, now };
         let update = self.updates.with(|rollouts| rollouts.plan(record, &app, &asked));
@@ -117,7 +121,7 @@ impl Deployer {
         } else {
             members_behind(mesh, wire::RELEASE_0_3).await
         };
-        let mut note = None;
+        let mut note = changed_window(record, policy).map(String::from);
         if !behind.is_empty() {
             // Those nodes would never report on these components.
             let affected = std::mem::take(&mut update.affected);
@@ -143,6 +147,18 @@ impl Deployer {
         let has_room = fits(&RecordBody::of_app(updating.clone()));
         if has_room { Ok((updating, note)) } else { at_once(app, Unguarded::TooLarge) }
     }
+}
+
+/// A note if `policy` changes the maintenance window of a declared app. The window is no part of a version, so no plan shows that.
+fn changed_window(record: Option<&Record>, policy: &UpdatePolicy) -> Option<&'static str> {
+    let update = record.and_then(Record::app)?.update.as_ref();
+    let before = update.and_then(|update| update.policy.window.as_ref());
+    (before != policy.window.as_ref()).then_some(match policy.window {
+        Some(_) => {
+            "the maintenance window has changed: from now on, new versions and values wait for it"
+        }
+        None => "the maintenance window is removed: sites no longer wait for it",
+    })
 }
 
 /// Whether an app's `body` has room in one record.

@@ -234,7 +234,7 @@ fn pilots_go_first_in_an_app_without_sites_and_only_confines_it() {
         let request = UpdateRequest {
             policy,
             is_paused: false,
-            skips_window: false,
+            skips_window: None,
             only,
             nodes: &[],
             offline: &Default::default(),

@@ -91,7 +91,7 @@ pub(super) struct Chain {
     cells: [&'static str; 7],
     pub(super) policy: UpdatePolicy,
     /// Whether declarations override the maintenance window.
-    pub(super) skips_window: bool,
+    pub(super) skips_window: Option<LabelSelector>,
     pub(super) offline: OfflineSites,
     /// The cells whose line is down.
     pub(super) cut: BTreeSet<&'static str>,
@@ -117,7 +117,7 @@ impl Chain {
             nodes: CELLS.map(node).into(),
             cells: CELLS,
             policy: UpdatePolicy { deadline_millis: DEADLINE, first, ..UpdatePolicy::default() },
-            skips_window: false,
+            skips_window: None,
             offline: OfflineSites::default(),
             cut: BTreeSet::new(),
             isolated: None,
@@ -137,7 +137,7 @@ impl Chain {
         let request = UpdateRequest {
             policy: &self.policy,
             is_paused: false,
-            skips_window: self.skips_window,
+            skips_window: self.skips_window.as_ref(),
             only,
             nodes: &nodes,
             offline: &self.offline,

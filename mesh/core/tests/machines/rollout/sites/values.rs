@@ -304,7 +304,7 @@ fn a_value_waits_for_the_window_unless_a_later_command_overrides_it() {
     let cron = "0 2 * * *".into();
     mesh.policy.window =
         Some(Window { cron, open_seconds: 3600, zone: None, latest_seconds: None });
-    mesh.skips_window = true;
+    mesh.skips_window = Some(ALL.clone());
     mesh.deploy(taxed(1), ALL, 10);
 
     set(&mut mesh, "north", ("tax", "20"), 20);
@@ -373,7 +373,7 @@ fn a_moved_or_new_machine_does_not_make_its_site_take_a_value_outside_the_window
 fn a_machine_from_a_site_with_another_version_takes_that_of_its_new_site() {
     let mut mesh = nightly(15, taxed(1));
     mesh.deploy(taxed(2), ALL, 5);
-    mesh.skips_window = true;
+    mesh.skips_window = Some(ALL.clone());
     mesh.deploy(taxed(2), &cell("south"), 20);
     assert_eq!(shops(&mesh), [2001, 2002, 2001]);
 

@@ -207,19 +207,30 @@ fn an_override_holds_for_its_sites_and_its_version_only() {
     let mut mesh = nightly(6, LabelSelector::new(), None);
     mesh.deploy(chain(2, 2), ALL, 10);
     mesh.cut.insert("south");
-    mesh.skips_window = true;
+    mesh.skips_window = Some(ALL.clone());
     mesh.deploy(chain(2, 2), &cell("south"), 10);
-    mesh.skips_window = false;
+    mesh.skips_window = None;
     mesh.deploy(chain(2, 2), ALL, 10);
     heal(&mut mesh);
     assert_eq!(mesh.versions(), [1, 1, 1, 2, 2, 1, 1]);
 
-    mesh.skips_window = true;
+    mesh.skips_window = Some(ALL.clone());
     mesh.deploy(chain(2, 2), ALL, 20);
     assert_eq!(mesh.versions(), [2; 7]);
-    mesh.skips_window = false;
+    mesh.skips_window = None;
     mesh.deploy(chain(3, 3), ALL, 20);
     assert_eq!(mesh.versions(), [2; 7]);
+}
+
+#[test]
+fn an_override_for_one_site_leaves_the_others_their_window() {
+    let mut mesh = nightly(6, LabelSelector::new(), None);
+    mesh.skips_window = Some(cell("south"));
+    mesh.deploy(chain(2, 2), ALL, 20);
+    assert_eq!(mesh.versions(), [1, 1, 1, 2, 2, 1, 1]);
+
+    mesh.run_at(NORTH_NIGHT, 20);
+    assert_eq!(mesh.versions()[1..5], [2; 4]);
 }
 
 #[test]
