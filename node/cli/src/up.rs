@@ -145,6 +145,7 @@ impl Up {
         if complete.options.show_settings {
             return show::show(&complete);
         }
+        replace::warn_if_omitted(&mut complete.options)?;
         replace::run(&mut complete).await?;
         detach::run(complete).await
     }
@@ -167,6 +168,7 @@ impl Up {
     }
 
     fn run_here(mut complete: Complete) -> Result<Ended> {
+        replace::warn_if_omitted(&mut complete.options)?;
         if complete.options.replaces.is_some() {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             runtime.block_on(replace::run(&mut complete))?;

@@ -24,6 +24,7 @@ use super::background::{Background, POLL_INTERVAL};
 use super::before::Before;
 use super::detach::started;
 use super::joining::{self, Joining};
+use super::options::Options;
 use crate::invite::read_token;
 use crate::operator::publish;
 use crate::output::shown;
@@ -94,6 +95,32 @@ pub(super) async fn run(complete: &mut Complete) -> Result<()> {
     Ok(())
 }
 
+/// Warns if the invitation replaces a node, but `--replaces` is missing. A revocation is permanent, so it is not implied.
+pub(super) fn warn_if_omitted(options: &mut Options) -> Result<()> {
+    let (None, Some(token)) = (&options.replaces, &options.invite) else { return Ok(()) };
+    let token = read_token(token)?;
+    // Standard input can be read only once.
+    options.invite = Some(token.to_text()?);
+
+    if let Some(old) = revoked_by(&token).filter(|_| !options.data.join(REPLACED).exists()) {
+        eprintln!(
+            "wattle: warning: this invitation replaces the node {0}, but without --replaces that node is not revoked, \
+             and this one gets none of its replicas; to replace it, stop this node (wattle node leave), and repeat \
+             this command with --replaces {0}",
+            old.short()
+        );
+    }
+    Ok(())
+}
+
+/// The node that `token` revokes.
+fn revoked_by(token: &Token) -> Option<NodeId> {
+    match token.revocations.last()?.key {
+        RecordKey::Revocation(Revoked::Node(id)) => Some(id),
+        _ => None,
+    }
+}
+
 /// The user's own key, with which a plain invitation can replace a node.
 fn admin_key(token: &Token, old: &str) -> Result<SigningKey> {
     let keys = UserKeys::open()?;
@@ -156,9 +183,9 @@ impl Replacement<'_> {
         loop {
             let nodes: NodesReply = client.get("/v1/nodes").await?;
             // The node that the token revokes counts, whatever its name is by now.
-            let meant = self.revoked().map_or(self.old.to_owned(), |id| id.to_string());
+            let meant = revoked_by(self.token).map_or(self.old.to_owned(), |id| id.to_string());
             let has_listened = begun.elapsed() >= nodes.timeout(LISTEN_TIME);
-            let refusal = match (find(&nodes, &meant), self.revoked()) {
+            let refusal = match (find(&nodes, &meant), revoked_by(self.token)) {
                 // The roster lists a live node before this one has heard of it.
                 (Ok(node), _) if node.is_only_on_roster() && !has_listened => {
                     anyhow!("nothing is known of {} yet", shown(self.old))
@@ -192,14 +219,6 @@ impl Replacement<'_> {
     fn identity_by_token(&self, id: NodeId) -> Identity {
         let is_name = is_name(self.old) && !id.to_string().ends_with(self.old);
         (is_name.then(|| self.old.to_owned()), Labels::new())
-    }
-
-    /// The node that the token revokes.
-    fn revoked(&self) -> Option<NodeId> {
-        match self.token.revocations.last()?.key {
-            RecordKey::Revocation(Revoked::Node(id)) => Some(id),
-            _ => None,
-        }
     }
 
     fn check_is_meant(&self, node: &NodeInfo) -> Result<()> {
