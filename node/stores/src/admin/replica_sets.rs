@@ -263,11 +263,7 @@ impl StoreAdmin {
             Some(format!("{instance} does not serve here: {NODE_IS_REVOKED}"))
         } else if set.members.is_empty() {
             Some(self.why_unfounded(&judge, &set))
-        } else if set
-            .members
-            .iter()
-            .all(|one| view.node(one.node).is_some_and(|node| view.is_offline(node)))
-        {
+        } else if judge.is_offline(&set) {
             None
         } else if let Some(why) = self.why_stranded(instance, group.spec, &set) {
             Some(judge.problem(&set).map_or_else(

@@ -127,6 +127,18 @@ impl Judge<'_> {
         finish(set, is_placed)
     }
 
+    /// Whether all replicas are across an air gap, so that nothing is known of them. A site that had a tiebreaker before
+    /// it was declared offline keeps that one on this side.
+    pub(super) fn is_offline(&self, set: &ReplicaSet) -> bool {
+        let is_sound_tiebreaker =
+            |one: &ReplicaInfo| one.role == ReplicaRole::Tiebreaker && one.problem.is_none();
+        set.members.iter().any(|one| self.is_on_offline_node(one))
+            && set
+                .members
+                .iter()
+                .all(|one| self.is_on_offline_node(one) || is_sound_tiebreaker(one))
+    }
+
     /// The reason why a store that has replicas does not serve or needs attention.
     pub(super) fn problem(&self, set: &ReplicaSet) -> Option<String> {
         let instance = &self.group.instance;
@@ -139,8 +151,12 @@ impl Judge<'_> {
                 .collect();
             (!names.is_empty()).then(|| list(&names))
         };
+        // An offline site reaches its tiebreaker only in port.
+        let is_excused = |one: &ReplicaInfo| {
+            set.quorum && one.role == ReplicaRole::Tiebreaker && self.is_on_offline_node(one)
+        };
         let mut all = Vec::from_iter(
-            named(&|one| !one.reachable && !(self.is_gone)(one.node))
+            named(&|one| !one.reachable && !(self.is_gone)(one.node) && !is_excused(one))
                 .map(|names| format!("{names} can't be reached")),
         );
         all.extend(
@@ -194,6 +210,10 @@ impl Judge<'_> {
             all.push("it has no tiebreaker".into());
         }
         (!all.is_empty()).then(|| format!("{instance} serves, but {}", all.join("; ")))
+    }
+
+    fn is_on_offline_node(&self, replica: &ReplicaInfo) -> bool {
+        self.view.node(replica.node).is_some_and(|node| self.view.is_offline(node))
     }
 
     fn replication(&self) -> Option<&Replication> {
