@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use anyhow::Result;
+use bytes::Bytes;
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::ComponentId;
 use wattle_node_base::lock;
@@ -260,6 +261,15 @@ pub(crate) fn derived_name(store: &ComponentId, suffix: &str) -> Option<Componen
 }
 
 async fn copy_data(from: &dyn Machine, to: &dyn Machine) -> Result<(), BackendError> {
+    copy_and_apply(from, to, Vec::new()).await
+}
+
+/// Copies the data that `from` reads into the empty `to`, and applies the `effects` of a log to that copy.
+pub(crate) async fn copy_and_apply(
+    from: &dyn Machine,
+    to: &dyn Machine,
+    effects: Vec<(u64, Bytes)>,
+) -> Result<(), BackendError> {
     let mut cursor = Some(Vec::new());
     while let Some(start) = cursor {
         let Piece { effect, next } = from.read(start, PIECE_BYTES).await?;
@@ -267,6 +277,10 @@ async fn copy_data(from: &dyn Machine, to: &dyn Machine) -> Result<(), BackendEr
             to.apply(vec![(0, effect)]).await?;
         }
         cursor = next;
+    }
+
+    if !effects.is_empty() {
+        to.apply(effects).await?;
     }
     to.caught_up().await?;
     to.flush().await.map(drop)

@@ -80,10 +80,11 @@ impl DataAccess {
             CopyData::Replica(replica) => replica,
         };
         let OfficeCopy { name, instance, cell, taken_ms, log, .. } = copy.description;
-        let contract = self.providers.replicas().contract_of(&replica);
-        let contract = contract.context("the replica has just ended: try again")?;
+        let completed = self.uploads.scratch()?;
+        let (contract, data) =
+            self.providers.replicas().with_whole_log(&replica, completed.path()).await?;
         let origin = Some(self.origin_in(&instance, Some(&replica)));
-        let mut lines = self.records_of_replica(&replica.storage, &contract);
+        let mut lines = self.records_of_replica(&replica.storage, &contract, data);
 
         let scratch = self.uploads.scratch()?;
         let copies = OfficeCopies::temporary(scratch.path());

@@ -35,7 +35,7 @@ pub use self::uploads::Uploads;
 use super::keyvalue::OperatorBucket;
 use super::{DataAccess, channel_response, invalid, response};
 use crate::ProviderAccess;
-use crate::replicas::LocalReplica;
+use crate::replicas::{DataPlace, LocalReplica};
 
 /// The name of all buckets, databases or containers in the audit log.
 pub(super) const ALL_PARTS: &str = "*";
@@ -63,7 +63,7 @@ enum Access {
     /// Through its provider, with this backend unless it is a key-value store.
     Provider(Option<Backend>),
     /// Directly, for reading: it is that of a replica that does not serve.
-    Replica,
+    Replica(DataPlace),
     /// Directly: it has no home yet, so no app can write before a restore is complete.
     Homeless,
 }
@@ -130,13 +130,14 @@ impl DataAccess {
         Ok(self.records(store))
     }
 
-    /// The same for the replica under the name `storage`, which need not serve.
+    /// The same for the `data` of the replica under the name `storage`, which need not serve.
     pub(super) fn records_of_replica(
         &self,
         storage: &ComponentId,
         contract: &str,
+        data: DataPlace,
     ) -> mpsc::Receiver<DataLine> {
-        self.records(self.store(storage, contract, Access::Replica))
+        self.records(self.store(storage, contract, Access::Replica(data)))
     }
 
     fn records(&self, store: ServedStore) -> mpsc::Receiver<DataLine> {
@@ -251,7 +252,7 @@ impl ServedStore {
         let backend = match &self.access {
             Access::Provider(Some(backend)) => backend,
             Access::Provider(None) => return Ok(Contents::Keys),
-            Access::Replica | Access::Homeless => return self.open_directly(),
+            Access::Replica(_) | Access::Homeless => return self.open_directly(),
         };
         match self.providers.open(&self.id, backend).await? {
             Service::Sql(databases) => Ok(Contents::Databases(databases)),
@@ -260,13 +261,21 @@ impl ServedStore {
         }
     }
 
+    /// The place of its data, for direct access.
+    fn place(&self) -> DataPlace {
+        match &self.access {
+            Access::Replica(place) => place.clone(),
+            Access::Provider(_) | Access::Homeless => self.providers.replicas().data_of(&self.id),
+        }
+    }
+
     fn open_directly(&self) -> Result<Contents> {
-        let (_, folder) = self.providers.replicas().data_of(&self.id);
+        let folder = self.place().folder;
         let kind = ProviderKind::embedded(&self.contract);
         Ok(match kind.with_context(|| format!("`{}` keeps no data", self.id))? {
             kind if kind.is_key_value() => Contents::Keys,
             kind if kind.is_sql() => Contents::Databases(sql::embedded(&folder)?),
-            _ if matches!(self.access, Access::Replica) => Contents::Containers(
+            _ if matches!(self.access, Access::Replica(_)) => Contents::Containers(
                 blobstore::of_replica(&folder).context("this build of Wattle keeps no blobs")?,
             ),
             _ => Contents::Containers(blobstore::embedded(&folder)?),
@@ -275,11 +284,11 @@ impl ServedStore {
 
     /// Writes a snapshot of the database `name`, one of `all`, to the new file `to`.
     async fn export(&self, all: &dyn Databases, name: &str, to: PathBuf) -> Result<()> {
-        if !matches!(self.access, Access::Replica) {
+        if !matches!(self.access, Access::Replica(_)) {
             return Ok(all.export(name, to).await?);
         }
         // A connection of the embedded backend would write to the replica's files.
-        let (_, folder) = self.providers.replicas().data_of(&self.id);
+        let folder = self.place().folder;
         let name = name.to_owned();
         spawn_blocking(move || sql::export_from_replica(&folder, &name, &to)).await?
     }
@@ -289,7 +298,7 @@ impl ServedStore {
         if matches!(self.access, Access::Provider(_)) {
             return Ok(self.providers.keys(&self.id, from).await?);
         }
-        let (tables, _) = self.providers.replicas().data_of(&self.id);
+        let tables = self.place().tables;
         Ok(EmbeddedStore::new(&tables, &self.id).keys(from).await?)
     }
 
@@ -303,7 +312,7 @@ impl ServedStore {
         let reply = if matches!(self.access, Access::Provider(_)) {
             bucket.ask(operation).await.map_err(anyhow::Error::msg)?
         } else {
-            let (tables, _) = self.providers.replicas().data_of(&self.id);
+            let tables = self.place().tables;
             let request = KeyValueRequest { bucket: bucket.name.clone(), operation };
             EmbeddedStore::new(&tables, &self.id).handle(request).await
         };

@@ -1,16 +1,52 @@
 //! The data of a replica as the office's copy of a site's store.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use anyhow::{Context as _, Result};
+use tokio::task::spawn_blocking;
 use wattle_contracts::id::{CellName, ComponentId, Digest};
+use wattle_contracts::record::ProviderKind;
 use wattle_node_api::OfficeCopy;
 use wattle_node_local::store_report::StoreSize;
-use wattle_node_storage::state::KeyValueTables;
+use wattle_node_providers::error::BackendError;
+use wattle_node_providers::replication::Machine;
+use wattle_node_providers::{blobstore, keyvalue, sql};
+use wattle_node_storage::state::{Database, KeyValueTables, Reserve};
 
+use super::mend::open_machine;
 use super::{LocalReplica, ReplicaHost};
+use crate::asides::copy_and_apply;
 
 /// The start of such a copy's name within its app.
 const PREFIX: &str = "replica-copy-";
+
+/// The place of a store's data.
+#[derive(Clone)]
+pub(crate) struct DataPlace {
+    /// The tables with its keys.
+    pub(crate) tables: KeyValueTables,
+    /// The folder with its databases or blobs.
+    pub(crate) folder: PathBuf,
+}
+
+impl DataPlace {
+    /// The data under the name `storage`, of a store of `contract`.
+    pub(super) fn machine(
+        &self,
+        contract: &str,
+        storage: &ComponentId,
+    ) -> Result<Arc<dyn Machine>, BackendError> {
+        let machine = match ProviderKind::embedded(contract) {
+            Some(ProviderKind::KeyValue) => Some(keyvalue::replica(self.tables.clone(), storage)),
+            Some(kind) if kind.is_sql() => sql::replica(&self.folder),
+            Some(kind) if kind.is_blob_store() => blobstore::replica(&self.folder),
+            _ => None,
+        };
+        let missing = || format!("this build of Wattle has no embedded backend for `{contract}`");
+        machine.ok_or_else(|| BackendError::Unsupported(missing().into()))
+    }
+}
 
 impl LocalReplica {
     /// The description of its data as a copy; `None` if that is incomplete, or its store has no sites.
@@ -51,13 +87,45 @@ impl ReplicaHost {
         self.copies().into_iter().find(|(_, copy)| copy.name == *name)
     }
 
-    /// The contract of the data of `replica`.
-    pub(crate) fn contract_of(&self, replica: &LocalReplica) -> Option<String> {
-        self.group(&replica.instance).map(|group| group.name.contract.clone())
+    /// The contract of `replica`, and the data with which a take-over would continue.
+    ///
+    /// That includes the end of its log, which may have been acknowledged although this replica does not know it to be
+    /// committed. A returning leader may still replace those entries, so they are applied to a copy in `scratch`.
+    pub(crate) async fn with_whole_log(
+        &self,
+        replica: &LocalReplica,
+        scratch: &Path,
+    ) -> Result<(String, DataPlace)> {
+        let group =
+            self.group(&replica.instance).context("the replica has just ended: try again")?;
+        let contract = group.name.contract.clone();
+        let storage = &replica.storage;
+        let applied = group.with(|shared| shared.applied);
+        let saved = self.saved_log(&group).await?;
+        let mut effects = saved.effects();
+        effects.retain(|(index, _)| *index > applied.max(saved.meta.applied));
+        // The log of a restored replica may not fit its data.
+        if effects.is_empty() || !saved.meta.standing.relies_on_data() {
+            return Ok((contract, self.data_of(storage)));
+        }
+
+        let from = open_machine(&group).await.context("the replica is starting: try again")?;
+        Reserve::of(scratch).check(self.files.size(storage)?.bytes)?;
+        let file = scratch.join("keys");
+        let database = spawn_blocking(move || Database::open(&file)).await??;
+        let copy =
+            DataPlace { tables: KeyValueTables::new(database), folder: scratch.join("files") };
+
+        let to = copy.machine(&contract, storage)?;
+        to.open(false).await?;
+        to.clear().await?;
+        copy_and_apply(&*from, &*to, effects).await?;
+        to.release();
+        Ok((contract, copy))
     }
 
-    /// The tables and the folder that have the data under the name `storage`.
-    pub(crate) fn data_of(&self, storage: &ComponentId) -> (KeyValueTables, PathBuf) {
-        (self.tables.clone(), self.files.of(storage))
+    /// The place of the data under the name `storage`.
+    pub(crate) fn data_of(&self, storage: &ComponentId) -> DataPlace {
+        DataPlace { tables: self.tables.clone(), folder: self.files.of(storage) }
     }
 }

@@ -304,7 +304,7 @@ impl ReplicaHost {
     }
 }
 
-async fn open_machine(group: &Group) -> Option<Arc<dyn Machine>> {
+pub(super) async fn open_machine(group: &Group) -> Option<Arc<dyn Machine>> {
     group.machine.lock().await.as_ref().and_then(Weak::upgrade)
 }
 

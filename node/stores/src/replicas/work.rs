@@ -7,13 +7,12 @@ use std::time::Duration;
 use tokio::task::spawn_blocking;
 use wattle_contracts::consensus::{Member, ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{ComponentId, Digest};
-use wattle_contracts::record::{ProviderKind, StoreInstance};
+use wattle_contracts::record::StoreInstance;
 use wattle_mesh_core::consensus::{Action, Aside, Decision, Work, Worked};
 use wattle_node_base::state::NodeState;
 use wattle_node_providers::backends::Service;
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::replication::{Machine, Piece, Tenure};
-use wattle_node_providers::{blobstore, keyvalue, sql};
 use wattle_node_storage::state::{KeptCopy, Stamp, StampMismatch, StoreGate};
 
 use super::ReplicaHost;
@@ -64,14 +63,7 @@ impl ReplicaHost {
         contract: &str,
         storage: &ComponentId,
     ) -> Result<Arc<dyn Machine>, BackendError> {
-        let machine = match ProviderKind::embedded(contract) {
-            Some(ProviderKind::KeyValue) => Some(keyvalue::replica(self.tables.clone(), storage)),
-            Some(kind) if kind.is_sql() => sql::replica(&self.files.of(storage)),
-            Some(kind) if kind.is_blob_store() => blobstore::replica(&self.files.of(storage)),
-            _ => None,
-        };
-        let missing = || format!("this build of Wattle has no embedded backend for `{contract}`");
-        machine.ok_or_else(|| BackendError::Unsupported(missing().into()))
+        self.data_of(storage).machine(contract, storage)
     }
 
     async fn work(
