@@ -26,9 +26,9 @@ use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::{SiteArgs, declared_app};
-use crate::store::find_store;
 use crate::store::office_copy::{self, FoundCopies};
 use crate::store::replicas::serving_replica;
+use crate::store::{closed_namesake, find_store};
 
 /// The time for which a request is repeated while the store's leader changes, and the pause between two attempts.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,13 +50,13 @@ pub(crate) struct StoreArgs {
 
 impl StoreArgs {
     /// Sends a question about `store` to its node, and passes the response to `on_line` until that returns false. Fails
-    /// unless the node confirms its success.
+    /// unless the node confirms its success. Returns the office's copy, if that has answered in place of the store.
     pub(crate) async fn ask(
         &self,
         store: &ComponentId,
         question: (&str, &impl Serialize),
         on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
-    ) -> Result<()> {
+    ) -> Result<Option<OfficeCopy>> {
         self.ask_at(None, store, question, on_line).await
     }
 
@@ -67,7 +67,7 @@ impl StoreArgs {
         store: &ComponentId,
         question: (&str, &impl Serialize),
         on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
-    ) -> Result<()> {
+    ) -> Result<Option<OfficeCopy>> {
         let until = Instant::now() + HANDOVER_TIMEOUT;
         loop {
             match self.ask_once(home, store, question, on_line).await {
@@ -138,7 +138,7 @@ impl StoreArgs {
         store: &ComponentId,
         (question, arguments): (&str, &impl Serialize),
         on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
-    ) -> Result<()> {
+    ) -> Result<Option<OfficeCopy>> {
         let client = self.node.client()?;
         let app = declared_app(&client, store).await?;
         let Some(spec) = app.as_ref().and_then(|app| app.providers.get(&store.name)) else {
@@ -150,10 +150,15 @@ impl StoreArgs {
             Some(node) => Ok((node, String::new(), false)),
             None => self.locate(&client, store, spec, &nodes).await,
         };
-        let (node, target, place, is_replicated) = match located {
-            Ok((node, place, is_replicated)) => (node, store.clone(), place, is_replicated),
+        let (node, copy, place, is_replicated) = match located {
+            Ok((node, place, is_replicated)) => (node, None, place, is_replicated),
             Err(error) if spec.keeps_office_copy() => {
                 let Some((node, copy)) = self.find_copy(&asker, store, spec, &nodes).await? else {
+                    if let Some(site) = self.site.named()
+                        && let Some(advice) = closed_namesake(&client, &site.into()).await
+                    {
+                        bail!("{error:#}; {advice}");
+                    }
                     if spec.office_copy {
                         bail!(
                             "{error:#}; no bundle has brought a copy of it to a reachable node of this site"
@@ -164,11 +169,14 @@ impl StoreArgs {
                 if ![SQL_QUESTION, KEY_VALUE_QUESTION, BACKUP_STORE_QUESTION].contains(&question) {
                     bail!("{} can't be reached, and {COPY_IS_READ_ONLY}", copy.instance);
                 }
-                eprintln!("wattle: using the {}", office_copy::origin(&copy));
-                (node, copy.name, String::new(), false)
+                let origin = office_copy::named_origin(&copy, nodes.site_title(&copy.cell));
+                eprintln!("wattle: using the {origin}");
+                (node, Some(copy), String::new(), false)
             }
             Err(error) => return Err(error),
         };
+
+        let target = copy.as_ref().map_or(store, |copy| &copy.name).clone();
         let on_node = || format!("`{store}`{place} on {}", shown(&nodes.names().short(node)));
         let lines = asker.ask::<DataLine, _>(node, &target, question, arguments).await;
         let not_running = Reason::NotRunning { target: store, node }.to_string();
@@ -193,7 +201,7 @@ impl StoreArgs {
             || format!("the response of {} was interrupted, so the outcome is unknown", on_node());
         loop {
             match lines.try_next().await.with_context(interrupted)?.with_context(interrupted)? {
-                DataLine::Done => return Ok(()),
+                DataLine::Done => return Ok(copy),
                 DataLine::Failed(why) if !has_begun && Reason::NotLeading.matches(&why) => {
                     bail!(NotBegun)
                 }
@@ -201,7 +209,7 @@ impl StoreArgs {
                 line => {
                     has_begun = true;
                     if !on_line(line)? {
-                        return Ok(());
+                        return Ok(copy);
                     }
                 }
             }

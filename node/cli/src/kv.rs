@@ -12,10 +12,13 @@ use serde_json::json;
 use wattle_contracts::id::ComponentId;
 use wattle_contracts::provider::KeyValueRequest;
 use wattle_contracts::quantity;
-use wattle_node_api::{Base64Bytes, DataLine, KEY_VALUE_QUESTION, KeyValueAction, KeyValueQuery};
+use wattle_node_api::{
+    Base64Bytes, DataLine, KEY_VALUE_QUESTION, KeyValueAction, KeyValueQuery, OfficeCopy,
+};
 
 use crate::data_access::{StoreArgs, read_input};
 use crate::output::{print, print_json, print_outcome, shown};
+use crate::store::office_copy::marked;
 
 #[derive(Subcommand)]
 pub(super) enum KvVerb {
@@ -106,15 +109,15 @@ impl KvBucket {
         &self,
         action: KeyValueAction,
         on_line: &mut dyn FnMut(DataLine) -> Result<bool>,
-    ) -> Result<()> {
+    ) -> Result<Option<OfficeCopy>> {
         let query = KeyValueQuery { bucket: self.bucket.clone(), action };
         self.store.ask(&self.provider, (KEY_VALUE_QUESTION, &query), on_line).await
     }
 }
 
 impl KvKey {
-    /// Executes `action`, and returns the value in the response.
-    async fn ask(&self, action: KeyValueAction) -> Result<Vec<u8>> {
+    /// Executes `action`, and returns the value in the response, with any copy that it is from.
+    async fn ask(&self, action: KeyValueAction) -> Result<(Vec<u8>, Option<OfficeCopy>)> {
         let (KvBucket { provider, bucket, .. }, mut found) = (&self.bucket, Vec::new());
         let mut on_line = |line| {
             match line {
@@ -126,18 +129,18 @@ impl KvKey {
             }
             Ok(true)
         };
-        self.bucket.ask(action, &mut on_line).await?;
-        Ok(found)
+        let copy = self.bucket.ask(action, &mut on_line).await?;
+        Ok((found, copy))
     }
 
     /// A pipe or a file gets the exact bytes.
     async fn get(&self) -> Result<()> {
-        let value = self.ask(KeyValueAction::Get(self.key.clone())).await?;
+        let (value, copy) = self.ask(KeyValueAction::Get(self.key.clone())).await?;
         let text = str::from_utf8(&value).ok();
         if self.bucket.store.node.json {
-            return print_json(
-                &json!({ "key": self.key, "text": text, "base64": Base64Bytes(value.clone()) }),
-            );
+            let outcome =
+                json!({ "key": self.key, "text": text, "base64": Base64Bytes(value.clone()) });
+            return print_json(&marked(outcome, copy.as_ref()));
         }
         if !io::stdout().is_terminal() {
             return write(&value).map(drop);
@@ -182,9 +185,10 @@ impl KvLs {
             }
             _ => Ok(true),
         };
-        self.bucket.ask(KeyValueAction::Ls(self.prefix.clone()), &mut on_line).await?;
+        let copy = self.bucket.ask(KeyValueAction::Ls(self.prefix.clone()), &mut on_line).await?;
         if is_json {
-            return print_json(&json!({ "keys": all, "complete": is_complete }));
+            let outcome = json!({ "keys": all, "complete": is_complete });
+            return print_json(&marked(outcome, copy.as_ref()));
         }
         if !is_complete {
             eprintln!("wattle: note: there are more keys than --limit");

@@ -14,6 +14,7 @@ use wattle_node_api::{DataLine, SQL_QUESTION, SqlQuery};
 use self::results::StatementResult;
 use crate::data_access::{StoreArgs, read_input};
 use crate::output::{print, print_json};
+use crate::store::office_copy::marked;
 use crate::units::{MILLISECONDS, whole};
 
 /// Run SQL statements on a database of an app.
@@ -66,9 +67,9 @@ impl Sql {
             }
             Ok(true)
         };
-        self.store.ask(&self.provider, (SQL_QUESTION, &query), &mut collect).await?;
+        let copy = self.store.ask(&self.provider, (SQL_QUESTION, &query), &mut collect).await?;
         if self.store.node.json {
-            print_json(&results::json(&results))
+            print_json(&marked(results::json(&results), copy.as_ref()))
         } else if self.csv {
             if let Some(changed) = results::changes(&results) {
                 eprintln!("{changed}");

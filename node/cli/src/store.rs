@@ -22,7 +22,7 @@ use wattle_contracts::id::NodeId;
 use wattle_contracts::wire::reasons::Reason;
 use wattle_node_api::{MemberStatus, Names, NodeInfo, NodesReply};
 
-pub(crate) use self::sites::{declared_stores, find_store, query_string};
+pub(crate) use self::sites::{closed_namesake, declared_stores, find_store, query_string};
 use crate::kv::KvVerb;
 use crate::sql::Sql;
 

@@ -18,6 +18,7 @@ use wattle_node_api::{
 
 use super::assign::assign_restored;
 use super::bytes;
+use super::office_copy::marked;
 use super::progress::Progress;
 use crate::data_access::StoreArgs;
 use crate::output::print_outcome;
@@ -90,12 +91,13 @@ impl Backup {
         };
         let received = self.at.ask(store, (BACKUP_STORE_QUESTION, &()), &mut on_line).await;
         progress.end();
-        received.context("no backup was written")?;
+        let copy = received.context("no backup was written")?;
 
         // The office's copy may be older than the last backup, and the site may be lost.
         let existing = File::open(&self.file).ok().and_then(|file| head(&file));
+        let heads = existing.zip(head(draft.as_file())).zip(copy.as_ref());
         ensure!(
-            !existing.zip(head(draft.as_file())).is_some_and(|(old, new)| is_newer(&old, &new)),
+            !heads.is_some_and(|((old, new), copy)| is_newer(&old, &new, copy.is_replica)),
             "{path} has newer data of `{store}` than this copy, so it was kept: choose another name"
         );
 
@@ -109,8 +111,10 @@ impl Backup {
         keep().with_context(failed)?;
         let outcome =
             json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
-        let text = format!("backed up {store} to {path}: {}\n", amount(entries, unit, size));
-        print_outcome(self.at.node.json, &outcome, &text)
+        let source = if copy.is_some() { " from the office's copy" } else { "" };
+        let text =
+            format!("backed up {store}{source} to {path}: {}\n", amount(entries, unit, size));
+        print_outcome(self.at.node.json, &marked(outcome, copy.as_ref()), &text)
     }
 }
 
@@ -195,9 +199,11 @@ fn head(mut file: &File) -> Option<Value> {
     Deserializer::from_reader(file).into_iter::<Value>().next()?.ok()
 }
 
-/// Whether the head `one` is that of a later state of the same store than `other`. The log and the date must agree: a
-/// node's restore sets the log back, and a copy is dated by its last write.
-fn is_newer(one: &Value, other: &Value) -> bool {
+/// Whether the head `one` is that of a later state of the same store than `other`, that of the office's copy.
+///
+/// A node's restore sets the log back, so the dates must agree. That does not hold for the copy `of_replica`, which is
+/// dated by the arrival of its last write, however late that came.
+fn is_newer(one: &Value, other: &Value, of_replica: bool) -> bool {
     let age = |head: &Value| -> Option<([u64; 3], String)> {
         let number = |pointer: &str| head.pointer(pointer).and_then(Value::as_u64);
         let log = [number("/origin/epoch")?, number("/origin/last/0")?, number("/origin/last/1")?];
@@ -206,7 +212,9 @@ fn is_newer(one: &Value, other: &Value) -> bool {
     let Some(((log, date), (other_log, other_date))) = age(one).zip(age(other)) else {
         return false;
     };
-    one.pointer("/origin/id") == other.pointer("/origin/id") && log > other_log && date > other_date
+    one.pointer("/origin/id") == other.pointer("/origin/id")
+        && log > other_log
+        && (of_replica || date > other_date)
 }
 
 /// The name of one entry in a backup of `store`.
@@ -257,13 +265,22 @@ mod tests {
     }
 
     #[test]
-    fn a_backup_is_newer_only_by_both_the_log_and_the_date_of_the_same_store() {
+    fn a_backup_is_newer_than_a_bundles_copy_only_by_both_the_log_and_the_date() {
         let backup = taken("north", 50, 10);
-        assert!(is_newer(&backup, &taken("north", 49, 9)));
+        assert!(is_newer(&backup, &taken("north", 49, 9), false));
 
-        assert!(!is_newer(&backup, &taken("north", 50, 9)));
-        assert!(!is_newer(&backup, &taken("north", 49, 11)));
-        assert!(!is_newer(&backup, &taken("south", 49, 9)));
-        assert!(!is_newer(&backup, &json!({ "taken_at": "2026-01-09T00:00:00Z" })));
+        assert!(!is_newer(&backup, &taken("north", 50, 9), false));
+        assert!(!is_newer(&backup, &taken("north", 49, 11), false));
+        assert!(!is_newer(&backup, &taken("south", 49, 9), false));
+        assert!(!is_newer(&backup, &json!({ "taken_at": "2026-01-09T00:00:00Z" }), false));
+    }
+
+    #[test]
+    fn a_backup_is_newer_than_a_tiebreaker_that_has_got_older_writes_later() {
+        let backup = taken("north", 50, 10);
+        assert!(is_newer(&backup, &taken("north", 49, 11), true));
+
+        assert!(!is_newer(&backup, &taken("north", 50, 9), true));
+        assert!(!is_newer(&backup, &taken("south", 49, 11), true));
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, bail};
 use futures::TryStreamExt as _;
 use futures::future::join_all;
+use serde_json::{Value, json};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::StoreSite;
 use wattle_mesh_core::stores::newest_copy;
@@ -13,6 +14,7 @@ use wattle_node_api::{
 };
 use wattle_node_local::timestamp;
 
+use crate::output::shown;
 use crate::questions::Asker;
 use crate::site::listed;
 use crate::status::sites::ago;
@@ -84,7 +86,22 @@ impl FoundCopies {
     }
 }
 
-/// The origin and the age of `copy`.
+/// The origin and the age of `copy`, with the id of its site.
 pub(crate) fn origin(copy: &OfficeCopy) -> String {
-    format!("read-only copy from {}, taken {}", copy.cell, ago(copy.taken_ms, timestamp::now().0))
+    named_origin(copy, copy.cell.as_str())
+}
+
+/// The same, with the name of its `site`.
+pub(crate) fn named_origin(copy: &OfficeCopy, site: &str) -> String {
+    format!("read-only copy from {}, taken {}", shown(site), ago(copy.taken_ms, timestamp::now().0))
+}
+
+/// Adds the origin and the age of the `copy` that has answered, if one has, to a command's JSON `outcome`.
+pub(crate) fn marked(mut outcome: Value, copy: Option<&OfficeCopy>) -> Value {
+    if let Some((keys, copy)) = outcome.as_object_mut().zip(copy) {
+        let age = timestamp::now().0.saturating_sub(copy.taken_ms);
+        let mark = json!({ "cell": copy.cell, "taken_ms": copy.taken_ms, "age_ms": age });
+        keys.insert("office_copy".into(), mark);
+    }
+    outcome
 }

@@ -12,7 +12,7 @@ use wattle_node_api::{
 };
 
 use crate::output::shown;
-use crate::site::{SiteArgs, fetch_roster};
+use crate::site::{NamedSite, SiteArgs, fetch_roster};
 
 /// Maximum wait for the record of a new home, and the interval of the checks.
 const HOME_TIMEOUT: Duration = Duration::from_secs(30);
@@ -79,6 +79,19 @@ pub(super) fn named(args: &SiteArgs) -> Option<StoreSite> {
 pub(super) async fn in_roster(client: &Client, site: &StoreSite) -> Option<RosterSiteInfo> {
     let id = site.value.parse().ok().filter(|_| site.label == CellName::LABEL)?;
     fetch_roster(client).await.ok()?.site(&id).cloned()
+}
+
+/// The advice for an operator who may have meant a closed site, if one has the name of the open `site`.
+pub(crate) async fn closed_namesake(client: &Client, site: &StoreSite) -> Option<String> {
+    let id = site.value.parse().ok().filter(|_| site.label == CellName::LABEL)?;
+    let roster = fetch_roster(client).await.ok()?;
+    let open = roster.site(&id).filter(|it| it.closed_at.is_none())?;
+    let namesakes = roster.sites.iter().filter(|it| it.name.folded() == open.name.folded());
+    let closed = namesakes.filter(|it| it.closed_at.is_some()).max_by_key(|it| it.closed_at)?;
+    Some(format!(
+        "for the closed site that had this name, use --site {}",
+        NamedSite::Id(closed.id.clone())
+    ))
 }
 
 /// Checks that `node` belongs to the site that the flags name.
