@@ -265,6 +265,17 @@ async fn a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales
     assert!(copy.stderr.contains("read-only copy from south, taken"), "{copy:?}");
     assert_eq!(copy.ok().lines().nth(1), Some(sold.len().to_string().as_str()));
     assert!(office.sql("south", "DELETE FROM receipts").await.refused().contains("read-only"));
+
+    let file = folder.path().join("south.backup").display().to_string();
+    for read in [["sql", "chain/shop", "SELECT 1"], ["backup", "chain/shop", &file]] {
+        let command = [&["store"][..], &read, &["--site", "south", "--json"]].concat();
+        let outcome: Value = run(&command).await.json();
+        assert_eq!(outcome["office_copy"]["cell"], "south", "{outcome}");
+        assert!(outcome["office_copy"]["age_ms"].is_u64(), "{outcome}");
+    }
+
+    let spare = [&remove[..], &["--copies"]].concat();
+    assert!(run(&spare).await.refused().contains("no spare copy"));
     run(&remove).await.ok();
     assert!(!run(&["store", "ls"]).await.ok().contains("south"));
 }

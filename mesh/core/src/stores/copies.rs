@@ -1,5 +1,6 @@
 //! Decides about the copies that the office has of a site's store: which is the newest, and whether one may be deleted.
 
+use wattle_contracts::id::CellName;
 use wattle_contracts::trust::UnixMillis;
 
 /// The place of a copy in the history of its store.
@@ -39,17 +40,32 @@ pub struct CopiedSite {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CopyNeeded {
     /// The site has lost the store.
-    #[error(
-        "it is the last copy: continue with it (wattle site rebuild SITE), or close the site first \
-         (wattle site close SITE)"
-    )]
+    #[error("it is the last copy")]
     Last,
     /// The site is handing over its last writes.
-    #[error("its site is still closing: finish that first (wattle site close SITE)")]
+    #[error("its site is still closing")]
     Closing,
     /// The app asks for the copy.
-    #[error("an app declares it: remove its `office_copy` or `tiebreaker`, and use --copies")]
+    #[error("an app declares it")]
     Declared,
+    /// It is all that is left of a closed site, and only spare copies were meant.
+    #[error("it is no spare copy, since its site is closed")]
+    NotSpare,
+}
+
+impl CopyNeeded {
+    /// The advice for an operator who wants to delete the copy from the site `id`.
+    pub fn remedy(self, id: &CellName) -> String {
+        let site = format!("{}={id}", CellName::LABEL);
+        match self {
+            Self::Last => format!(
+                "continue with it (wattle site rebuild {site}), or close the site first (wattle site close {site})"
+            ),
+            Self::Closing => format!("finish that first (wattle site close {site})"),
+            Self::Declared => "remove its `office_copy` or `tiebreaker`, and use --copies".into(),
+            Self::NotSpare => "to delete it for good, leave out --copies".into(),
+        }
+    }
 }
 
 impl CopiedSite {
@@ -62,6 +78,12 @@ impl CopiedSite {
             (false, true) if self.updates_copy => Err(CopyNeeded::Declared),
             (false, true) => Ok(()),
         }
+    }
+
+    /// Checks that the office may delete its copy as a spare one, which loses no data.
+    pub fn may_drop_spare_copy(self) -> Result<(), CopyNeeded> {
+        self.may_drop_copy()?;
+        if self.is_closed { Err(CopyNeeded::NotSpare) } else { Ok(()) }
     }
 }
 
@@ -97,5 +119,15 @@ mod tests {
             assert_eq!(site(true, false).may_drop_copy(), Ok(()));
             assert_eq!(site(false, true).may_drop_copy().is_ok(), !updates_copy);
         }
+    }
+
+    #[test]
+    fn a_copy_is_spare_only_while_its_open_site_has_the_store() {
+        let site = |is_closed, has_store| CopiedSite { is_closed, has_store, updates_copy: false };
+        assert_eq!(site(false, true).may_drop_spare_copy(), Ok(()));
+
+        assert_eq!(site(false, false).may_drop_spare_copy(), Err(CopyNeeded::Last));
+        assert_eq!(site(true, true).may_drop_spare_copy(), Err(CopyNeeded::Closing));
+        assert_eq!(site(true, false).may_drop_spare_copy(), Err(CopyNeeded::NotSpare));
     }
 }

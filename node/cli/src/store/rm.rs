@@ -19,7 +19,7 @@ use wattle_node_api::{
 };
 
 use super::ls::{Row, stored, stored_in};
-use super::sites::{StoreScope, in_roster};
+use super::sites::{StoreScope, closed_namesake, in_roster};
 use super::{bytes, find_node, is_there, name_unanswered, office_copy};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
@@ -29,6 +29,10 @@ use crate::site::SiteArgs;
 /// The time that the removal of a store from its app gets to reach the other nodes, and the interval of checks for that.
 const REMOVAL_TIME: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The conditions for deleting a declared store at one site.
+const OPEN_SITE_ADVICE: &str = "one site's store can be deleted once that site is closed, or once `on` selects no node \
+     there, they run Wattle 0.4, and `wattle node ls` lists all members; to delete old copies, use --copies";
 
 #[derive(Args)]
 pub(crate) struct Rm {
@@ -62,11 +66,21 @@ impl Rm {
         let plan = self.plan(&client, &scope).await?;
         if let Some(site) = &scope.site
             && matches!(plan, DeletionPlan::Declared | DeletionPlan::Unselected { .. })
-            && in_roster(&client, site)
-                .await
-                .is_some_and(|it| it.closed_at.is_some() || it.members.is_empty())
+            && !self.copies
+            && let Some(listed) = in_roster(&client, site).await
         {
-            return self.drop_office_copies(site, &nodes).await;
+            let namesake = closed_namesake(&client, site).await;
+            if listed.closed_at.is_some() || (listed.members.is_empty() && namesake.is_none()) {
+                return self.drop_office_copies(site, &nodes).await;
+            }
+            if matches!(plan, DeletionPlan::Declared) || listed.members.is_empty() {
+                bail!(
+                    "the site `{}` is open, and an app declares `{}`, so nothing was deleted; {}",
+                    listed.name,
+                    self.store,
+                    namesake.as_deref().unwrap_or(OPEN_SITE_ADVICE)
+                );
+            }
         }
         if matches!(plan, DeletionPlan::Unselected { .. }) && !self.copies && self.on.is_none() {
             return self.end_at_site(&client, &scope, &nodes).await;
@@ -78,6 +92,11 @@ impl Rm {
         let is_store = |row: &Row| row.state == StoreState::Undeclared || row.store != self.store;
         let ends_store =
             !self.copies && !self.is_kept_copy(&rows) && (is_due || rows.iter().any(is_store));
+        ensure!(
+            !(self.copies && rows.is_empty() && is_closed(&client, &scope).await),
+            "`{}` has no spare copy at this closed site, so nothing was deleted; to delete its last copy, leave out --copies",
+            self.store
+        );
         ensure!(
             ends_store || !rows.is_empty(),
             "no node that can be reached has data of `{}` to delete",
@@ -437,6 +456,12 @@ impl Rm {
     }
 }
 
+/// Whether `scope` is a closed site.
+async fn is_closed(client: &Client, scope: &StoreScope) -> bool {
+    let Some(site) = &scope.site else { return false };
+    in_roster(client, site).await.is_some_and(|site| site.closed_at.is_some())
+}
+
 /// Whether one decision covers all `copies`. Wattle 0.3 states no origin, so its copies match only each other.
 fn are_one_history<'a>(mut copies: impl Iterator<Item = Option<&'a KeptCopyInfo>>) -> bool {
     let Some(first) = copies.next() else { return true };
@@ -446,8 +471,11 @@ fn are_one_history<'a>(mut copies: impl Iterator<Item = Option<&'a KeptCopyInfo>
     })
 }
 
-/// Tells apart the copies that were set aside.
+/// Tells apart the copies of sites, and those that were set aside.
 fn origin(row: &Row) -> String {
+    if let Some(copy) = &row.office_copy {
+        return format!(" ({})", office_copy::origin(copy));
+    }
     let Some(copy) = &row.kept else { return String::new() };
     let epoch = copy.log.map(|(epoch, ..)| format!(", epoch {epoch}")).unwrap_or_default();
     shown(&format!(" (set aside from {}{epoch}, {})", copy.of, last_write_text(copy.last_write)))

@@ -162,7 +162,7 @@ impl StoreAdmin {
                     has_store: self.may_have_store(&desired, &copy.cell, &copy.instance),
                     updates_copy: state == StoreState::OfficeCopy || !request.copies,
                 };
-                site.may_drop_copy().with_context(|| stays(&copy.instance))?;
+                check_dropping(site, &copy.cell, &copy.instance, request)?;
             }
             copies.remove(store)?;
             return Ok(copy.size);
@@ -178,7 +178,7 @@ impl StoreAdmin {
                 has_store: self.may_have_store(&desired, cell, instance),
                 updates_copy: true,
             };
-            site.may_drop_copy().with_context(|| stays(instance))?;
+            check_dropping(site, cell, instance, request)?;
         }
         ensure!(
             !is_embedded(&desired, of)
@@ -284,9 +284,18 @@ impl StoreAdmin {
     }
 }
 
-/// The start of the refusal to delete the office's copy of `instance`.
-fn stays(instance: &StoreInstance) -> String {
-    format!("the copy of {instance} was not deleted")
+/// Checks that `request` may delete the office's copy of `instance`, which is from the `site` with the id `cell`.
+fn check_dropping(
+    site: CopiedSite,
+    cell: &CellName,
+    instance: &StoreInstance,
+    request: &DeleteStore,
+) -> Result<()> {
+    let allowed = if request.copies { site.may_drop_spare_copy() } else { site.may_drop_copy() };
+    if let Err(why) = allowed {
+        bail!("the copy of {instance} was not deleted: {why}: {}", why.remedy(cell));
+    }
+    Ok(())
 }
 
 /// Whether an app declares `store` as an embedded store, with or without a home.
