@@ -15,6 +15,10 @@ use crate::{Base64Wire, KeptCopyInfo, ReplicaSet, StoreIdentity, StoreState};
 /// The reason why a revoked node must not continue a store.
 pub const NODE_IS_REVOKED: &str = "this node was revoked, so no other node would ever receive its writes; stop it (wattle node leave)";
 
+/// The way in which the machine of a revoked node joins again.
+pub const REJOIN_AFTER_REVOCATION: &str =
+    "stop its node (wattle node leave), move its data folder away, and join with a new invitation";
+
 /// The explanation for a store whose home was revoked.
 pub const HOME_IS_GONE: &str = "its home was revoked, so its data is gone; to continue with an empty store: \
      wattle app apply --new-stores app.toml (in a project: wattle deploy --new-stores)";

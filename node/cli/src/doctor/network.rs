@@ -1,9 +1,11 @@
 //! The checks of the network: peers, admission, MTU and name resolution.
 
 use wattle_contracts::wire::RELEASE_0_3;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::membership::duplicates::REMEDY;
 use wattle_node_api::{
-    Diagnosis, MemberStatus, NameLookup, NodeInfo, NodesReply, PeerDiagnosis, ProbeInfo, Transport,
+    Diagnosis, MemberStatus, NameLookup, NodeInfo, NodesReply, PeerDiagnosis, ProbeInfo,
+    REJOIN_AFTER_REVOCATION, Transport,
 };
 
 use super::Finding;
@@ -142,8 +144,13 @@ pub(super) fn membership(nodes: &NodesReply) -> Vec<Finding> {
     let names = nodes.names();
     let refusals = nodes.refused_by.iter().filter(|refusal| !refusal.other_mesh).map(|refusal| {
         let text = format!("{} refuses this node: {}", names.short(refusal.node), refusal.reason);
-        let remedy = "renew its certificate (wattle mesh renew), or join with a new invitation; \
-            see: wattle help expired-certificate";
+        let remedy = if Reason::NodeRevoked.matches(&refusal.reason) {
+            format!("that is permanent; to use this machine again: {REJOIN_AFTER_REVOCATION}")
+        } else {
+            "renew its certificate (wattle mesh renew), or join with a new invitation; \
+             see: wattle help expired-certificate"
+                .into()
+        };
         Finding::problem("membership", text, remedy)
     });
     let duplicates = nodes.nodes.iter().filter(|node| node.duplicate_key).map(|node| {

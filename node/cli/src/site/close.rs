@@ -13,7 +13,7 @@ use wattle_mesh_core::health::list;
 use wattle_mesh_core::roster::closing::{
     ClosingFacts, ClosingMember, ClosingStep, DRAINED_REASON, StoreFate,
 };
-use wattle_node_api::{Client, MemberStatus, RosterSiteInfo, SitesReply};
+use wattle_node_api::{Client, MemberStatus, REJOIN_AFTER_REVOCATION, RosterSiteInfo, SitesReply};
 use wattle_node_local::timestamp;
 
 use super::roster::{Consent, NamedSite, fetch_roster, member_name};
@@ -121,7 +121,9 @@ impl Close {
         let names: Vec<String> = site.members.iter().map(member_name).collect();
         let mut lines =
             vec![format!("This closes the site `{}` (id {}) for good.", site.name, site.id)];
-        lines.push(if names.is_empty() {
+        lines.push(if names.is_empty() && survey.stores.iter().all(|store| store.copy.is_none()) {
+            "It has no machines.".into()
+        } else if names.is_empty() {
             "It has no machines. To deliver messages that may be left in the office's copy, rebuild it first.".into()
         } else if self.abandon_stores {
             format!(
@@ -216,6 +218,9 @@ impl Close {
         let revoked =
             if names.is_empty() { String::new() } else { format!("; revoked {}", list(&names)) };
         let mut text = format!("the site `{}` is closed{revoked}\n", site.name);
+        if !names.is_empty() {
+            text += &format!("to use such a machine again: {REJOIN_AFTER_REVOCATION}\n");
+        }
         let copied = survey.stores.iter().filter(|store| store.copy.is_some());
         if let Some(store) = copied.map(|store| &store.declared.instance.store).next() {
             text += &format!(

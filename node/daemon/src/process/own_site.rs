@@ -109,7 +109,8 @@ impl SavedSite {
         bail!(
             "this node has a replica of {} for the site {before}, so it can't start at {now}, and \
              nothing was changed. Start it as before, with {}={before}. Then rename the site \
-             (wattle site rename {before} NAME), or move the node (wattle site move NODE {now})",
+             (wattle site rename {before} NAME), or move the node (wattle site move NODE {now}). \
+             If it was revoked, as when its site closed, move its data folder away and join again",
             stranded.join(", "),
             CellName::LABEL
         )
