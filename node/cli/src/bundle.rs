@@ -16,6 +16,8 @@ use anyhow::Result;
 use clap::Subcommand;
 use wattle_node_api::CargoCount;
 
+pub(crate) use self::new_site::NewSite;
+pub(crate) use self::pack::{Pack, fail_with};
 pub(crate) use self::status::offline_sites;
 pub(crate) use self::watch::watch;
 use crate::output::shown;

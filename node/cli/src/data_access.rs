@@ -40,10 +40,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 struct NotBegun;
 
 /// The flags that select the instance of a store, and the node through which it is reached.
-#[derive(Args)]
+#[derive(Args, Clone)]
 pub(crate) struct StoreArgs {
     #[command(flatten)]
-    site: SiteArgs,
+    pub(crate) site: SiteArgs,
     #[command(flatten)]
     pub(crate) node: NodeArgs,
 }

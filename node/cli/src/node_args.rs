@@ -17,7 +17,7 @@ use super::{output, token};
 use crate::user_keys::UserKeys;
 
 /// The node that a command connects to, and the output format.
-#[derive(Args)]
+#[derive(Args, Clone, Default)]
 pub(super) struct NodeArgs {
     /// The node's data folder. If it is omitted and you run no node, the system service is used.
     #[arg(long, value_name = "FOLDER", default_value_os_t = DataDir::default_root())]
@@ -50,6 +50,11 @@ pub(super) struct NodeArgs {
 }
 
 impl NodeArgs {
+    /// The node of this machine with the folder `data`.
+    pub(super) fn local(data: &Path) -> Self {
+        Self { data: data.into(), ..Self::default() }
+    }
+
     /// The client of that node.
     pub(super) fn client(&self) -> Result<Client> {
         Ok(Client::through(self.way()?, self.operator_key()))

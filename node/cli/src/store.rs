@@ -1,6 +1,7 @@
 //! `wattle store`.
 
 mod assign;
+pub(crate) mod awaited;
 mod backup;
 mod check;
 mod conflicts;

@@ -138,10 +138,9 @@ impl HomeState {
                 "its site is being rebuilt, and it continues from the office's copy on a new machine".into()
             }
             HomeWait::AwaitsBackup => format!(
-                "its site is being rebuilt, and it waits for a backup of the office's copy: wattle store \
-                 restore FILE {}{}",
-                instance.store,
-                instance.site_flag()
+                "its site is being rebuilt, and it waits for the office's copy, which `wattle bundle setup` restores on \
+                 the first new machine; with a line, at the office: {}",
+                instance.rebuild_command().unwrap_or_default()
             ),
         };
         Some(format!("{instance} has no home: {why}"))

@@ -1,5 +1,6 @@
 //! `wattle bundle pack --new-site`: adds what an empty machine needs to a stick.
 
+mod backups;
 mod code;
 mod kit;
 
@@ -9,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::Args;
 use serde::Serialize;
-use wattle_contracts::id::{CellName, Digest, InviteKey, Labels, SiteName};
+use wattle_contracts::id::{CellName, ComponentId, Digest, InviteKey, Labels, SiteName};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{SiteInvitation, SiteLine};
 use wattle_contracts::trust::{
@@ -17,16 +18,18 @@ use wattle_contracts::trust::{
 };
 use wattle_mesh_core::bundles::renewal_lead;
 use wattle_mesh_net::JoinTarget;
-use wattle_node_api::{BundlesReply, Client, OperatorsReply};
+use wattle_node_api::{BundlesReply, OperatorsReply};
 use wattle_node_bundle::Stick;
 use wattle_node_local::{data_dir, timestamp};
 
+pub(super) use self::backups::Backups;
 pub(super) use self::code::SetupCode;
 use self::kit::Program;
 pub(super) use self::kit::{Kit, write_file};
 use super::offline::{Declarations, declare};
 use super::sites::Sites;
-use crate::invite::bound_label;
+use crate::NodeArgs;
+use crate::invite::{InvitationArgs, bound_label};
 use crate::output::{notes, rfc3339};
 use crate::site::{NamedSite, quoted};
 use crate::units::lifetime;
@@ -39,7 +42,7 @@ const MIN_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 const MAX_INVITATIONS: usize = 8;
 
 /// The flags of `pack` for a new site.
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(next_help_heading = "A new site")]
 pub(crate) struct NewSite {
     /// Declare this site offline, and add the program, an invitation and a setup script. Needs the mesh's key.
@@ -86,19 +89,40 @@ pub(super) struct Prepared {
     code: Option<String>,
     /// The digest of the program for each processor.
     programs: Vec<(&'static str, Digest)>,
+    /// The stores that continue from backups on the stick.
+    backups: Vec<ComponentId>,
     warnings: Vec<String>,
 }
 
 impl NewSite {
+    /// The flags for `uses` new machines of the site in their `labels`.
+    pub(crate) fn for_machines(
+        labels: &Labels,
+        uses: u32,
+        invitation: &InvitationArgs,
+        programs: &[PathBuf],
+    ) -> Self {
+        Self {
+            site: Some(NamedSite::Id(CellName::of(labels))),
+            labels: labels.clone().into_iter().collect(),
+            uses: Some(uses),
+            papers: invitation.papers,
+            programs: programs.into(),
+            key: Some(invitation.key.clone()),
+            ..Self::default()
+        }
+    }
+
     /// Declares the site, and writes all but its bundle. Does nothing without `--new-site`.
     pub(super) async fn prepare(
         &self,
-        client: &Client,
+        node: &NodeArgs,
         sites: &Sites,
         stick: &Stick,
         is_clear: bool,
     ) -> Result<Option<Prepared>> {
         let Some(wanted) = &self.site else { return Ok(None) };
+        let client = &node.client()?;
         let key_file = self.key.clone().unwrap_or_else(usual_mesh_key);
         let (authority, programs) =
             (data_dir::read_authority(&key_file)?, Program::all(&self.programs)?);
@@ -177,6 +201,7 @@ impl NewSite {
         }
         let kit = Kit::on(stick);
         let programs = kit.write_programs(&programs)?;
+        let backups = Backups::on(stick, cell, node).write(code.as_ref()).await?;
         site.invitations.drain(..site.invitations.len().saturating_sub(MAX_INVITATIONS - 1));
         site.invitations.push(SiteInvitation::of(&body));
         eprint!("{}", notes(&declare(client, cell, &site).await?.notes));
@@ -190,6 +215,7 @@ impl NewSite {
             expires: body.expires,
             code,
             programs,
+            backups,
             warnings,
         }))
     }
@@ -202,6 +228,8 @@ impl Prepared {
             .programs
             .iter()
             .map(|(processor, digest)| format!("added the program for {processor} ({digest})\n"));
+        let backups =
+            self.backups.iter().map(|store| format!("added the office's copy of {store}\n"));
         let protection = match &self.code {
             Some(code) => format!(
                 "it asks for this code, which is shown only now. Send it by another way than the stick:\n\n  {code}\n\n\
@@ -212,7 +240,7 @@ impl Prepared {
         format!(
             "{}{}to set up {uses} machine(s) of {name}, run this on each before {}:\n\n  sh STICK/wattle/setup --site {}\n\n\
              {protection}: wattle access revoke {invitation}\n",
-            programs.collect::<String>(),
+            programs.chain(backups).collect::<String>(),
             super::labelled("warning", &self.warnings),
             rfc3339(self.expires.0),
             quoted(name),

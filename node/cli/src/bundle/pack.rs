@@ -1,10 +1,11 @@
 //! `wattle bundle pack`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use serde_json::{Value, json};
 use wattle_contracts::bundle::Index;
 use wattle_contracts::id::CellName;
 use wattle_node_api::{BundlesReply, Client, PackReport, PackRequest};
@@ -13,10 +14,13 @@ use wattle_node_bundle::{Stick, StickWriter};
 use super::new_site::NewSite;
 use super::sites::Sites;
 use super::{labelled, listed, transfer};
-use crate::output::{print, print_json};
+use crate::output::print_outcome;
 use crate::site::NamedSite;
 use crate::store::bytes;
 use crate::{NodeArgs, units};
+
+/// The default of `--part-size`.
+const DEFAULT_PART_BYTES: u64 = 1 << 30;
 
 /// Write what the other side of an air gap lacks to a stick.
 ///
@@ -57,8 +61,35 @@ pub(crate) struct PackOptions {
     pub(super) clear: bool,
 }
 
+/// The report of a stick that was written, perhaps with `errors`.
+pub(crate) struct PackOutcome {
+    pub(crate) json: Value,
+    pub(crate) text: String,
+    pub(crate) errors: Vec<String>,
+}
+
 impl Pack {
+    /// The command that sets up `new_site`, with the default of every other flag.
+    pub(crate) fn of_new_site(stick: &Path, new_site: NewSite, node: &NodeArgs) -> Self {
+        Self {
+            stick: stick.into(),
+            sites: Vec::new(),
+            one_way: false,
+            since: Duration::ZERO,
+            options: PackOptions { max_size: None, part_size: DEFAULT_PART_BYTES, clear: false },
+            node: node.clone(),
+            new_site,
+        }
+    }
+
     pub(super) async fn run(self) -> Result<()> {
+        let PackOutcome { json, text, errors } = self.write().await?;
+        print_outcome(self.node.json, &json, &text)?;
+        fail_with(errors)
+    }
+
+    /// Writes the stick.
+    pub(crate) async fn write(&self) -> Result<PackOutcome> {
         let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
         let sites = Sites::fetch(&client).await;
         let others = self.sites.iter().filter(|site| Some(*site) != self.new_site.site.as_ref());
@@ -68,7 +99,8 @@ impl Pack {
         }
 
         let mut writer = stick.writer()?;
-        let prepared = self.new_site.prepare(&client, &sites, &stick, self.options.clear).await?;
+        let prepared =
+            self.new_site.prepare(&self.node, &sites, &stick, self.options.clear).await?;
         let new_cell = prepared.as_ref().map(|site| site.cell.clone());
         let new_cell = new_cell.as_ref();
         cells.retain(|cell| Some(cell) != new_cell);
@@ -94,16 +126,12 @@ impl Pack {
         }
         let prepared =
             prepared.filter(|_| packed.reports.iter().any(|report| Some(&report.to) == new_cell));
-        if self.node.json {
-            let Packed { reports, errors } = &packed;
-            print_json(
-                &serde_json::json!({ "packed": reports, "new_site": prepared, "errors": errors }),
-            )?;
-        } else {
-            let sites = Sites::fetch(&client).await;
-            print(&(packed.text(&sites) + &prepared.map(|site| site.text()).unwrap_or_default()))?;
-        }
-        fail_with(packed.errors)
+
+        let Packed { reports, errors } = &packed;
+        let json = json!({ "packed": reports, "new_site": prepared, "errors": errors });
+        let sites = Sites::fetch(&client).await;
+        let text = packed.text(&sites) + &prepared.map(|site| site.text()).unwrap_or_default();
+        Ok(PackOutcome { json, text, errors: packed.errors })
     }
 }
 
@@ -169,7 +197,7 @@ impl Packed {
 }
 
 /// Fails if there are any `errors`.
-pub(super) fn fail_with(errors: Vec<String>) -> Result<()> {
+pub(crate) fn fail_with(errors: Vec<String>) -> Result<()> {
     if errors.is_empty() { Ok(()) } else { bail!("{}", errors.join("\n")) }
 }
 

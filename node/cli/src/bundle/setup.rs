@@ -6,6 +6,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -19,13 +20,13 @@ use wattle_node_bundle::{Stick, StickError};
 use wattle_node_daemon::process;
 use wattle_node_local::data_dir::{self, CERTIFICATE, DataDir};
 
-use super::new_site::{Kit, SetupCode};
+use super::new_site::{Backups, Kit, SetupCode};
 use super::pack::{PackOptions, Packed, fail_with};
 use super::sites::Sites;
 use super::{labelled, sync};
 use crate::output::{print, print_json};
 use crate::site::NamedSite;
-use crate::{settings, units, up};
+use crate::{NodeArgs, settings, units, up};
 
 /// Interval between two checks of the node or the stick.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -62,6 +63,9 @@ pub(crate) struct Setup {
     /// Flags of `wattle up`, such as --http or --watch-bundles.
     #[arg(last = true, value_name = "FLAGS")]
     flags: Vec<OsString>,
+    /// The code, once it has been read.
+    #[arg(skip)]
+    known_code: OnceLock<SetupCode>,
 }
 
 impl Setup {
@@ -85,7 +89,9 @@ impl Setup {
             own.cell
         );
         // Two parts of a site that don't know each other would each create its stores.
-        if kit.machines(&cell).first().is_some_and(|first| *first != certificate.body.node) {
+        let is_first =
+            kit.machines(&cell).first().is_none_or(|first| *first == certificate.body.node);
+        if !is_first {
             readiness::until_connected(&client, self.timeout).await.with_context(|| {
                 let list = kit.machines_path(&cell);
                 format!("another machine of {cell} was set up from this stick (if that one is gone, delete {})", list.display())
@@ -129,7 +135,14 @@ impl Setup {
         // That older releases can no longer join means nothing to a new site.
         Client::notices().clear();
         // The office learns of the site even if its apps fail.
-        let apps = readiness::until_serving(&client, self.timeout).await;
+        let apps = async {
+            // A later machine may not have heard yet that the stores were restored.
+            if is_first {
+                self.restore(&stick, &cell, &data).await?;
+            }
+            readiness::until_serving(&client, self.timeout).await
+        };
+        let apps = apps.await;
         let apps = apps.map_err(|error| packed.errors.push(format!("{error:#}"))).ok();
         if !answers.is_empty() {
             if apps.is_some() {
@@ -207,7 +220,21 @@ impl Setup {
         Ok(certificate)
     }
 
+    /// Restores the stores of a rebuilt site from the stick.
+    async fn restore(&self, stick: &Stick, cell: &CellName, data: &Path) -> Result<()> {
+        let node = NodeArgs::local(data);
+        for store in Backups::on(stick, cell, &node).restore(data, || self.code()).await? {
+            self.say(&format!("restored {store} from the office's copy\n"))?;
+        }
+        Ok(())
+    }
+
     fn code(&self) -> Result<SetupCode> {
+        let code = self.known_code.get().cloned().map_or_else(|| self.read_code(), Ok)?;
+        Ok(self.known_code.get_or_init(|| code).clone())
+    }
+
+    fn read_code(&self) -> Result<SetupCode> {
         if let Some(code) = &self.code {
             return Ok(code.parse()?);
         }

@@ -28,7 +28,13 @@ const EXAMPLES: &[(&str, &[&str])] = &[
     ("site rename", &["wattle site rename north Harbour"]),
     ("site move", &["wattle site move north-2 south"]),
     ("site confirm", &["wattle site confirm north"]),
-    ("site rebuild", &["wattle site rebuild north --machines 2"]),
+    (
+        "site rebuild",
+        &[
+            "wattle site rebuild north --machines 2",
+            "wattle site rebuild Aurora --stick /media/stick",
+        ],
+    ),
     ("site close", &["wattle site close north"]),
     ("access revoke", &["wattle access revoke NODE --key mesh.key --reason stolen"]),
     ("access operator new", &["wattle access operator new --out me.key"]),

@@ -33,7 +33,7 @@ pub(crate) struct InvitationArgs {
     expires: Duration,
     /// Lifetime of an admitted node's certificate: 12h, 90d. Default: no expiry. See: wattle mesh renewer.
     #[arg(long, value_name = "TIME", value_parser = lifetime)]
-    papers: Option<Duration>,
+    pub(crate) papers: Option<Duration>,
     /// A node to connect to first: HOST:PORT or a multiaddress. Repeatable. Default: this machine's node, if it is in
     /// the mesh. Not needed on a network with multicast.
     #[arg(long, value_name = "ADDRESS")]

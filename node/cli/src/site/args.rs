@@ -52,6 +52,11 @@ pub(crate) struct SiteInstance<'a> {
 }
 
 impl SiteArgs {
+    /// The flags that name the site `id`.
+    pub(crate) fn of(id: &CellName) -> Self {
+        Self { site: None, cell: SiteFlag::cell(id.as_str()).ok() }
+    }
+
     /// The site that the flags name, if any.
     pub(crate) fn named(&self) -> Option<SiteLabel> {
         self.cell.as_ref().or(self.site.as_ref()).map(SiteFlag::label)

@@ -1,11 +1,15 @@
 //! `wattle site rebuild`.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use serde_json::json;
-use wattle_contracts::id::{CellName, Labels, NodeId};
+use tempfile::NamedTempFile;
+use tokio::time::{Instant, sleep};
+use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{RebuildSource, SiteRebuild, SiteRecord as _, StoreRebuild};
 use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::{AuthoritySigner as _, Invitation};
@@ -14,16 +18,23 @@ use wattle_mesh_core::roster::closing::StoreFate;
 use wattle_mesh_core::roster::rebuild::{RebuildFacts, RebuildPlan, RebuildRefusal};
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{SitesReply, last_write_text};
+use wattle_node_bundle::Stick;
 use wattle_node_local::timestamp;
 
 use super::roster::{Consent, NamedSite, fetch_roster, member_name, quoted};
 use super::survey::{SiteStore, Survey, holders, is_alive, labels_of, replicas};
 use crate::NodeArgs;
+use crate::bundle::{NewSite, Pack, fail_with};
 use crate::invite::InvitationArgs;
 use crate::operator::put;
 use crate::output::{print, print_json, rfc3339, shown};
 use crate::revoke::replacement::revoke;
+use crate::store::awaited::AwaitedStore;
 use crate::store::office_copy;
+
+/// Maximum wait for the node to act on the order, and the interval between two checks.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub(crate) struct Rebuild {
@@ -32,6 +43,12 @@ pub(crate) struct Rebuild {
     /// Number of machines that may join with each invitation. Default: as many as the site has lost.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=i64::from(Invitation::MAX_USES)))]
     machines: Option<u32>,
+    /// Write a stick that sets up the new machines without a line, with the office's copies of their stores.
+    #[arg(long, value_name = "STICK", conflicts_with_all = ["expires", "join", "qr"])]
+    stick: Option<PathBuf>,
+    /// With --stick: the program to install, such as one for another processor. Repeatable. Default: this one.
+    #[arg(long = "program", value_name = "FILE", requires = "stick")]
+    programs: Vec<PathBuf>,
     #[command(flatten)]
     invitation: InvitationArgs,
     #[command(flatten)]
@@ -66,12 +83,16 @@ impl Rebuild {
         let lost: Vec<&SiteStore> =
             survey.stores.iter().filter(|it| is_lost(&survey, it)).collect();
         let plan = plan(&survey, !lost.is_empty())?;
+        let is_by_stick = site.offline || self.stick.is_some();
         let (order, effects) = order(&roster, &survey, &plan, &lost)?;
         let wanted = self.wanted_machines(&survey, &plan, &order);
 
-        // Signing comes first, so that a refused invitation revokes nothing.
+        // These come first, so that an unusable stick or a refused invitation revokes nothing.
+        if let Some(stick) = &self.stick {
+            Stick::open(stick)?.writer()?;
+        }
         let mut invitations = Vec::new();
-        for (labels, uses) in wanted.iter().filter(|_| !site.offline) {
+        for (labels, uses) in wanted.iter().filter(|_| !is_by_stick) {
             invitations
                 .push(self.invitation.for_nodes(&authority, &client, labels.clone(), *uses).await?);
         }
@@ -87,38 +108,99 @@ impl Rebuild {
             }
         }
 
+        let waiting = self.bring_copies(&site.id, carried(&order, &lost)).await?;
+        let mut kinds = wanted.iter().filter(|_| is_by_stick);
+        let mut packed = None;
+        // A stick has one invitation for each site.
+        if let Some(stick) = &self.stick
+            && let Some((labels, uses)) = kinds.next()
+        {
+            let machines = NewSite::for_machines(labels, *uses, &self.invitation, &self.programs);
+            let written = Pack::of_new_site(stick, machines, &self.node).write().await;
+            packed = Some(written.context("the stick is not ready: run the command again")?);
+        }
+        let errors = packed.as_ref().map(|it| it.errors.clone()).unwrap_or_default();
+
         if self.node.json {
             let tokens = invitations.iter().zip(wanted.keys());
             let tokens: Vec<_> = tokens
                 .map(|(it, labels)| json!({ "invitation": it.token, "labels": labels }))
                 .collect();
-            return print_json(&json!({
+            print_json(&json!({
                 "id": site.id,
                 "name": site.name,
                 "revoked": plan.old,
                 "stores": order.stores,
+                "waiting": waiting,
                 "invitations": tokens,
-            }));
+                "stick": packed.map(|it| it.json),
+            }))?;
+            return fail_with(errors);
         }
         for (invitation, labels) in invitations.iter().zip(wanted.keys()) {
             invitation.print("")?;
             eprintln!("its machines get the labels {}", label_list(labels));
         }
-        let steps = remaining_steps(&survey, &order, &wanted, &lost);
-        if steps.is_empty() {
-            let state = match (has_work, wanted.is_empty()) {
-                (false, _) => "has been rebuilt already, and was not changed",
-                (true, true) => "continues by itself on its new machines",
-                (true, false) => "continues by itself once a new machine has joined",
-            };
-            eprintln!("the site `{}` {state}; see: wattle status", site.name);
-            Ok(())
-        } else if invitations.is_empty() {
-            print(&steps)
-        } else {
-            // Standard output has only the tokens.
-            eprint!("{steps}");
-            Ok(())
+        if is_by_stick && !wanted.is_empty() {
+            let steps = stick_steps(&site.id, kinds, packed.is_some());
+            print(&(packed.map(|it| it.text).unwrap_or_default() + &steps))?;
+            return fail_with(errors);
+        }
+
+        let state = match (has_work, waiting.is_empty(), wanted.is_empty()) {
+            (false, ..) => "has been rebuilt already, and was not changed",
+            (true, false, _) => {
+                "gets the office's copy when you REPEAT this command, once a new machine has joined"
+            }
+            (true, true, true) => "continues by itself on its new machines",
+            (true, true, false) => "continues by itself once a new machine has joined",
+        };
+        eprintln!("the site `{}` {state}; see: wattle status", site.name);
+        Ok(())
+    }
+
+    /// Restores those of the `carried` stores for which the office reaches a new machine. Returns the others.
+    async fn bring_copies(
+        &self,
+        site: &CellName,
+        carried: Vec<&ComponentId>,
+    ) -> Result<Vec<ComponentId>> {
+        let mut waiting = Vec::new();
+        for store in carried {
+            let awaited = self.until_awaited(site, store).await?;
+            if !awaited.has_machine().await? {
+                waiting.push(awaited.store);
+                continue;
+            }
+
+            let file = NamedTempFile::new().context("can't create a temporary file")?;
+            awaited.back_up(file.path()).await?;
+            // The office's view may be behind that of the site, so no data is replaced.
+            awaited.restore(file.path(), false).await.with_context(|| {
+                format!(
+                    "can't restore `{store}`; repeat this command, or do that by hand: wattle store backup {store} FILE \
+                     --cell {site}, and wattle store restore FILE {store} --cell {site}"
+                )
+            })?;
+            eprintln!("restored {store} from the office's copy");
+        }
+        Ok(waiting)
+    }
+
+    /// Waits until the node has acted on the order, so that `store` waits for a backup.
+    async fn until_awaited(&self, site: &CellName, store: &ComponentId) -> Result<AwaitedStore> {
+        let until = Instant::now() + ORDER_TIMEOUT;
+        loop {
+            let mut all = AwaitedStore::all(&self.node, site).await?.into_iter();
+            if let Some(awaited) = all.find(|one| one.store == *store) {
+                return Ok(awaited);
+            }
+            ensure!(
+                Instant::now() < until,
+                "the old machines are revoked, but `{store}` does not wait for the office's copy; for its state, see: \
+                 wattle store ls --cell {site}"
+            );
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -346,27 +428,25 @@ fn consequences(survey: &Survey, plan: &RebuildPlan, effects: Vec<String>) -> St
     lines.join("\n")
 }
 
-/// The commands that bring an offline site its machines, and a store the copy that no take-over can bring.
-fn remaining_steps(
-    survey: &Survey,
-    order: &SiteRebuild,
-    wanted: &BTreeMap<Labels, u32>,
-    lost: &[&SiteStore],
-) -> String {
-    let site = &survey.site;
-    let stores = lost.iter().map(|store| &store.declared.instance.store);
-    let carried: Vec<_> = stores
-        .filter(|store| {
-            order.stores.get(*store).is_some_and(|it| it.source == RebuildSource::Backup)
-        })
-        .map(|store| (store, format!("STICK/{}-{}.backup", store.app, store.name)))
-        .collect();
+/// Those of the `lost` stores whose copy no take-over can bring to the site.
+fn carried<'a>(order: &SiteRebuild, lost: &[&'a SiteStore]) -> Vec<&'a ComponentId> {
+    let is_carried = |store: &&ComponentId| {
+        order.stores.get(*store).is_some_and(|it| it.source == RebuildSource::Backup)
+    };
+    lost.iter().map(|store| &store.declared.instance.store).filter(is_carried).collect()
+}
 
-    let mut here: Vec<String> = carried
-        .iter()
-        .map(|(store, file)| format!("  wattle store backup {store} {file} --cell {}\n", site.id))
-        .collect();
-    for (labels, uses) in wanted.iter().filter(|_| site.offline) {
+/// The commands that write a stick for each of the `kinds` of machines that are left.
+fn stick_steps<'a>(
+    site: &CellName,
+    kinds: impl Iterator<Item = (&'a Labels, &'a u32)>,
+    has_stick: bool,
+) -> String {
+    let mut text = String::new();
+    for (labels, uses) in kinds {
+        // Two sticks with the same backup could give a store two homes.
+        let when =
+            if text.is_empty() && !has_stick { "now" } else { "once that one is back and synced," };
         let mut labels = labels.clone();
         labels.remove(CellName::LABEL);
         let labels = if labels.is_empty() {
@@ -374,23 +454,10 @@ fn remaining_steps(
         } else {
             format!(" --labels {}", label_list(&labels))
         };
-        here.push(format!(
-            "  wattle bundle pack STICK --new-site {}{labels} --uses {uses}\n",
-            quoted(&site.name)
-        ));
-    }
-    let there: String = carried
-        .iter()
-        .map(|(store, file)| format!("  wattle store restore {file} {store}\n"))
-        .collect();
-
-    let mut text = String::new();
-    if !here.is_empty() {
-        text += &format!("now write the stick:\n{}", here.concat());
-    }
-    if !there.is_empty() {
-        text +=
-            &format!("then, on a new machine of the site, whose stores wait for this:\n{there}");
+        text += &format!(
+            "{when} write a stick for {uses} machine(s):\n  wattle bundle pack STICK --new-site {}{labels} --uses {uses}\n",
+            NamedSite::Id(site.clone())
+        );
     }
     text
 }

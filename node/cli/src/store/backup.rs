@@ -37,29 +37,35 @@ const PART_BYTES: u64 = 2 << 20;
 pub(crate) struct Backup {
     /// The store, named by its provider.
     #[arg(value_name = "APP/STORE")]
-    store: ComponentId,
+    pub(super) store: ComponentId,
     /// The file to write. An earlier backup of a store is replaced once the new one is complete.
-    file: PathBuf,
+    pub(super) file: PathBuf,
     #[command(flatten)]
-    at: StoreArgs,
+    pub(super) at: StoreArgs,
 }
 
 #[derive(Args)]
 pub(crate) struct Restore {
     /// A file that `wattle store backup` has written, in this mesh or another.
-    file: PathBuf,
+    pub(super) file: PathBuf,
     /// The store to fill. An app must declare it, with the contract of the original.
     #[arg(value_name = "APP/STORE")]
-    store: ComponentId,
+    pub(super) store: ComponentId,
     /// Delete the data that the store has. By default, such a store is refused.
     #[arg(long)]
-    replace: bool,
+    pub(super) replace: bool,
     #[command(flatten)]
-    at: StoreArgs,
+    pub(super) at: StoreArgs,
 }
 
 impl Backup {
     pub(super) async fn run(self) -> Result<()> {
+        let (outcome, text) = self.write().await?;
+        print_outcome(self.at.node.json, &outcome, &text)
+    }
+
+    /// Writes the file, and returns the outcome as JSON and as text.
+    pub(super) async fn write(&self) -> Result<(Value, String)> {
         let (store, path) = (&self.store, self.file.display());
         let failed = || format!("can't write {path}");
         if let Ok(other) = self.file.metadata() {
@@ -114,12 +120,18 @@ impl Backup {
         let source = if copy.is_some() { " from the office's copy" } else { "" };
         let text =
             format!("backed up {store}{source} to {path}: {}\n", amount(entries, unit, size));
-        print_outcome(self.at.node.json, &marked(outcome, copy.as_ref()), &text)
+        Ok((marked(outcome, copy.as_ref()), text))
     }
 }
 
 impl Restore {
     pub(super) async fn run(self) -> Result<()> {
+        let (outcome, text) = self.fill(false).await?;
+        print_outcome(self.at.node.json, &outcome, &text)
+    }
+
+    /// Restores the store, and returns the outcome as JSON and as text. If it `must_wait` for a backup, no other is touched.
+    pub(super) async fn fill(&self, must_wait: bool) -> Result<(Value, String)> {
         let (store, path) = (&self.store, self.file.display());
         let failed = || format!("can't read {path}");
         ensure!(
@@ -150,6 +162,12 @@ impl Restore {
             }
         }
         progress.end();
+        // Another command may have restored it meanwhile, and apps may have written to it since.
+        ensure!(
+            (!must_wait && awaiting.is_none())
+                || (awaiting.is_some() && self.at.awaiting_home(store).await?.is_some()),
+            "`{store}` no longer waits for a backup, so nothing was restored; see: wattle store ls"
+        );
         let (entries, _) = self.step(home, RestoreStep::Finish { upload, digest }).await?;
         // Only now, so that no app writes to the store while it is empty.
         if let Some((node, instance)) = &awaiting {
@@ -162,7 +180,7 @@ impl Restore {
         let outcome =
             json!({ "store": store, "file": path.to_string(), "entries": entries, "bytes": size });
         let text = format!("restored {store} from {path}: {}\n", amount(entries, unit, size));
-        print_outcome(self.at.node.json, &outcome, &text)
+        Ok((outcome, text))
     }
 
     /// Executes `step`, on `home` if that is given. Returns the number and any store id in its response.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use rustix::process::Signal;
 use serde_json::Value;
 use wattle_tests::clock::Clock;
 use wattle_tests::network::Network;
@@ -110,4 +111,18 @@ async fn a_stick_opens_and_updates_a_shop_that_sends_no_packet_and_its_sales_are
     let send = format!("echo > /dev/udp/{}/4747", office.place.address());
     assert!(ship.place.command(Path::new("bash")).args(["-c", &send]).status().unwrap().success());
     assert_ne!(ship.place.sent_packets(), 0);
+
+    // After a fire, one stick brings a new machine the office's copy.
+    ship.stop(Signal::KILL).await;
+    let rebuild = ["site", "rebuild", "ship", "--yes", "--json", "--stick", stick.path()];
+    let rebuild = [&rebuild[..], &["--program", program.to_str().unwrap()]].concat();
+    let rebuilt: Value = office.wattle(&rebuild).await.json();
+    let code = rebuilt["stick"]["new_site"]["code"].as_str().unwrap();
+    let mut spare = Machine::new(folder, "spare", "spare", network.isolated_place());
+    let said = spare.set_up(stick.path(), code).await;
+    assert!(said.contains("restored chain/shop"), "{said}");
+
+    let receipts = ["sql", "chain/shop", "--csv", "SELECT count(*) FROM receipts"];
+    let kept = spare.wattle(&receipts).await.ok();
+    assert_eq!(kept.lines().last(), Some(sold.len().to_string().as_str()));
 }
