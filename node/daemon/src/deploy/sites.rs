@@ -55,6 +55,10 @@ impl Deployer {
             self.check_addressed("the values of a site need").await?;
         }
 
+        if changes.sites.iter().any(|change| change.values.is_some()) {
+            self.check_is_current()?;
+        }
+
         let mesh = self.state.mesh_started().map_err(|error| ChangeError::Node(error.message))?;
         let (roster, records) = (mesh.roster(), mesh.records());
         let mut names = roster.names();
