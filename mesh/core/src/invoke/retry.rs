@@ -13,7 +13,7 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::LinkOptions;
 use wattle_contracts::wire::reasons::Reason;
 
-use crate::desired_state::Target;
+use crate::desired_state::{AppUpdate, Target};
 use crate::homes::HomeState;
 use crate::routing::{self, KnownNode, MeshView, NodeSelector, RouteCandidate};
 use crate::time::Time;
@@ -111,8 +111,13 @@ impl Departures {
             view.known_nodes().filter(|node| is_callable(node, me) || is_recent(node.id()));
         match desired.target(target) {
             Ok(Target::Component(spec)) => {
-                // A new version that fails gives way to the previous one.
-                let current = desired.preferred_declaration(target);
+                // A new version that fails gives way to the previous one, unless it is the first at this site.
+                let update = desired.update(&target.app).and_then(AppUpdate::update);
+                let current = if update.is_some_and(|one| one.previous.components.is_empty()) {
+                    desired.declaration(target)
+                } else {
+                    desired.preferred_declaration(target)
+                };
                 spec.replicas > 0
                     && nodes.any(|node| {
                         let fails = node.fails(target).is_some_and(|one| Some(*one) == current);
