@@ -59,6 +59,7 @@ pub(super) fn assess<'a>(
     if observer.is_leaf {
         assessor.add_horizon(observer);
     }
+    assessor.add_idle_sites(observer);
     let instances = deployment.parts_of(&app.name).flat_map(|(_, part)| part.instances.values());
     let recorded = instances.filter_map(|instance| match &instance.data {
         Some(DataLocation::Unusable(why)) => Some(HealthFinding::new(Failure, why)),
@@ -406,6 +407,40 @@ impl<'d, 'a> Assessor<'d, 'a> {
         }
         self.findings.extend(parked(elsewhere, " at other sites"));
         total
+    }
+
+    /// Names the labels that a shop lacks, if it is listed only for the parts that run on every node.
+    fn add_idle_sites(&mut self, observer: &HealthObserver<'_>) {
+        let deployment = self.deployment;
+        let parts = || deployment.parts_of(&self.app.name).map(|(_, part)| part);
+        let wanted = parts().find_map(|part| match part.spec {
+            PartSpec::Component(spec) if spec.per.is_some() && !spec.on.is_empty() => {
+                Some(&spec.on)
+            }
+            _ => None,
+        });
+        let Some(wanted) = wanted else { return };
+
+        // The office need not run a part.
+        let office = deployment.node(observer.node).filter(|_| !observer.is_leaf);
+        let mut used: BTreeSet<_> = office.map(ObservedNode::cell_site).into_iter().collect();
+        for part in parts() {
+            used.extend(part.tiebreakers.iter().map(|node| node.cell_site()));
+            if matches!(part.spec, PartSpec::Component(_)) || !part.spec.on().is_empty() {
+                let nodes = part.instances.values().flat_map(|instance| &instance.eligible);
+                used.extend(nodes.map(|node| node.cell_site()));
+            }
+        }
+
+        let own = deployment.node(observer.node).map(ObservedNode::cell_site);
+        for at in deployment.cells().filter(|at| !used.contains(at)) {
+            if let Some(health) = self.sites.get_mut(&Some(at))
+                && (!observer.is_leaf || own == Some(at))
+            {
+                let text = format!("runs no component: no machine there has {wanted}");
+                health.findings.insert(HealthFinding::new(Info, text));
+            }
+        }
     }
 
     /// Explains what a leaf can't know, and names the hubs without contact that have no row.
