@@ -235,6 +235,8 @@ impl Ls {
 
         let sites = fetch_roster(&client).await?.names();
         let site_of = |info: &SecretInfo| match &info.site {
+            // A new site may have taken the name of a closed one, and has none of its secrets.
+            Some(id) if sites.is_closed(id) => format!("{}={id} (closed)", CellName::LABEL),
             Some(id) => sites.name(id).map_or_else(|| id.to_string(), ToString::to_string),
             None => "-".into(),
         };

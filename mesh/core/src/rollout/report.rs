@@ -160,6 +160,8 @@ pub struct UnitStatus {
     pub serves: bool,
     /// A failure of the newest version that one of its live nodes announces.
     pub failure: Option<String>,
+    /// The values that the site runs in an earlier state than their current one, each with the revision of that state.
+    pub earlier_values: BTreeMap<ConfigName, UnixMillis>,
 }
 
 /// The state of an update over all units.
@@ -357,6 +359,18 @@ impl SiteReport<'_> {
         (self.supplies)(site.parse().ok()?)
     }
 
+    /// See [`UnitStatus::earlier_values`].
+    fn earlier_values(&self, unit: &RolloutUnit) -> BTreeMap<ConfigName, UnixMillis> {
+        let Some(supply) = self.supply_of(unit) else { return BTreeMap::new() };
+        let removed = self.staged.map(|(_, plan)| plan.removed).unwrap_or_default();
+        let running = self.rollouts.verdicts.unit(&self.app.name, unit, removed).running();
+        let Some(running) = running else { return BTreeMap::new() };
+
+        let current = supply.revisions_for(self.app);
+        let earlier = current.iter().filter(|(name, since)| running.values.of(name) != *since);
+        earlier.map(|(name, _)| (name.clone(), running.values.of(name))).collect()
+    }
+
     /// The values that any of `hosts` needs, and that `supply` lacks.
     fn lacking_at(
         &self,
@@ -434,6 +448,7 @@ impl SiteReport<'_> {
             is_selected: self.is_selected(&labelled),
             serves,
             failure,
+            earlier_values: self.earlier_values(&unit),
             unit,
         }
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{LocalName, SiteName};
+use wattle_contracts::id::{ConfigName, LocalName, SiteName};
+use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::rollout::NextSwitch;
 
 use crate::SiteUpdateState;
@@ -54,6 +55,10 @@ pub struct SiteUpdateInfo {
     /// The time of its switch, if it waits for its maintenance window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch: Option<SwitchInfo>,
+    /// The values that it runs in an earlier state than their current one, each with the time at which that state
+    /// began, in milliseconds since the Unix epoch; 0 if it runs without the value.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub earlier_values: BTreeMap<ConfigName, UnixMillis>,
 }
 
 impl SiteUpdateInfo {

@@ -5,7 +5,7 @@ mod site_finder;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
@@ -48,17 +48,20 @@ impl Import {
         let known = KnownValues::fetch(&client).await?;
 
         let plan = Plan::new(&sheet, &roster, &known, self.allow_unknown);
-        self.refuse(plan.problems.clone())?;
 
         // The unchanged rows are checked too, since they may lack a required value.
-        let all = self.request(plan.sites.iter(), &known);
-        let checked: SiteCheckReply = client.post("/v1/sites/check", &all).await?;
+        let refused: BTreeSet<usize> = plan.problems.iter().map(|problem| problem.row).collect();
+        let readable = plan.sites.iter().filter(|site| !refused.contains(&site.row));
+        let all = self.request(readable, &known);
+        let checked: Result<SiteCheckReply, _> = client.post("/v1/sites/check", &all).await;
+
         let rows: BTreeMap<_, _> = plan.sites.iter().map(|site| (&site.id, site.row)).collect();
-        let problems = checked.problems.into_iter().map(|problem| RowProblem {
+        let found = checked.iter().flat_map(|reply| &reply.problems).map(|problem| RowProblem {
             row: rows.get(&problem.id).copied().unwrap_or(sheet.heading_row),
-            why: problem.why,
+            why: problem.why.clone(),
         });
-        self.refuse(problems.collect())?;
+        self.refuse(plan.problems.iter().cloned().chain(found).collect())?;
+        checked?;
 
         let changed: Vec<&PlannedSite> = plan.sites.iter().filter(|it| it.is_changed()).collect();
         if changed.is_empty() {

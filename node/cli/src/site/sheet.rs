@@ -55,8 +55,8 @@ impl Sheet {
 
         let (separator, heading) = find_headings(&text).with_context(|| {
             format!(
-                "it has no column `{SITE_COLUMN}`: the first row must have the headings, such as \
-                 {SITE_COLUMN},tax,zone"
+                "it has no column `{SITE_COLUMN}`: give that heading to the column with the sites' \
+                 names, as in {SITE_COLUMN},tax,zone. A title above the headings may stay"
             )
         })?;
         let heading_row = heading.number;

@@ -4,10 +4,13 @@ use std::fmt::Write as _;
 
 use anyhow::Result;
 use clap::Args;
-use wattle_node_api::{MemberInfo, RosterSiteInfo};
+use wattle_node_api::{
+    AppsReply, Client, MemberInfo, RosterSiteInfo, SiteUpdateInfo, SiteUpdateState,
+};
 
 use super::ls::PARTIAL;
 use super::roster::{NamedSite, fetch_roster, member_name, quoted};
+use super::values::KnownValues;
 use crate::NodeArgs;
 use crate::output::{labels, print, print_json, rfc3339, shown, table};
 
@@ -21,13 +24,14 @@ pub(crate) struct Show {
 
 impl Show {
     pub(super) async fn run(self) -> Result<()> {
-        let roster = fetch_roster(&self.node.client()?).await?;
+        let client = self.node.client()?;
+        let roster = fetch_roster(&client).await?;
         let site = self.site.find(&roster)?;
         if self.node.json {
             return print_json(site);
         }
 
-        let mut text = describe(site);
+        let mut text = describe(site, &values_in_force(&client, site).await?);
         if roster.partial && site.members.iter().any(|member| member.status.is_none()) {
             let _ = writeln!(text, "\n{PARTIAL}");
         }
@@ -35,7 +39,43 @@ impl Show {
     }
 }
 
-fn describe(site: &RosterSiteInfo) -> String {
+/// A line for each value of `site` that an app does not run in its current state.
+async fn values_in_force(client: &Client, site: &RosterSiteInfo) -> Result<String> {
+    let mut text = String::new();
+    let known = KnownValues::fetch(client).await?;
+    let Some(stored) = known.0.sites.get(&site.id) else { return Ok(text) };
+
+    let reply: AppsReply = client.get("/v1/apps").await?;
+    for app in &reply.apps {
+        let all = app.update.iter().flat_map(|update| &update.sites).flat_map(|all| &all.sites);
+        for here in all.filter(|one| one.name.as_deref() == Some(site.id.as_str())) {
+            for (name, since) in &here.earlier_values {
+                let earlier = match stored.record.state(name, *since) {
+                    Some(Some(value)) => format!("with {name}={}", shown(value)),
+                    Some(None) => format!("without a `{name}` of this site"),
+                    None => format!("with an earlier `{name}`"),
+                };
+                let _ =
+                    writeln!(text, "note: {} still runs {earlier}; {}", app.name, prospect(here));
+            }
+        }
+    }
+    Ok(text)
+}
+
+/// The next step of the values that are not in force at a site.
+fn prospect(site: &SiteUpdateInfo) -> String {
+    match &site.switch {
+        Some(switch) => format!("the site {}", switch.text),
+        None if site.state == SiteUpdateState::ValuesRolledBack => {
+            "the change was rolled back; see: wattle status".into()
+        }
+        None => "see: wattle status".into(),
+    }
+}
+
+/// `in_force` follows the table of values.
+fn describe(site: &RosterSiteInfo, in_force: &str) -> String {
     let since = site.closed_at.map(|at| format!(" since {}", rfc3339(at))).unwrap_or_default();
     let bundles = if site.offline { ", exchanges bundles" } else { "" };
     let mut text = format!("{} (id {}): {}{since}{bundles}\n", site.name, site.id, site.state);
@@ -45,6 +85,7 @@ fn describe(site: &RosterSiteInfo) -> String {
     if !values.is_empty() {
         let _ = write!(text, "\n{}", table(["NAME", "VALUE"], &values));
     }
+    text += in_force;
 
     if !site.members.is_empty() {
         let mut rows: Vec<[String; 5]> = site.members.iter().map(row).collect();

@@ -54,7 +54,11 @@ impl KnownValues {
 
         let commands: Vec<String> =
             apps.iter().map(|app| format!("wattle status {app}{flags}")).collect();
-        format!("the change is rolled out like an update; to follow it: {}\n", commands.join("; "))
+        format!(
+            "the change is rolled out like an update, so it waits for a maintenance window if there is \
+             one; to follow it: {}\n",
+            commands.join("; ")
+        )
     }
 
     /// The change that gives the site `id` these `values`, unless another change comes first.

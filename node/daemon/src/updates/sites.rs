@@ -65,6 +65,7 @@ pub(crate) fn describe_sites(
         selected: status.is_selected,
         serves: status.serves,
         switch: status.update.next_switch().map(SwitchInfo::from),
+        earlier_values: status.earlier_values.clone(),
     };
     let title = |unit: &RolloutUnit| match unit.site() {
         Some(site) => titles.title(&label, site).to_owned(),

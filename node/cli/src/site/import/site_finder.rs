@@ -109,7 +109,10 @@ impl<'a> SiteFinder<'a> {
         let existing = self.existing.get(&id);
         if let Some(site) = existing {
             if site.closed_at.is_some() {
-                return Err(RowError::Closed(name));
+                return Err(match self.with_more_zeros(&name) {
+                    Ok(Some((_, other))) => RowError::OtherZeros { name, other },
+                    _ => RowError::Closed(name),
+                });
             }
             check_is_held(site)?;
         }

@@ -86,6 +86,13 @@ fn a_number_that_may_mean_two_sites_is_refused_unless_both_have_a_row() {
 }
 
 #[test]
+fn the_number_of_a_closed_site_is_not_taken_for_an_open_one_with_zeros() {
+    let mesh = Mesh::new(&[("old-7", "7", json!({})), ("site-0007", "0007", json!({}))]);
+    let problems = mesh.plan("site,zip\n7,1\n").problems;
+    assert!(problems[0].why.contains("the site `0007`"), "{problems:?}");
+}
+
+#[test]
 fn a_decimal_comma_changes_no_equal_number_and_is_noted_in_a_new_one() {
     let mesh = Mesh::new(&[("north", "north", json!({ "tax-rate": "7.7" }))]);
     let file = "site;tax-rate\nnorth;7,7\nsouth;8,1\n";
