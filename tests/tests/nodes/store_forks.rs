@@ -278,7 +278,7 @@ async fn a_rebuilt_ship_fences_its_old_tiebreaker() {
 async fn an_office_moves_a_sites_store_and_its_tiebreaker_outlasts_new_stores_and_takes_over() {
     let mesh = TestMesh::new().await;
     let till = |name| mesh.node(name).label("ship", "one").label("role", "till");
-    let [mut office, a, b] =
+    let [mut office, mut a, b] =
         Up::start_all([mesh.node("office").label("role", "office"), till("a"), till("b")]).await;
     meet(&[&office, &a, &b], PATIENCE).await;
     let plain = "on = { role = \"till\" }\nper = \"ship\"";
@@ -296,8 +296,15 @@ async fn an_office_moves_a_sites_store_and_its_tiebreaker_outlasts_new_stores_an
     a.has_logged("an operator is moving the store").await;
 
     let before = listed(&office, "the tiebreaker has it", |store| is_whole(store, 3)).await;
-    lose(&mesh, &office, a).await;
+
+    // This write needs the tiebreaker, which usually hears no more of its commit.
+    a.kill();
+    insist(&b, &["kv", "put", STORE, "last", "sale"]).await;
     lose(&mesh, &office, b).await;
+    lose(&mesh, &office, a).await;
+    let last = office.verb(["kv", "get", STORE, "last", "--site", "ship=one"]).await;
+    assert_eq!(last.ok().trim(), "sale");
+
     let app = mesh.write("app.toml", manifest("wasi:keyvalue", &tied));
     let answer = office.verb(["apply", app.to_str().unwrap(), "--new-stores"]).await;
     assert!(format!("{answer:?}").contains("--new-stores does not replace"), "{answer:?}");
