@@ -285,13 +285,13 @@ fn a_year_of_steps_in_any_order_loses_no_sale_and_leaves_no_site_behind() {
     panic!("{story}\n{all}repeat the first with: cargo xtask chain --seeds {seed}");
 }
 
-/// The search for each begins at a seed that is known to catch it, and that passes without it in the test above.
+/// The search for each begins at a seed that is known to catch it, and that passes without it.
 #[test]
 fn each_oracle_catches_its_mutant() {
     use Mutant::*;
     let known = [
         (RevokesBeforeDrain, Oracle::Books, 2),
-        (RebuildsEmpty, Oracle::Store, 3),
+        (RebuildsEmpty, Oracle::Store, 9),
         (ForgetsHandled, Oracle::BookedOnce, 1),
         (KeepsFormerLabels, Oracle::OwnSite, 1),
         (StickCarriesAll, Oracle::Privacy, 1),
