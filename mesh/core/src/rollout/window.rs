@@ -8,12 +8,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use wattle_contracts::id::{
-    CellName, ComponentId, ConfigName, LabelCondition as _, Labels, NodeId,
-};
+use wattle_contracts::id::{ComponentId, ConfigName, LabelCondition as _, Labels, NodeId};
 use wattle_contracts::record::{
-    App, ComponentSpec, Hlc, ProviderSpec, Record, RecordKey, RolloutUnit, SiteRecord as _,
-    SiteValues, UpdatePolicy, Window, WindowWait,
+    App, ComponentSpec, Hlc, ProviderSpec, Record, RecordKey, RolloutUnit, SiteValues,
+    UpdatePolicy, Window, WindowWait,
 };
 use wattle_contracts::schedule::{Schedule, local_time};
 use wattle_contracts::trust::UnixMillis;
@@ -22,6 +20,7 @@ use super::advance::placed_in;
 use super::site::SiteTrial;
 use super::unit::{can_run, is_host, per_label, unit_of};
 use super::{CHECK_INTERVAL, Output, Rollouts, Surroundings};
+use crate::sites::{SiteSupply, site_zone};
 use crate::time::Time;
 
 /// Maximum interval between two readings of the wall clock, which may be set while a node waits.
@@ -175,19 +174,20 @@ pub(super) fn zone_of<'a>(
     labels: &Labels,
     get: impl Fn(&RecordKey) -> Option<&'a Record>,
 ) -> Option<String> {
-    let cell = labels.get(CellName::LABEL).map_or(CellName::DEFAULT, String::as_str);
-    let record = cell.parse::<CellName>().ok().and_then(|cell| get(&SiteValues::key(&cell)));
-    let values = record.and_then(SiteValues::of).map(|(_, site)| site.values);
-    zone_among(app, &values.unwrap_or_default())
+    site_zone(&SiteSupply::site_of(labels), get).or_else(|| declared_zone(app))
 }
 
-/// The time zone that `app` has at a site with these `values`. A required one that is missing is empty, and so opens no
-/// window: UTC could be the site's noon.
+/// The time zone that `app` has at a site with these `values`.
 fn zone_among(app: &App, values: &BTreeMap<ConfigName, String>) -> Option<String> {
     let name: ConfigName = SiteValues::ZONE.parse().ok()?;
-    let declared =
-        || app.site.declared.get(&name).map(|default| default.clone().unwrap_or_default());
-    values.get(&name).cloned().or_else(declared)
+    values.get(&name).cloned().or_else(|| declared_zone(app))
+}
+
+/// The time zone that `app` has at a site without one. A required one is empty, and so opens no window: UTC could be the
+/// site's noon.
+fn declared_zone(app: &App) -> Option<String> {
+    let name: ConfigName = SiteValues::ZONE.parse().ok()?;
+    app.site.declared.get(&name).map(|default| default.clone().unwrap_or_default())
 }
 
 /// The time at which a unit switches to a version for which it waits.

@@ -228,6 +228,12 @@ impl<V: MeshView> NodeSelector<'_, V> {
         let placed = match self.desired.target(target) {
             Ok(Target::Component(spec)) => match self.place(target, spec).reason {
                 Some(shortfall) => shortfall.to_string(),
+                None if self.view.known_nodes().any(|node| {
+                    carries(node.labels(), &spec.on) && node.fails(target).is_some()
+                }) =>
+                {
+                    format!("it can't start; see: wattle status {}", target.app)
+                }
                 None => "it is being started".into(),
             },
             Ok(Target::Provider(spec)) => match spec.node {
