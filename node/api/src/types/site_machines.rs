@@ -17,6 +17,8 @@ pub struct SiteMachines {
     pub revoked: BTreeMap<NodeId, Labels>,
     /// Whether a closing has revoked one of them, after all had handed everything over.
     pub has_begun_revoking: bool,
+    /// Whether a stick sets up machines for it, and none is known to have joined with the latest one.
+    pub has_unanswered_stick: bool,
     /// The unfinished moves from it and to it.
     pub moves: Vec<PendingMove>,
     /// The order of its last rebuild.

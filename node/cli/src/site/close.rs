@@ -249,7 +249,6 @@ fn facts(survey: &Survey) -> ClosingFacts {
     let fates =
         stores.iter().filter_map(|it| Some((it.declared.instance.clone(), survey.fate(it)?)));
     let mut served = nodes.offline_sites.iter().filter(|(_, other)| other.via == site.id);
-    let has_stick = nodes.offline_sites.get(&site.id).is_some_and(|it| !it.invitations.is_empty());
 
     ClosingFacts {
         is_closed: site.closed_at.is_some(),
@@ -257,7 +256,7 @@ fn facts(survey: &Survey) -> ClosingFacts {
         is_own: survey.is_own(),
         serves: served.next().map(|(id, _)| id.clone()),
         is_offline: site.offline && !site.members.iter().any(is_alive),
-        awaits_first_bundle: has_stick && site.members.is_empty() && machines.revoked.is_empty(),
+        awaits_first_bundle: machines.has_unanswered_stick && site.members.is_empty(),
         members: site.members.iter().map(|one| member(one.id)).collect(),
         stores: fates.collect(),
     }

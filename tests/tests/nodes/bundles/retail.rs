@@ -125,4 +125,8 @@ async fn a_stick_opens_and_updates_a_shop_that_sends_no_packet_and_its_sales_are
     let receipts = ["sql", "chain/shop", "--csv", "SELECT count(*) FROM receipts"];
     let kept = spare.wattle(&receipts).await.ok();
     assert_eq!(kept.lines().last(), Some(sold.len().to_string().as_str()));
+
+    // The office knows no machine of the ship yet, but one may be selling.
+    let refusal = office.wattle(&["site", "close", "ship", "--yes"]).await.refused();
+    assert!(refusal.contains("bring the stick back"), "{refusal}");
 }

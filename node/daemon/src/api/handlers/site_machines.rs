@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{
-    DrainReport, RecordBody, RecordKey, Revoked, SiteRebuild, SiteRecord as _,
+    DrainReport, OfflineSite, RecordBody, RecordKey, Revoked, SiteRebuild, SiteRecord as _,
 };
 use wattle_contracts::wire::{OPEN_RECORDS, RELEASE_0_4};
 use wattle_mesh_core::homes::HomeDirectory;
@@ -69,6 +69,12 @@ pub(super) fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
         matches!(body, Some(RecordBody::Revocation(it)) if it.reason == DRAINED_REASON)
     });
 
+    let declared = records.get(&OfflineSite::key(id)).and_then(OfflineSite::of);
+    let invitation = declared.and_then(|(_, site)| site.invitations.last().map(|last| last.key));
+    let has_joined = |body: &RecordBody| matches!(body, RecordBody::Membership(it) if it.first_certificate.invite_key() == invitation);
+    let has_unanswered_stick =
+        invitation.is_some() && !records.iter().any(|record| has_joined(&record.body));
+
     let rebuild = records.get(&SiteRebuild::key(id)).and_then(SiteRebuild::of);
     let rebuild = rebuild.map(|(_, order)| order);
     let mut moves = roster.pending_moves().to_vec();
@@ -76,5 +82,13 @@ pub(super) fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
 
     let mut outdated = mesh.behind(OPEN_RECORDS, now);
     outdated.retain(|node| !members.contains_key(node));
-    SiteMachines { members, revoked, has_begun_revoking, moves, rebuild, outdated }
+    SiteMachines {
+        members,
+        revoked,
+        has_begun_revoking,
+        has_unanswered_stick,
+        moves,
+        rebuild,
+        outdated,
+    }
 }
