@@ -22,7 +22,6 @@ use crate::NodeArgs;
 use crate::operator::{Signer, put};
 use crate::output::{print_outcome, shown};
 use crate::revoke::replacement::revoke;
-use crate::store::office_copy;
 
 /// The time that a site with contact gets to hand everything over, and the shorter one of a site that is given up.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -127,7 +126,8 @@ impl Close {
             "It has no machines. To deliver messages that may be left in the office's copy, rebuild it first.".into()
         } else if self.abandon_stores {
             format!(
-                "It revokes {} within seconds: messages and writes that have not arrived by then are LOST.",
+                "It revokes {} within seconds: messages and writes that have not arrived by then are LOST. A machine \
+                 without contact, or with Wattle 0.3, goes on taking work until somebody stops it.",
                 list(&names)
             )
         } else {
@@ -136,7 +136,7 @@ impl Close {
 
         for store in &survey.stores {
             let instance = &store.declared.instance;
-            let copy = store.copy.as_ref().map(|(_, copy)| office_copy::origin(copy));
+            let copy = store.copy.as_ref().map(|(_, copy)| survey.origin(copy));
             lines.extend(match survey.fate(store) {
                 None | Some(StoreFate::Serves) => None,
                 Some(StoreFate::Copied | StoreFate::CopiedEarlier) => Some(format!(

@@ -30,7 +30,6 @@ use crate::operator::put;
 use crate::output::{print, print_json, rfc3339, shown};
 use crate::revoke::replacement::revoke;
 use crate::store::awaited::AwaitedStore;
-use crate::store::office_copy;
 
 /// Maximum wait for the node to act on the order, and the interval between two checks.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -375,7 +374,7 @@ fn source(survey: &Survey, store: &SiteStore) -> (RebuildSource, String) {
             };
             let effect = format!(
                 "continues from the {}, on node {}. Later writes, and their undelivered messages, are lost",
-                office_copy::origin(copy),
+                survey.origin(copy),
                 names.short(*node)
             );
             (source, effect)

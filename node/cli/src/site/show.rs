@@ -79,6 +79,10 @@ fn describe(site: &RosterSiteInfo, in_force: &str) -> String {
     let since = site.closed_at.map(|at| format!(" since {}", rfc3339(at))).unwrap_or_default();
     let bundles = if site.offline { ", exchanges bundles" } else { "" };
     let mut text = format!("{} (id {}): {}{since}{bundles}\n", site.name, site.id, site.state);
+    if site.is_closing_due {
+        let id = NamedSite::Id(site.id.clone());
+        let _ = writeln!(text, "it has handed everything over; to finish: wattle site close {id}");
+    }
 
     let values = site.values.iter().flatten();
     let values: Vec<_> = values.map(|(name, value)| [name.to_string(), shown(value)]).collect();

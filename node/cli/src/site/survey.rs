@@ -15,7 +15,7 @@ use super::roster::{NamedSite, member_name};
 use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
-use crate::store::office_copy::FoundCopies;
+use crate::store::office_copy::{FoundCopies, named_origin};
 use crate::store::query_string;
 
 /// The office's knowledge of one site.
@@ -148,6 +148,11 @@ impl Survey {
     pub(super) fn name(&self, node: NodeId) -> String {
         let member = self.site.members.iter().find(|member| member.id == node);
         member.map_or_else(|| node.short(), member_name)
+    }
+
+    /// The origin and the age of `copy`.
+    pub(super) fn origin(&self, copy: &OfficeCopy) -> String {
+        named_origin(copy, self.nodes.site_title(&copy.cell))
     }
 
     /// The effect on `store` of revoking all members; `None` if it has no data that could be affected.
