@@ -7,6 +7,7 @@ mod confirm;
 mod export;
 pub(crate) mod flag;
 mod import;
+mod lookalike;
 mod ls;
 mod mv;
 mod rebuild;

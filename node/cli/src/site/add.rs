@@ -7,6 +7,7 @@ use wattle_contracts::id::{CellName, Labels, SiteName};
 use wattle_contracts::trust::{AuthoritySigner as _, Invitation};
 use wattle_node_api::{Client, RosterSiteInfo, SitesReply};
 
+use super::lookalike::lookalike;
 use super::roster::{Consent, fetch_roster, quoted, record_name};
 use crate::NodeArgs;
 use crate::invite::{InvitationArgs, bound_label};
@@ -51,7 +52,14 @@ impl Add {
         let invitation =
             self.invitation.for_nodes(&authority, &client, labels, self.machines).await?;
 
-        // A new site changes nothing that exists, so only more machines for an open one need consent.
+        // A new site changes nothing that exists, so it needs consent only if its name may be a typo.
+        if let Some(other) = lookalike(&roster, &self.name).filter(|_| is_new) {
+            self.consent.ask(&format!(
+                "This adds a new site `{}` beside `{other}`. If you mean that one: wattle site add {}",
+                self.name,
+                quoted(other)
+            ))?;
+        }
         if let Some(site) = roster.site(&id).filter(|site| site.state != "planned") {
             self.consent.ask(&joining(site))?;
         }
@@ -64,7 +72,8 @@ impl Add {
             return print_json(&json!({ "id": id, "name": name, "invitation": invitation.token }));
         }
         invitation.print("")?;
-        eprintln!("the machines join the site {name}, and get the label {}={id}", CellName::LABEL);
+        let site = if is_new { "the new site" } else { "the site" };
+        eprintln!("the machines join {site} {name}, and get the label {}={id}", CellName::LABEL);
         Ok(())
     }
 }

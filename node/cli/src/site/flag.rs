@@ -13,6 +13,7 @@ use wattle_mesh_core::roster::NameError;
 use wattle_node_api::Client;
 
 use super::args::SiteLabel;
+use super::lookalike::with_suggestion;
 use super::roster::fetch_roster;
 use crate::NodeArgs;
 use crate::node_args::socket_of;
@@ -93,7 +94,7 @@ impl SiteFlag {
             Ok(id) => _ = self.id.set(id.clone()),
             // Data and copies may be left of a site that no record names. The command knows those.
             Err(NameError::Unknown(_)) if as_id.is_some() && self.lookup == Lookup::UnlessId => {}
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(with_suggestion(&roster, error)),
         }
         Ok(())
     }

@@ -112,7 +112,7 @@ impl Import {
             notes(said)
         );
         if !added.is_empty() {
-            text += "to invite the machines of a new site: wattle site add NAME\n";
+            text += "to invite the machines of a new site: wattle site add NAME --labels LABELS\n";
         }
         text += &known.rollout_advice(changed.iter().flat_map(|site| site.changed_values()), "");
 

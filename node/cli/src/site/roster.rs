@@ -15,6 +15,7 @@ use wattle_node_api::{
     SitesReply,
 };
 
+use super::lookalike::with_suggestion;
 use crate::deploy::{confirm, is_interactive};
 use crate::output::shown;
 
@@ -31,7 +32,9 @@ impl NamedSite {
     /// The site that this names.
     pub(crate) fn find<'a>(&self, roster: &'a SitesReply) -> Result<&'a RosterSiteInfo> {
         let id = match self {
-            Self::Name(name) => roster.names().find(name)?.clone(),
+            Self::Name(name) => {
+                roster.names().find(name).map_err(|error| with_suggestion(roster, error))?.clone()
+            }
             Self::Id(id) => id.clone(),
         };
         roster.site(&id).with_context(|| format!("no site has the id {id}; see: wattle site ls"))

@@ -1,0 +1,62 @@
+//! Finds the site that an operator may have meant by a name that no site has.
+
+use anyhow::anyhow;
+use wattle_contracts::id::SiteName;
+use wattle_mesh_core::roster::NameError;
+use wattle_node_api::SitesReply;
+
+use super::sheet::cell::without_zeros;
+
+/// Minimum length of a name in which one wrong letter counts as a typo, in characters.
+const MIN_TYPO_LENGTH: usize = 5;
+
+/// The name of a site that is not closed, and that looks like `name`.
+pub(super) fn lookalike<'a>(roster: &'a SitesReply, name: &SiteName) -> Option<&'a SiteName> {
+    let open = roster.sites.iter().filter(|site| site.closed_at.is_none());
+    open.map(|site| &site.name).find(|other| are_alike(name, other))
+}
+
+/// The `error` of a search in `roster`, with the name that may have been meant.
+pub(super) fn with_suggestion(roster: &SitesReply, error: NameError) -> anyhow::Error {
+    if let NameError::Unknown(name) = &error
+        && let Some(other) = lookalike(roster, name)
+    {
+        return anyhow!("no site is called `{name}`; did you mean `{other}`?");
+    }
+    error.into()
+}
+
+/// Whether two names differ only in accents, punctuation, leading zeros or one letter.
+fn are_alike(one: &SiteName, other: &SiteName) -> bool {
+    let number = without_zeros(one.as_str());
+    if number.is_some() {
+        return number == without_zeros(other.as_str());
+    }
+
+    // Chains number their shops, so another digit means another shop.
+    let digits =
+        |name: &SiteName| name.as_str().chars().filter(char::is_ascii_digit).collect::<String>();
+    let is_typo = one.as_str().chars().count() >= MIN_TYPO_LENGTH
+        && digits(one) == digits(other)
+        && strsim::damerau_levenshtein(&one.folded(), &other.folded()) <= 1;
+    is_typo || one.preferred_id() == other.preferred_id()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typo_looks_like_its_site_and_the_next_shop_of_a_chain_does_not() {
+        let alike =
+            |one: &str, other: &str| are_alike(&one.parse().unwrap(), &other.parse().unwrap());
+        for (one, other) in [("Zurich HB", "Zürich HB"), ("7", "0007"), ("Am Mark", "Am Markt")] {
+            assert!(alike(one, other), "{one}");
+        }
+        for (one, other) in
+            [("Shop 12", "Shop 13"), ("0008", "0007"), ("south", "north"), ("a", "b")]
+        {
+            assert!(!alike(one, other), "{one}");
+        }
+    }
+}
