@@ -69,7 +69,7 @@ pub(super) fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
         matches!(body, Some(RecordBody::Revocation(it)) if it.reason == DRAINED_REASON)
     });
 
-    let declared = records.get(&OfflineSite::key(id)).and_then(OfflineSite::of);
+    let declared = records.get(&OfflineSite::key(id)).and_then(OfflineSite::offline_or_online);
     let invitation = declared.and_then(|(_, site)| site.invitations.last().map(|last| last.key));
     let has_joined = |body: &RecordBody| matches!(body, RecordBody::Membership(it) if it.first_certificate.invite_key() == invitation);
     let has_unanswered_stick =
