@@ -17,7 +17,7 @@ use wattle_mesh_core::health::list;
 use wattle_mesh_core::roster::closing::StoreFate;
 use wattle_mesh_core::roster::rebuild::{RebuildFacts, RebuildPlan, RebuildRefusal};
 use wattle_mesh_core::routing::carries;
-use wattle_node_api::{SitesReply, last_write_text};
+use wattle_node_api::{MemberStatus, SitesReply, last_write_text};
 use wattle_node_bundle::Stick;
 use wattle_node_local::timestamp;
 
@@ -246,8 +246,17 @@ fn facts(survey: &Survey, has_lost_store: bool) -> RebuildFacts<'_> {
 
 fn plan(survey: &Survey, has_lost_store: bool) -> Result<RebuildPlan> {
     let Survey { site, machines, .. } = survey;
+    let is_suspect = |node: NodeId| {
+        site.members.iter().any(|it| it.id == node && it.status == Some(MemberStatus::Suspect))
+    };
     match facts(survey, has_lost_store).plan() {
         Ok(plan) => Ok(plan),
+        Err(RebuildRefusal::Alive(node)) if is_suspect(node) => bail!(
+            "node {} of the site `{}` does not respond, but is not known to be unreachable yet, so nothing was changed: \
+             try again in a minute",
+            survey.name(node),
+            site.name
+        ),
         Err(RebuildRefusal::Alive(node)) => bail!(
             "node {} of the site `{}` is alive, so nothing was changed. To replace a single machine, see: wattle help \
              dead-machine. If that node is new, revoke the old ones first (wattle access revoke NODE)",
