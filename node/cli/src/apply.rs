@@ -75,7 +75,8 @@ pub(crate) struct Changes {
     /// The audit log records this.
     #[arg(long, conflicts_with = "at_once")]
     now: bool,
-    /// With --now, skip the window only at this site. The others still switch in their windows.
+    /// With --now, skip the window only at this site. The others go on as without --now: they get the version too, and
+    /// switch in their windows unless an earlier --now covers them.
     #[arg(id = flag::SITE, long = "site", value_name = "NAME|LABEL=VALUE", value_parser = SiteFlag::site, requires = "now", conflicts_with_all = ["pause", "only"])]
     now_at: Option<SiteFlag>,
     /// Update only the sites or nodes with this label, or try a failed version there again; exit status 0 then only

@@ -18,7 +18,8 @@ use super::{NodeArgs, output};
 
 /// Roll an app back to its last healthy version, or another.
 ///
-/// This creates a new version, which is rolled out and probed like any update, but waits for no maintenance window.
+/// This creates a new version, which is rolled out and probed like any update, but waits for no maintenance window,
+/// except at the sites that `--now --site` leaves out.
 /// Stores stay where they are, with their data; overrides and secrets are kept too.
 #[derive(Args)]
 pub(super) struct Revert {

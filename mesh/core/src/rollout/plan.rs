@@ -13,7 +13,7 @@ use super::begin::{affected, deadline, new_id};
 use super::gate::SiteGate;
 use super::in_force::with_homes;
 use super::kept::version_id;
-use super::unit::{can_run, is_host, per_label, unit_of};
+use super::unit::{can_run, is_host, per_label, unit_among, unit_of};
 use super::{Outcome, Rollouts, needs_trial, on_trial};
 use crate::app_versions::is_same_version;
 use crate::offline::OfflineSites;
@@ -120,8 +120,11 @@ impl Rollouts {
         } else if urgent.is_some_and(LabelSelector::is_empty) {
             plan.overrides = WindowOverrides::everywhere(now);
         } else if let Some(urgent) = urgent {
-            let selected = nodes.iter().filter(|(labels, _)| urgent.matches(labels));
-            selected.for_each(|(labels, _)| plan.overrides.add(unit_of(app, label, labels), now));
+            for (labels, _) in nodes.iter().filter(|(labels, _)| urgent.matches(labels)) {
+                // `app` has no update yet that would name its offline sites.
+                let unit = unit_among(&offline, labels);
+                plan.overrides.add(unit.unwrap_or_else(|| unit_of(app, label, labels)), now);
+            }
         }
         // Nothing needs protection from the first version, or from the one that was released last.
         let is_harmless = is_same_version(&update.previous, app)

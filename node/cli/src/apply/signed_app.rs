@@ -294,7 +294,7 @@ async fn declare(
             "this change can't go to some nodes first, so nothing was changed: {UNPROVEN}; to apply it anyway, use --at-once"
         );
     }
-    if is_unproven && !now && manifest.update.window.is_some() {
+    if is_unproven && (!now || now_at.is_some()) && manifest.update.window.is_some() {
         bail!(
             "this change can't wait for the maintenance window, so nothing was changed: {UNPROVEN}; to apply it anyway, use --at-once"
         );

@@ -35,11 +35,13 @@ fn are_alike(one: &SiteName, other: &SiteName) -> bool {
 
     // Chains number their shops, so another digit means another shop.
     let digits =
-        |name: &SiteName| name.as_str().chars().filter(char::is_ascii_digit).collect::<String>();
+        |name: &SiteName| name.as_str().chars().filter(|c| c.is_numeric()).collect::<String>();
     let is_typo = one.as_str().chars().count() >= MIN_TYPO_LENGTH
-        && digits(one) == digits(other)
         && strsim::damerau_levenshtein(&one.folded(), &other.folded()) <= 1;
-    is_typo || one.preferred_id() == other.preferred_id()
+    // Different words of another script may have one transcription.
+    let is_respelt = one.as_str().chars().any(|c| c.is_ascii_alphabetic())
+        && one.preferred_id() == other.preferred_id();
+    digits(one) == digits(other) && (is_typo || is_respelt)
 }
 
 #[cfg(test)]
@@ -53,9 +55,14 @@ mod tests {
         for (one, other) in [("Zurich HB", "Zürich HB"), ("7", "0007"), ("Am Mark", "Am Markt")] {
             assert!(alike(one, other), "{one}");
         }
-        for (one, other) in
-            [("Shop 12", "Shop 13"), ("0008", "0007"), ("south", "north"), ("a", "b")]
-        {
+        for (one, other) in [
+            ("Shop 12", "Shop 13"),
+            ("0008", "0007"),
+            ("south", "north"),
+            ("山西", "陕西"),
+            ("Shop １２", "Shop １３"),
+            ("a", "b"),
+        ] {
             assert!(!alike(one, other), "{one}");
         }
     }

@@ -184,5 +184,5 @@ impl<'a> SiteFinder<'a> {
 }
 
 fn or_add(name: &SiteName) -> String {
-    format!("or, if it is a new site, add it first: wattle site add {}", quoted(name))
+    format!("or, if it is a new site, add it first: wattle site add {} --yes", quoted(name))
 }

@@ -1,7 +1,9 @@
 //! Maintenance windows. All hours are in UTC, and the chain begins at about 14:00.
 
 use wattle_contracts::id::ConfigName;
-use wattle_contracts::record::{ProviderKind, ProviderSpec, SiteRecord as _, SiteValues, Window};
+use wattle_contracts::record::{
+    OfflineSite, ProviderKind, ProviderSpec, RolloutUnit, SiteRecord as _, SiteValues, Window,
+};
 
 use super::*;
 
@@ -231,6 +233,20 @@ fn an_override_for_one_site_leaves_the_others_their_window() {
 
     mesh.run_at(NORTH_NIGHT, 20);
     assert_eq!(mesh.versions()[1..5], [2; 4]);
+}
+
+#[test]
+fn an_override_for_an_offline_site_of_shared_components_covers_no_other() {
+    let mut mesh = nightly(6, LabelSelector::new(), None);
+    mesh.offline =
+        [("hq".parse().unwrap(), OfflineSite::new("north".parse().unwrap()))].into_iter().collect();
+    mesh.skips_window = Some(cell("hq"));
+    mesh.deploy(chain(2, 2), ALL, 0);
+
+    let declared = mesh.nodes[0].record.as_ref().unwrap().app().unwrap();
+    let overrides = &declared.update.as_ref().unwrap().sites.as_ref().unwrap().overrides;
+    assert!(overrides.at(&RolloutUnit::of_site("hq")).is_some(), "{overrides}");
+    assert_eq!(overrides.at(&RolloutUnit::SHARED), None);
 }
 
 #[test]
