@@ -66,7 +66,7 @@ impl Close {
         }
         // The flag may be there only for a store without a copy, which is no reason to lose messages.
         let timeout = if self.abandon_stores { ABANDON_TIMEOUT } else { DRAIN_TIMEOUT };
-        if step != ClosingStep::Done && responds(&survey.site) && !survey.machines.is_drained() {
+        if step != ClosingStep::Done && has_contact(&survey.site) && !survey.machines.is_drained() {
             await_reports(&client, &id, timeout).await?;
             let roster = fetch_roster(&client).await?;
             survey = self.survey(&roster, NamedSite::Id(id).find(&roster)?).await?;
@@ -267,13 +267,18 @@ fn responds(site: &RosterSiteInfo) -> bool {
     site.members.iter().all(|member| member.status == Some(MemberStatus::Alive))
 }
 
-/// Waits until all members of the site `id` have handed everything over, one falls silent, or `timeout` is up.
+/// Whether no machine of `site` is known to be away. A busy one may be suspect for a moment.
+fn has_contact(site: &RosterSiteInfo) -> bool {
+    site.members.iter().all(is_alive)
+}
+
+/// Waits until all members of the site `id` have handed everything over, one is unreachable, or `timeout` is up.
 async fn await_reports(client: &Client, id: &CellName, timeout: Duration) -> Result<()> {
     eprintln!("waiting for the site to deliver its messages");
     let until = Instant::now() + timeout;
     while Instant::now() < until && !fetch_machines(client, id).await?.is_drained() {
         let roster = fetch_roster(client).await?;
-        if !responds(NamedSite::Id(id.clone()).find(&roster)?) {
+        if !has_contact(NamedSite::Id(id.clone()).find(&roster)?) {
             break;
         }
         sleep(POLL_INTERVAL).await;
