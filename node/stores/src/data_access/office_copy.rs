@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use futures::{TryStreamExt as _, stream};
 use tempfile::TempDir;
 use tokio::sync::mpsc::Sender;
@@ -28,6 +28,12 @@ use crate::replicas::LocalReplica;
 
 /// The number of keys in one line of a response.
 const KEYS_PER_LINE: usize = 1_000;
+
+/// Number of attempts to read a replica whose log still grows, as just after its site was closed.
+const READ_ATTEMPTS: usize = 3;
+
+/// The records of a copy, with the temporary folder that must outlast their use.
+type OpenCopy = (Generation, Option<TempDir>);
 
 /// A copy that this node has.
 pub(super) struct HeldCopy {
@@ -73,10 +79,23 @@ impl DataAccess {
         self.admit(&about, part, format!("{operation} on the copy from {cell}"))
     }
 
-    /// The records of `copy`, with the temporary folder that must outlast their use.
-    pub(super) async fn open_copy(&self, copy: HeldCopy) -> Result<(Generation, Option<TempDir>)> {
+    /// Opens `copy` for reading.
+    pub(super) async fn open_copy(&self, mut copy: HeldCopy) -> Result<OpenCopy> {
+        let name = copy.description.name.clone();
+        for _ in 0..READ_ATTEMPTS {
+            if let Some(opened) = self.read_copy(copy).await? {
+                return Ok(opened);
+            }
+            let Some(changed) = self.copy_named(&name) else { break };
+            copy = changed;
+        }
+        bail!("the copy has changed while it was read: try again")
+    }
+
+    /// One attempt of [`Self::open_copy`]; `None` if the copy has changed meanwhile.
+    async fn read_copy(&self, copy: HeldCopy) -> Result<Option<OpenCopy>> {
         let replica = match copy.data {
-            CopyData::Carried(current) => return Ok((current, None)),
+            CopyData::Carried(current) => return Ok(Some((current, None))),
             CopyData::Replica(replica) => replica,
         };
         let OfficeCopy { name, instance, cell, taken_ms, log, .. } = copy.description;
@@ -89,7 +108,7 @@ impl DataAccess {
         let scratch = self.uploads.scratch()?;
         let copies = OfficeCopies::temporary(scratch.path());
         let draft_name = name.clone();
-        let write = move || -> Result<(Generation, Option<TempDir>)> {
+        let write = move || -> Result<OpenCopy> {
             let mut draft = copies.draft(&draft_name)?;
             let entries = loop {
                 match lines.blocking_recv() {
@@ -106,11 +125,7 @@ impl DataAccess {
 
         // A site that has returned meanwhile may have cleared the replica, to copy it anew.
         let after = self.providers.replicas().copy_named(&name);
-        ensure!(
-            after.is_some_and(|(_, description)| description.log == log),
-            "the copy has changed while it was read: try again"
-        );
-        Ok(opened)
+        Ok(after.is_some_and(|(_, description)| description.log == log).then_some(opened))
     }
 
     pub(super) fn answer_key_value_of_copy(
