@@ -23,8 +23,9 @@ sudo_mv() { mv "$@"; }
 sudo_wattle() { wattle "$@"; }
 
 # await PATTERN COMMAND...: repeats the command until a line of its output matches.
+# The limit allows for a node's compiler, which has a low priority, and is below that of a whole command.
 await() {
-    local deadline=$((SECONDS + 120)) output
+    local deadline=$((SECONDS + 280)) output
     until output=$("${@:2}" 2>&1); grep -Eq -- "$1" <<<"$output"; do
         if ((SECONDS > deadline)); then
             echo "$output"

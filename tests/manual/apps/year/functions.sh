@@ -40,12 +40,23 @@ MANIFEST
 # sell CENTS: sells tea at this till, once it costs that much. No earlier receipt of the shop may be missing.
 sell() {
     local shop count total count_before=0 total_before=0
+    summary() { curl -s localhost:8080/ | tee "$SCENE/summary"; }
     await "tea $1\$" curl -sS --no-fail -X POST localhost:8080/sell/tea &&
-        await '^[a-z0-9-]+ [0-9]+ [0-9]+$' curl -s localhost:8080/ || return
-    read -r shop count total <<<"$(curl -s localhost:8080/)"
+        await '^[a-z0-9-]+ [0-9]+ [0-9]+$' summary || return
+    read -r shop count total <"$SCENE/summary"
     [ ! -e "$SCENE/receipts/$shop" ] || read -r _ count_before total_before <"$SCENE/receipts/$shop"
     echo "$shop $count $total" | tee "$SCENE/receipts/$shop"
     ((count > count_before && total >= total_before + $1))
+}
+
+# Waits until every sale in this shop's outbox is queued. A bundle carries only those.
+sales_are_queued() {
+    queued() {
+        local rows
+        rows=$(wattle store sql chain/shop --csv 'SELECT count(*) FROM wattle_outbox' | tail -n 1)
+        wattle message outbox --here --json | grep -E "\"waiting\": ?$rows\b"
+    }
+    await '"waiting": ?[1-9]' queued
 }
 
 # has_key SITE LENGTH: waits until the site's secret is the one with that length.
