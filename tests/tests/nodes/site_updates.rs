@@ -37,6 +37,18 @@ async fn reaches(office: &TestNode, states: &str) {
     .await;
 }
 
+/// The versions that run at `site`, once `node` reports any. Other sites are listed too while they have no contact.
+async fn versions_at(node: &TestNode, site: &str) -> Vec<serde_json::Value> {
+    eventually("the site reports a version", PATIENCE, async || {
+        let apps = node.api("/v1/apps").await;
+        let mut sites = apps["apps"][0]["health"]["sites"].as_array().into_iter().flatten();
+        let found = sites.find(|one| one["name"] == site);
+        let versions = found.and_then(|one| one["versions"].as_array().cloned());
+        versions.filter(|all| !all.is_empty()).ok_or_else(|| apps.to_string())
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_site_proves_a_version_after_the_pilot_and_rolls_back_to_its_own() {
     let mesh = TestMesh::new().await;
@@ -76,8 +88,7 @@ async fn each_site_proves_a_version_after_the_pilot_and_rolls_back_to_its_own() 
     served(south.http().await, "a", "/tea").await;
     let status = office.verb(["history", "counter"]).await.ok();
     assert!(status.contains("version 3, current at some sites only"), "{status}");
-    let apps = south.api("/v1/apps").await;
-    assert_eq!(apps["apps"][0]["health"]["sites"][0]["versions"], serde_json::json!([1]), "{apps}");
+    assert_eq!(versions_at(&south, "south").await, [1]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -115,8 +126,7 @@ async fn a_site_switches_only_in_its_own_window_or_when_it_is_told_to() {
     south.kill();
     south.restart().await;
     served(south.http().await, "a", "/tea").await;
-    let apps = south.api("/v1/apps").await;
-    assert_eq!(apps["apps"][0]["health"]["sites"][0]["versions"], serde_json::json!([1]), "{apps}");
+    assert_eq!(versions_at(&south, "south").await, [1]);
     reaches(&office, "done scheduled").await;
 
     office.verb(["site", "rename", "south", "Süd", "--yes"]).await.ok();
