@@ -36,7 +36,7 @@ use crate::stores::seeds;
 const STEPS: usize = 40;
 
 /// The seeds that have found a fault. They join the sample of the tests.
-const REGRESSIONS: [u64; 6] = [108, 571, 770, 1212, 1542, 1897];
+const REGRESSIONS: [u64; 7] = [108, 185, 571, 770, 1212, 1542, 1897];
 
 /// The time that one round of all machines takes.
 const ROUND: Duration = Duration::from_secs(5);

@@ -41,6 +41,8 @@ pub(super) struct AppState {
     pub(super) is_stale: bool,
     /// The variant that it serves, or did when it stopped.
     pub(super) serving: Option<Variant>,
+    /// The time at which it first served at its present site.
+    installed: UnixMillis,
     health: Health,
     /// The reports that the rollouts have read.
     read: BTreeMap<RecordKey, Version>,
@@ -60,6 +62,7 @@ impl AppState {
             rollouts: Rollouts::new(me),
             is_stale: true,
             serving: None,
+            installed: BEGINNING,
             health: Health::Starting,
             read: BTreeMap::new(),
             kept: None,
@@ -67,7 +70,12 @@ impl AppState {
     }
 
     pub(super) fn restart(&mut self, me: NodeId) {
-        *self = Self { serving: self.serving.take(), kept: self.kept.take(), ..Self::new(me) };
+        *self = Self {
+            serving: self.serving.take(),
+            installed: self.installed,
+            kept: self.kept.take(),
+            ..Self::new(me)
+        };
         if let Some(kept) = self.kept.clone() {
             self.rollouts.handle_kept(&app_name(), kept);
         }
@@ -228,12 +236,14 @@ impl Run {
         }
     }
 
-    /// A site that has begun a trial in its window finishes it at any hour. A first installation does not wait.
+    /// A site that has begun a trial in its window finishes it at any hour. A first installation does not wait, and
+    /// machines that install in the same round can't know of each other.
     fn note_trial(&mut self, number: usize, tried: Variant) {
         let site = self.machines[number].cell.clone();
         let has_run = |machine: &Machine| {
             machine.cell == site
                 && machine.app.serving.is_some()
+                && machine.app.installed < self.wall
                 && matches!(machine.power, Power::On | Power::Off)
         };
         if self.is_in_window(&site) || !self.machines.iter().any(has_run) {
@@ -246,6 +256,10 @@ impl Run {
         let before = machine.app.serving.replace(variant.clone());
         if before.as_ref() == Some(&variant) {
             return;
+        }
+
+        if before.is_none() {
+            machine.app.installed = self.wall;
         }
 
         self.log.push(format!("{number} serves {variant:?} at {}", self.wall.0));
