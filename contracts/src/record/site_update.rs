@@ -122,7 +122,7 @@ pub struct SiteVersion {
     /// The [rank](ValueRevisions::rank) of the last values that gave the unit anything to prove.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proven_values: Option<NonZeroU64>,
-    /// What its trial changes.
+    /// The subject of its trial.
     #[serde(default, skip_serializing_if = "TrialSubject::is_version")]
     pub subject: TrialSubject,
 }

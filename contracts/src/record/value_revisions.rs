@@ -55,7 +55,7 @@ impl FromIterator<(ConfigName, UnixMillis)> for ValueRevisions {
     }
 }
 
-/// What a trial at a site changes, and so what its failure counts against.
+/// The part of an app that a trial at a site changes, and against which its failure counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrialSubject {

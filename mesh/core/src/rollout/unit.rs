@@ -86,7 +86,7 @@ pub(super) struct LastTrial<'a> {
 }
 
 impl LastTrial<'_> {
-    /// What it changes.
+    /// The subject of the trial.
     pub(super) fn subject(&self) -> TrialSubject {
         self.version.map(|version| version.subject).unwrap_or_default()
     }

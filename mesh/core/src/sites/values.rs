@@ -26,7 +26,7 @@ pub enum ValueProblem {
     Invalid {
         /// The name of the value.
         name: ConfigName,
-        /// What is wrong with it.
+        /// The reason.
         why: InvalidValue,
     },
 }

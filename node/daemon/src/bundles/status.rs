@@ -122,7 +122,7 @@ impl Bundles {
         Ok(routes)
     }
 
-    /// What the declaration and the `view` tell of a route.
+    /// The state of a route according to its declaration and the `view`.
     fn without_bundles(&self, route: &Route, view: &View) -> OfflineSiteInfo {
         let OfflineSite { via, expect_seconds, line, .. } = &route.declared;
         let is_closed = self.state.published().closed_sites().contains(&route.site);

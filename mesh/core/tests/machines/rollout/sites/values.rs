@@ -76,7 +76,7 @@ fn refuse(mesh: &mut Chain, cell: &str, variants: impl IntoIterator<Item = u64> 
     }
 }
 
-/// What the north, the south and the east serve. Both tills of each must agree.
+/// The variants that the north, the south and the east serve. Both tills of each must agree.
 fn shops(mesh: &Chain) -> [u64; 3] {
     let all = mesh.versions();
     assert_eq!([all[1], all[3], all[5]], [all[2], all[4], all[6]]);
