@@ -54,6 +54,7 @@ sales_are_queued() {
     queued() {
         local rows
         rows=$(wattle store sql chain/shop --csv 'SELECT count(*) FROM wattle_outbox' | tail -n 1)
+        [[ $rows =~ ^[0-9]+ ]] || return
         wattle message outbox --here --json | grep -E "\"waiting\": ?$rows\b"
     }
     await '"waiting": ?[1-9]' queued
