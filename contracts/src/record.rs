@@ -91,7 +91,7 @@ pub use resealed_keys::{ResealedKey, ResealedKeys};
 pub use revocation::{Revocation, Revoked};
 pub use route::{HttpRoute, internal_host_name};
 pub use secret::{SealedKey, Secret};
-pub use site::{Site, SiteClosing, SiteRecord};
+pub use site::{Site, SiteClosing, SiteHandover, SiteRecord};
 pub use site_inputs::{InvalidValue, SiteInputs, ValueKind, ValuePlace, ValueUse};
 pub use site_rebuild::{RebuildSource, SiteRebuild, StoreRebuild};
 pub use site_update::{

@@ -1,14 +1,16 @@
 //! The records that make a site an object: its name, and its closing.
 //!
-//! Both are keyed by the site's id, which is the value of the label `cell` and never changes. They are separate records,
+//! They are keyed by the site's id, which is the value of the label `cell` and never changes. They are separate records,
 //! so that a rename on one side of a partition can't undo a closing on the other. A site needs neither: one that only a
 //! label has created is open, and is called by its id.
+
+use std::collections::BTreeSet;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{Kept, Open, OtherKey, Record, RecordBody, RecordKey, Right};
-use crate::id::{CellName, LocalName, SiteName};
+use crate::id::{CellName, LocalName, NodeId, SiteName};
 use crate::trust::UnixMillis;
 
 /// A kind of record of which each site has at most one, under its id.
@@ -76,6 +78,19 @@ impl SiteRecord for SiteClosing {
     const KIND: &'static str = "site-closing";
     const RIGHT: Right = Right::Admin;
     const KEPT: Kept = Kept::ForGood;
+}
+
+/// An admin's finding that a closed site had handed everything over, written just before the first revocation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteHandover {
+    /// The members at that time, each of which had reported that nothing remained.
+    pub drained: BTreeSet<NodeId>,
+}
+
+impl SiteRecord for SiteHandover {
+    const KIND: &'static str = "site-handover";
+    const RIGHT: Right = Right::Admin;
+    const KEPT: Kept = Kept::History;
 }
 
 #[cfg(test)]
