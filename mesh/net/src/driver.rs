@@ -121,7 +121,8 @@ pub(super) struct Driver {
     listening: watch::Sender<Vec<Multiaddr>>,
     /// The addresses advertised to other nodes.
     reachable: watch::Sender<Vec<Multiaddr>>,
-    view: watch::Sender<Arc<View>>,
+    /// Shared with the task of the records, which removes revoked nodes.
+    view: Arc<watch::Sender<Arc<View>>>,
     /// Whether the view needs to be rebuilt.
     is_view_stale: bool,
     /// The earliest time of the next view.

@@ -2,7 +2,7 @@
 //! consulted at admission, and repeatedly while a connection is open.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,6 @@ use wattle_mesh_core::roster::Descriptions;
 use super::cell_directory::CellDirectory;
 use super::config::MeshConfig;
 use super::versions::VersionsFile;
-use super::view::View;
 
 /// Time for which an admitted node's certificate is kept while there is no connection to it.
 const CONNECTING_GRACE_TIME: Duration = Duration::from_secs(30);
@@ -34,9 +33,6 @@ pub(super) struct MemberRegistry {
     shown: Mutex<BTreeMap<NodeId, (NodeCertificate, Instant)>>,
     /// Whether the rights have changed since the driver last checked.
     news: AtomicBool,
-    /// The number of changes to the rights, and the number of them that the published view includes.
-    revision: AtomicU64,
-    revision_in_view: AtomicU64,
     /// Notifies when a node may have become known.
     known: Notify,
     /// The protocol version that the records require.
@@ -71,8 +67,6 @@ impl MemberRegistry {
             rights: RwLock::new(Arc::new(Rights::new(mesh))),
             shown: Mutex::default(),
             news: AtomicBool::new(true),
-            revision: AtomicU64::new(0),
-            revision_in_view: AtomicU64::new(0),
             known: Notify::new(),
             needs: AtomicU16::new(wire::VERSION),
             versions: VersionsFile::open(config.data.as_deref()),
@@ -194,7 +188,6 @@ impl MemberRegistry {
             _ => false,
         });
         *self.rights.write().unwrap_or_else(PoisonError::into_inner) = rights;
-        self.revision.fetch_add(1, Ordering::SeqCst);
         self.news.store(true, Ordering::SeqCst);
         self.known.notify_waiters();
     }
@@ -202,29 +195,6 @@ impl MemberRegistry {
     /// Whether the rights may have changed since the last call.
     pub(super) fn take_news(&self) -> bool {
         self.news.swap(false, Ordering::SeqCst)
-    }
-
-    /// The number of changes to the rights.
-    pub(super) fn revision(&self) -> u64 {
-        self.revision.load(Ordering::SeqCst)
-    }
-
-    /// Notes that the published view was built from the rights of `revision`, or later ones.
-    pub(super) fn set_revision_in_view(&self, revision: u64) {
-        self.revision_in_view.store(revision, Ordering::SeqCst);
-    }
-
-    /// The `published` view without the nodes that were revoked since it was built. The driver builds the next one
-    /// only at its tick, and a command may follow a revocation sooner.
-    pub(super) fn current_view(&self, published: &watch::Receiver<Arc<View>>) -> Arc<View> {
-        let is_current = self.revision_in_view.load(Ordering::SeqCst) == self.revision();
-        let view = published.borrow().clone();
-        if is_current {
-            return view;
-        }
-
-        let rights = self.rights();
-        view.without(|node| rights.is_revoked(node.id))
     }
 
     /// Admits a node that presents this verified certificate.

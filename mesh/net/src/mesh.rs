@@ -267,7 +267,7 @@ impl Mesh {
 
     /// The current view of all nodes. It has no other node whose revocation this one has stored.
     pub fn view(&self) -> Arc<View> {
-        self.inner.registry.current_view(&self.inner.view)
+        self.inner.view.borrow().clone()
     }
 
     /// Subscribes to changes of the view.

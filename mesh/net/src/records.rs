@@ -8,8 +8,8 @@ mod telling;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use rand::SeedableRng as _;
@@ -31,6 +31,7 @@ use super::member_registry::MemberRegistry;
 use super::metrics::Metrics;
 use super::peers::Peers;
 use super::service::RecordStore;
+use super::view::View;
 pub use shown::RecordSnapshot;
 
 /// Capacity of the queue of local writes.
@@ -53,6 +54,7 @@ type ImportAnswer = oneshot::Sender<Result<Vec<RecordRefusal>, PutError>>;
 pub(super) async fn start(
     config: &MeshConfig,
     registry: Arc<MemberRegistry>,
+    view: Weak<watch::Sender<Arc<View>>>,
     store: Arc<dyn RecordStore>,
     peers: Arc<Peers>,
     metrics: Arc<Metrics>,
@@ -63,6 +65,7 @@ pub(super) async fn start(
     let mut driver = Driver {
         me: config.node(),
         registry,
+        view,
         clock: config.clock,
         started: Instant::now(),
         rng: SmallRng::from_os_rng(),
@@ -86,6 +89,8 @@ struct Driver {
     me: NodeId,
     /// The members, for all other tasks.
     registry: Arc<MemberRegistry>,
+    /// The published view. Its watchers rely on the channel to close when the network's driver stops.
+    view: Weak<watch::Sender<Arc<View>>>,
     clock: WallClock,
     started: Instant,
     rng: SmallRng,
@@ -221,7 +226,15 @@ impl Driver {
         let tells = changed.iter().any(Rights::is_about_rights);
         if let Some(rights) = self.replicator.records().and_then(Records::rights).filter(|_| tells)
         {
-            self.registry.publish(Arc::new(rights.clone()));
+            self.install(rights);
+        }
+    }
+
+    /// Puts `rights` into effect, also in the view: a command may follow a revocation before the next one is built.
+    fn install(&self, rights: &Rights) {
+        self.registry.publish(Arc::new(rights.clone()));
+        if let Some(view) = self.view.upgrade() {
+            view.send_if_modified(|view| view.remove_revoked(rights));
         }
     }
 
@@ -312,7 +325,7 @@ impl Driver {
         let by_key = set.iter().map(|record| (record.key.clone(), record.clone())).collect();
         self.shown.send_modify(|shown| *shown = Arc::new(shown.replaced(by_key, lost)));
         if let Some(rights) = set.rights() {
-            self.registry.publish(Arc::new(rights.clone()));
+            self.install(rights);
         }
         self.replicator.handle_loaded(self.now(), Some(set));
         self.peer_changes = None;

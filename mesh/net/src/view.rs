@@ -14,6 +14,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::VERSION;
 use wattle_mesh_core::line::Transport;
 use wattle_mesh_core::live_nodes::{LiveNode, LiveNodes};
+use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::roster::ClosedSites;
 use wattle_mesh_core::routing::{KnownNode, MeshView, RouteCandidate};
 use wattle_mesh_core::statement::Backlog;
@@ -112,22 +113,27 @@ impl View {
     }
 
     /// This view without the other nodes of `closed` sites, which raise no warning and hold nothing up.
-    pub fn without_closed_sites(self: Arc<Self>, closed: &ClosedSites) -> Arc<Self> {
-        if closed.is_empty() { self } else { self.without(|node| closed.contains(&node.cell)) }
-    }
-
-    /// This view without the other nodes that `is_excluded` selects.
-    pub(super) fn without(
-        mut self: Arc<Self>,
-        is_excluded: impl Fn(&NodeView) -> bool,
-    ) -> Arc<Self> {
-        let is_dropped = |node: &NodeView| !node.is_self && is_excluded(node);
-        if self.nodes.values().chain(self.departed.values()).any(is_dropped) {
-            let view = Arc::make_mut(&mut self);
-            view.nodes.0.retain(|_, node| !is_dropped(node));
-            view.departed.0.retain(|_, node| !is_dropped(node));
+    pub fn without_closed_sites(mut self: Arc<Self>, closed: &ClosedSites) -> Arc<Self> {
+        if !closed.is_empty() {
+            self.remove(|node| closed.contains(&node.cell));
         }
         self
+    }
+
+    /// Removes the other nodes that `rights` revoke. Returns whether there were any.
+    pub(super) fn remove_revoked(self: &mut Arc<Self>, rights: &Rights) -> bool {
+        self.remove(|node| rights.is_revoked(node.id))
+    }
+
+    fn remove(self: &mut Arc<Self>, is_excluded: impl Fn(&NodeView) -> bool) -> bool {
+        let is_removed = |node: &NodeView| !node.is_self && is_excluded(node);
+        let has_any = self.nodes.values().chain(self.departed.values()).any(is_removed);
+        if has_any {
+            let view = Arc::make_mut(self);
+            view.nodes.0.retain(|_, node| !is_removed(node));
+            view.departed.0.retain(|_, node| !is_removed(node));
+        }
+        has_any
     }
 
     /// Whether the contact with `node` has ended. That of a node which is just joining has not begun.

@@ -159,7 +159,7 @@ pub(crate) async fn start(
         labels_for_older_author: Default::default(),
         listening: watch::channel(Vec::new()).0,
         reachable: watch::channel(Vec::new()).0,
-        view: watch::channel(Arc::new(View::default())).0,
+        view: Arc::new(watch::channel(Arc::new(View::default())).0),
         is_view_stale: true,
         next_view: Time::ZERO,
         shown: Shown::default(),
@@ -191,6 +191,7 @@ pub(crate) async fn start(
     let replicator = records::start(
         config,
         registry.clone(),
+        Arc::downgrade(&driver.view),
         store,
         peers.clone(),
         metrics.clone(),

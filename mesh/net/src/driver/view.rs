@@ -94,8 +94,6 @@ impl Driver {
             return;
         }
         let (now, wall) = (self.now(), self.config.clock.now());
-        let revision = self.registry.revision();
-        let rights = self.registry.rights();
         self.duplicates.remote = self.machine.remote_clones();
         let before = Arc::clone(&self.view.borrow());
         let mut remote_views = std::mem::take(&mut self.remote_views);
@@ -109,7 +107,7 @@ impl Driver {
                 .get(&id)
                 .is_some_and(|(old, until)| Some(old) == inputs.as_ref() && now < *until);
             let entry = before.nodes.0.get(&id).or_else(|| before.departed.0.get(&id));
-            if let Some(entry) = entry.filter(|_| is_same && !rights.is_revoked(id)) {
+            if let Some(entry) = entry.filter(|_| is_same) {
                 nodes.push((id, Arc::clone(entry)));
             } else if self.registry.is_member(id, wall) {
                 // A node that never connected to this one appears once its membership record arrives.
@@ -134,8 +132,11 @@ impl Driver {
         };
         self.remote_views = remote_views;
         self.shown = Shown::of(&view);
-        self.view.send_replace(Arc::new(view));
-        self.registry.set_revision_in_view(revision);
+        self.view.send_modify(|published| {
+            *published = Arc::new(view);
+            // The rights are read under the view's lock. A revocation that they lack has yet to take that lock.
+            published.remove_revoked(&self.registry.rights());
+        });
         self.publish_split_cells();
     }
 

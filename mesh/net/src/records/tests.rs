@@ -51,6 +51,7 @@ fn driver(store: Arc<Disk>) -> Driver {
         is_restored: Arc::default(),
         me,
         registry: Arc::new(MemberRegistry::new(&MeshConfig::new(key.clone(), certificate), cells)),
+        view: Weak::new(),
         clock: WallClock::default(),
         started: Instant::now(),
         rng: SmallRng::seed_from_u64(1),

@@ -75,6 +75,19 @@ async fn a_captured_handshake_cannot_be_replayed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_is_in_no_view_once_its_revocation_is_stored() {
+    let world = World::new();
+    let (one, two, _) = pair(&world).await;
+    let mut watched = one.watch_view();
+    assert!(watched.borrow_and_update().node(two.node_id()).is_some());
+
+    one.take_record(revocation(&world, Revoked::Node(two.node_id()))).await.unwrap();
+    assert!(watched.has_changed().unwrap());
+    assert!(watched.borrow().node(two.node_id()).is_none());
+    assert!(one.view().node(two.node_id()).is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_is_revoked_is_cut_off_and_whatever_it_had_signed_is_void() {
     let world = World::new();
     let (one, two, _) = pair(&world).await;
