@@ -66,7 +66,18 @@ pub(crate) struct Upgrader {
 }
 
 /// The program of a release, or the reason why it is not on the disk yet.
-type Obtained = Result<Release, String>;
+type Obtained = Result<Release, MissingProgram>;
+
+/// The reason why the program of a release is not on the disk yet. Each text is part of the node's report.
+#[derive(Debug, Clone, thiserror::Error)]
+enum MissingProgram {
+    #[error("it is fetching the program")]
+    Fetching,
+    #[error("it can't fetch the program: {0:#}")]
+    FetchFailed(Arc<anyhow::Error>),
+    #[error("it can't unpack the program: {0:#}")]
+    UnpackFailed(Arc<anyhow::Error>),
+}
 
 /// The declared upgrade, with its id.
 pub(crate) fn declared(records: &RecordSnapshot) -> Option<(Hlc, Upgrade)> {
@@ -140,7 +151,9 @@ impl Upgrader {
         let mut attempts = self.own.folder.attempts(id);
         let mut watch =
             attempts.as_ref().map(|it| it.watch(self.state.now(), upgrade.healthy_seconds));
-        if let (Some(attempts), Some(watch)) = (&mut attempts, &mut watch) {
+        if let Some(attempts) = &mut attempts
+            && let Some(watch) = &mut watch
+        {
             self.judge_rollback(id, attempts, watch).await;
         }
 
@@ -157,7 +170,7 @@ impl Upgrader {
         }
 
         // Peers need this node's answers also while it downloads.
-        let (progress, obtained) = watch::channel(Err("it is fetching the program".to_owned()));
+        let (progress, obtained) = watch::channel(Err(MissingProgram::Fetching));
         let release = tokio::select! {
             release = self.await_turn(id, &upgrade, file, obtained, watch) => release?,
             never = self.obtain(&upgrade, file, &progress) => match never {},
@@ -208,7 +221,7 @@ impl Upgrader {
                 watch.observe(now, self.contact());
             }
             let around = Surroundings {
-                missing_program: release.as_ref().err().cloned(),
+                missing_program: release.as_ref().err().map(ToString::to_string),
                 is_cut_off: watch.is_some_and(|watch| !watch.is_steady(now)),
                 ..self.surroundings(id, upgrade)
             };
@@ -247,12 +260,12 @@ impl Upgrader {
                         return std::future::pending().await;
                     }
                     Err(error) => {
-                        (error.context("it can't unpack the program"), UNPACK_RETRY_DELAY)
+                        (MissingProgram::UnpackFailed(Arc::new(error)), UNPACK_RETRY_DELAY)
                     }
                 },
-                Err(error) => (error.context("it can't fetch the program"), RETRY_DELAY),
+                Err(error) => (MissingProgram::FetchFailed(Arc::new(error)), RETRY_DELAY),
             };
-            _ = progress.send(Err(format!("{error:#}")));
+            _ = progress.send(Err(error));
             sleep(delay).await;
         }
     }
