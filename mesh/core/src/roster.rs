@@ -85,8 +85,8 @@ impl Roster {
                 roster.site_entry(&id).name = site.name;
             } else if let Some((id, _)) = OfflineSite::of(record) {
                 roster.site_entry(&id);
-            } else if let (RecordKey::Cell(_), RecordBody::Cell(summary)) =
-                (&record.key, &record.body)
+            } else if let RecordKey::Cell(_) = &record.key
+                && let RecordBody::Cell(summary) = &record.body
             {
                 // A summary alone is no site: nobody deletes it when the cell's nodes get another label.
                 for (member, sighting) in listing::entries(summary, record.version.at.written()) {

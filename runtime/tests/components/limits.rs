@@ -259,7 +259,8 @@ async fn a_flood_of_host_calls_ends_and_is_named() {
 #[tokio::test]
 async fn log_lines_beyond_the_limit_of_a_second_are_dropped_and_the_log_says_so() {
     assert_eq!(Limits::default().log_lines, 10_000);
-    let (engine, node) = (engine(), Node::new());
+    let engine = engine();
+    let node = Node::new();
     let limits = Limits { log_lines: 3, ..Limits::default() };
     let flood = actor_with(&component(&engine, &wat::chatty()), "t/flood", &node, limits).unwrap();
     let chatty = contract("test:chatty/chatty");

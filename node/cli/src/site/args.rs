@@ -226,7 +226,8 @@ mod tests {
         });
         let nodes = json!({ "mesh": "", "nodes": nodes.collect::<Vec<_>>(), "differs": [], "renewers": [] });
         let nodes: NodesReply = serde_json::from_value(nodes).unwrap();
-        let (on, per) = ([("role".into(), "till".into())].into(), Some("cell".into()));
+        let on = [("role".into(), "till".into())].into();
+        let per = Some("cell".into());
         let spec = ProviderSpec { on, per, ..ProviderSpec::new(ProviderKind::KeyValue) };
         let found = args.instance(&"chain/shop".parse().unwrap(), &Target::Provider(&spec), &nodes);
         let found = found.map_err(|error| error.to_string())?.unwrap();
@@ -235,8 +236,10 @@ mod tests {
 
     #[test]
     fn the_site_is_the_named_one_or_the_own_one_or_the_only_one() {
-        let (office, north) = (("hq", "office", "alive"), ("north", "till", "alive"));
-        let (south, silent) = (("south", "till", "alive"), ("south", "till", "unreachable"));
+        let office = ("hq", "office", "alive");
+        let north = ("north", "till", "alive");
+        let south = ("south", "till", "alive");
+        let silent = ("south", "till", "unreachable");
         let cell = |name: &str| SiteArgs { cell: SiteFlag::cell(name).ok(), site: None };
         let at =
             |site: &str, number| Ok((format!("cell={site}"), NodeId::from_bytes([number; 32])));

@@ -97,7 +97,11 @@ pub(super) async fn run(complete: &mut Complete) -> Result<()> {
 
 /// Warns if the invitation replaces a node, but `--replaces` is missing. A revocation is permanent, so it is not implied.
 pub(super) fn warn_if_omitted(options: &mut Options) -> Result<()> {
-    let (None, Some(token)) = (&options.replaces, &options.invite) else { return Ok(()) };
+    if options.replaces.is_some() {
+        return Ok(());
+    }
+
+    let Some(token) = &options.invite else { return Ok(()) };
     let token = read_token(token)?;
     // Standard input can be read only once.
     options.invite = Some(token.to_text()?);

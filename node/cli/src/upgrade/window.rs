@@ -32,9 +32,8 @@ pub(super) struct WindowArgs {
 impl WindowArgs {
     /// The window, if the flags declare one.
     pub(super) fn window(&self) -> Result<Option<Window>> {
-        let (Some(pattern), Some(open_for)) = (&self.window, self.open_for) else {
-            return Ok(None);
-        };
+        let Some(pattern) = &self.window else { return Ok(None) };
+        let Some(open_for) = self.open_for else { return Ok(None) };
         ensure!(
             (Window::MIN_OPEN..=Window::MAX_OPEN).contains(&open_for),
             "can't use --for: a window stays open for 1min to 7d"

@@ -14,9 +14,8 @@ const MAX_NAMED_NODES: usize = 8;
 impl Deployer {
     /// Checks that the nodes which the upgrade in `record` concerns know its pilots and its window, if it has any.
     pub(super) async fn check_upgrade_order(&self, record: &Record) -> Result<(), ReleaseError> {
-        let (Some(upgrade), Some(mesh)) = (Upgrade::of(record), self.state.mesh()) else {
-            return Ok(());
-        };
+        let Some(upgrade) = Upgrade::of(record) else { return Ok(()) };
+        let Some(mesh) = self.state.mesh() else { return Ok(()) };
         if upgrade.pilots.is_empty() && upgrade.window.is_none() {
             return Ok(());
         }

@@ -66,9 +66,8 @@ pub(crate) fn describe(mesh: &Mesh) -> UpgradeReply {
         waiver: None,
         sites_without_zone: BTreeSet::new(),
     };
-    let (Some(record), Some((id, release))) = (records.get(&Upgrade::key()), upgrade) else {
-        return reply;
-    };
+    let Some(record) = records.get(&Upgrade::key()) else { return reply };
+    let Some((id, release)) = upgrade else { return reply };
 
     reply.awaits_pilots = !release.pilots.is_empty() && !reports.is_piloted(id);
     reply.waiver = waiver_of(&records).filter(|waiver| waiver.upgrade == id);

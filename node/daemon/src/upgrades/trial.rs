@@ -19,7 +19,10 @@ impl Upgrader {
 
         let stopping = self.state.stopping().clone();
         let proven = stopping.run_until_cancelled(self.await_proof(trial, &mut watch)).await;
-        if let (None, Some(attempts), Some(watch)) = (proven, &mut attempts, &watch) {
+        if proven.is_none()
+            && let Some(attempts) = &mut attempts
+            && let Some(watch) = &watch
+        {
             attempts.note_stop(self.state.now(), watch);
             self.own.folder.save_attempts(attempts);
         }

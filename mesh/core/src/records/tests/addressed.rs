@@ -25,7 +25,8 @@ impl Chain {
 
     /// Submits a deletion that `writer` has signed without knowing any other record of `key`.
     fn submit(&mut self, at: usize, writer: u8, about: &RecordKey) {
-        let (wall, mut out) = (self.wall(), Vec::new());
+        let wall = self.wall();
+        let mut out = Vec::new();
         let context = self.nodes[at].causal_context(wall, about);
         let record = Record::sign(&key(writer), about.clone(), context.at, RecordBody::Tombstone);
         self.nodes[at].put(self.now, wall, record.unwrap(), &mut self.rng, &mut out).unwrap();
