@@ -18,7 +18,9 @@ mod titles;
 use std::collections::BTreeMap;
 
 use wattle_contracts::id::{CellName, Labels, NodeId, SiteName};
-use wattle_contracts::record::{OfflineSite, Record, RecordBody, RecordKey, Site, SiteRecord as _};
+use wattle_contracts::record::{
+    OfflineSite, Record, RecordBody, RecordKey, Site, SiteRecord as _, StoreInstance,
+};
 use wattle_contracts::trust::UnixMillis;
 
 use crate::cells::listing;
@@ -136,6 +138,18 @@ impl Roster {
         self.members.iter().map(|(node, member)| (*node, member))
     }
 
+    /// The members that belong to the site `id`, also those that are still moving there.
+    pub fn members_of(&self, id: &CellName) -> impl Iterator<Item = (NodeId, &RosterMember)> {
+        self.members().filter(move |(_, member)| member.site() == *id)
+    }
+
+    /// Whether the site of `instance` is closed, and has no member left that could take its data.
+    pub fn has_ended(&self, instance: &StoreInstance) -> bool {
+        let Some(id) = instance.cell() else { return false };
+        let is_closed = self.site(&id).is_some_and(RosterSite::is_closed);
+        is_closed && self.members_of(&id).next().is_none()
+    }
+
     /// The member with this id.
     pub fn member(&self, node: NodeId) -> Option<&RosterMember> {
         self.members.get(&node)
@@ -148,8 +162,7 @@ impl Roster {
 
     /// The index of the sites' names.
     pub fn names(&self) -> SiteNames {
-        let is_closed = |site: &RosterSite| matches!(site.state, SiteState::Closed(_));
-        self.sites().map(|(id, site)| (id.clone(), site.name.clone(), is_closed(site))).collect()
+        self.sites().map(|(id, site)| (id.clone(), site.name.clone(), site.is_closed())).collect()
     }
 
     fn admit(&mut self, node: NodeId, rights: &Rights, description: Description) {
@@ -174,6 +187,12 @@ impl Roster {
     fn site_entry(&mut self, id: &CellName) -> &mut RosterSite {
         let planned = || RosterSite { name: id.into(), state: SiteState::Planned };
         self.sites.entry(id.clone()).or_insert_with(planned)
+    }
+}
+
+impl RosterSite {
+    fn is_closed(&self) -> bool {
+        matches!(self.state, SiteState::Closed(_))
     }
 }
 

@@ -30,7 +30,7 @@ pub use self::copies::{CopiedSite, CopyAge, CopyNeeded, newest_copy};
 pub use self::deletions::{Deletions, is_site_unselected, may_merge_back};
 pub use self::epochs::{EpochDirectory, Histories, next_record};
 pub use self::founding::{FoundingWait, LISTEN_TIME, Surroundings};
-pub use self::handover::Handover;
+pub use self::handover::{Handover, LeavingReplica};
 pub use self::holds::{DataLedger, StoreHold};
 pub use self::implied::keep_groups;
 pub use self::known_files::{KnownFiles, KnownFolder, OtherHome};

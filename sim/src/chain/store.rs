@@ -13,7 +13,7 @@ use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::deployment::StoreStatus;
 use wattle_mesh_core::homes::HomeDirectory;
 use wattle_mesh_core::roster::rebuild::{LostStore, has_left};
-use wattle_mesh_core::stores::{CopyAge, Handover, newest_copy};
+use wattle_mesh_core::stores::{CopyAge, Handover, LeavingReplica, newest_copy};
 
 use super::machine::Power;
 use super::{Mutant, OFFICE, Run};
@@ -198,11 +198,6 @@ impl Run {
     fn handover(&self, number: usize) -> Handover {
         let machine = &self.machines[number];
         let site = &machine.cell;
-        let stays = |node: NodeId| machine.site_of(node).as_ref() == Some(site);
-        if machine.knows_closing_of(site) && !self.machines.iter().any(|it| stays(it.id)) {
-            return Handover::SetAside;
-        }
-
         let member = |voter: usize| Member {
             id: voter as u64,
             node: self.machines[voter].id,
@@ -215,7 +210,13 @@ impl Run {
         let is_in_contact = |node: NodeId| {
             voters.iter().any(|it| self.machines[*it].id == node && self.reaches(number, *it))
         };
-        Handover::of(machine.id, &members, machine.now.elapsed(), stays, is_in_contact)
+        let replica = LeavingReplica {
+            instance: &instance_at(site),
+            node: machine.id,
+            members: &members,
+            uptime: machine.now.elapsed(),
+        };
+        replica.next_step(&machine.roster(), machine.rights(), is_in_contact)
     }
 
     /// Destroys all machines at a site, and so the sales that the office's copy lacks.

@@ -8,9 +8,26 @@ use std::time::Duration;
 
 use wattle_contracts::consensus::Member;
 use wattle_contracts::id::NodeId;
+use wattle_contracts::record::StoreInstance;
+
+use crate::rights::Rights;
+use crate::roster::Roster;
 
 /// The time after its start in which a node may not have reached the other replicas yet.
 const CONTACT_TIME: Duration = Duration::from_secs(10);
+
+/// A replica of a site's store, on a node that belongs to another site.
+#[derive(Debug, Clone, Copy)]
+pub struct LeavingReplica<'a> {
+    /// The store.
+    pub instance: &'a StoreInstance,
+    /// Its node, by the id that `members` has.
+    pub node: NodeId,
+    /// The members of its group.
+    pub members: &'a [Member],
+    /// The time since its node started.
+    pub uptime: Duration,
+}
 
 /// The next step of a replica whose node is leaving its site.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,9 +40,31 @@ pub enum Handover {
     SetAside,
 }
 
+impl LeavingReplica<'_> {
+    /// Its next step. `is_in_contact` takes the present id of a node.
+    pub fn next_step(
+        self,
+        roster: &Roster,
+        rights: &Rights,
+        is_in_contact: impl Fn(NodeId) -> bool,
+    ) -> Handover {
+        // No other replica will ever come.
+        if roster.has_ended(self.instance) {
+            return Handover::SetAside;
+        }
+
+        let stays = |node: NodeId| {
+            let member = roster.member(rights.present(node));
+            member.is_some_and(|member| !self.instance.is_of_other_cell(member.site().as_str()))
+        };
+        let is_in_contact = |node: NodeId| is_in_contact(rights.present(node));
+        Handover::of(self.node, self.members, self.uptime, stays, is_in_contact)
+    }
+}
+
 impl Handover {
     /// The step of the replica on `me`, among `members`. `stays` tells whether a node remains a member of the site.
-    pub fn of(
+    fn of(
         me: NodeId,
         members: &[Member],
         uptime: Duration,

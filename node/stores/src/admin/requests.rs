@@ -280,7 +280,7 @@ impl StoreAdmin {
     /// Whether the site `cell` has a machine that is not revoked.
     pub(super) fn has_members(&self, cell: &CellName) -> bool {
         let roster = self.state.mesh().map(|mesh| mesh.roster());
-        roster.is_none_or(|roster| roster.members().any(|(_, member)| member.site() == *cell))
+        roster.is_none_or(|roster| roster.members_of(cell).next().is_some())
     }
 }
 

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{ReplicationMode, StoreInstance};
-use wattle_mesh_core::stores::Handover;
+use wattle_mesh_core::stores::{Handover, LeavingReplica};
 use wattle_mesh_net::{Mesh, NodeStatus};
 
 use super::StoreAdmin;
@@ -29,7 +29,7 @@ impl StoreAdmin {
                     StoreInstance::of(store, spec.per.as_deref(), desired.labels())
                 && instance.is_of_other_cell(site.as_str())
             {
-                waits.extend(self.hand_over_each_side(&instance).await?);
+                waits.extend(self.hand_over_each_side(mesh, &instance).await?);
             }
         }
 
@@ -57,13 +57,11 @@ impl StoreAdmin {
         Ok(())
     }
 
-    /// Whether the site of `instance` is closed, and has no member left that could take its data.
-    fn has_ended(&self, instance: &StoreInstance) -> bool {
-        self.state.published().closed_sites().owns(instance)
-            && instance.cell().is_some_and(|site| !self.has_members(&site))
-    }
-
-    async fn hand_over_each_side(&self, instance: &StoreInstance) -> Result<Option<String>> {
+    async fn hand_over_each_side(
+        &self,
+        mesh: &Mesh,
+        instance: &StoreInstance,
+    ) -> Result<Option<String>> {
         let each_side = self.providers.each_side();
         // The disk decides: just after the start, the replica is not open yet.
         if each_side.instance_of_data(&instance.store)?.as_ref() != Some(instance) {
@@ -73,7 +71,7 @@ impl StoreAdmin {
         let replica = each_side.replica(&instance.store);
         let has_stopped = replica.is_some_and(|it| it.plan().layout.is_none() && !it.serves());
         let is_merged = each_side.has_unmerged_writes(&instance.store) == Some(false);
-        if !has_stopped || !(is_merged || self.has_ended(instance)) {
+        if !has_stopped || !(is_merged || mesh.roster().has_ended(instance)) {
             return Ok(Some(format!("another replica of {instance} to get its writes")));
         }
 
@@ -96,24 +94,20 @@ impl StoreAdmin {
             return Ok(Some(format!("its replica of {instance} to load")));
         };
 
-        let roster = mesh.roster();
         let view = mesh.view();
-        let stays = |node: NodeId| {
-            let member = roster.member(mesh.present(node));
-            member.is_some_and(|member| !instance.is_of_other_cell(member.site().as_str()))
-        };
         let is_in_contact = |node: NodeId| {
-            let status = view.node(mesh.present(node)).map(|node| node.status);
+            let status = view.node(node).map(|node| node.status);
             matches!(status, Some(NodeStatus::Alive | NodeStatus::Suspect))
         };
         let members: Vec<_> = local.status.members.iter().map(|one| one.member).collect();
-        let me = mesh.first(self.state.id());
-
-        let step = if self.has_ended(instance) {
-            Handover::SetAside
-        } else {
-            Handover::of(me, &members, self.state.uptime(), stays, is_in_contact)
+        let replica = LeavingReplica {
+            instance,
+            node: mesh.first(self.state.id()),
+            members: &members,
+            uptime: self.state.uptime(),
         };
+
+        let step = replica.next_step(&mesh.roster(), &mesh.rights(), is_in_contact);
         Ok(Some(match step {
             Handover::AwaitRemoval => {
                 format!("the other replicas of {instance} to continue without it")
