@@ -22,6 +22,7 @@ use wattle_contracts::id::{CellName, NodeId, SiteName};
 use wattle_contracts::key::remembered::Remembered;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::outbox::Inbox;
+use wattle_mesh_core::roster::Descriptions;
 
 use self::machine::{Machine, Power};
 use self::network::Stick;
@@ -91,6 +92,8 @@ struct Run {
     /// The time on all wall clocks.
     wall: UnixMillis,
     machines: Vec<Machine>,
+    /// The labels of each machine at its last contact with the office.
+    descriptions: Descriptions,
     shops: BTreeMap<CellName, Shop>,
     /// The connected pairs of machines, the lower number first.
     links: BTreeSet<(usize, usize)>,
@@ -119,6 +122,7 @@ impl Run {
             mutant,
             wall: BEGINNING,
             machines: Vec::new(),
+            descriptions: Descriptions::default(),
             shops: BTreeMap::new(),
             links: BTreeSet::new(),
             wire: VecDeque::new(),
@@ -257,6 +261,10 @@ impl Run {
 
     fn shop(&mut self, site: &CellName) -> &mut Shop {
         self.shops.get_mut(site).unwrap()
+    }
+
+    fn number_of(&self, node: NodeId) -> usize {
+        self.machines.iter().position(|machine| machine.id == node).unwrap()
     }
 
     fn running(&self) -> Vec<usize> {

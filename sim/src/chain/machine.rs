@@ -43,6 +43,7 @@ pub(super) struct Machine {
     /// The site at which it runs.
     pub(super) cell: CellName,
     pub(super) first_site: CellName,
+    pub(super) has_moved: bool,
     pub(super) power: Power,
     /// Whether the operator has explicitly given up its messages.
     pub(super) is_abandoned: bool,
@@ -78,6 +79,7 @@ impl Machine {
             key,
             cell: cell.clone(),
             first_site: cell.clone(),
+            has_moved: false,
             power: Power::Off,
             is_abandoned: false,
             now: Time::ZERO,

@@ -7,13 +7,15 @@ use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::control::RecordMessage;
 use wattle_contracts::id::Labels;
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{CellMember, RecordBody, RecordKey, Site, SiteRecord as _, Summary};
+use wattle_contracts::record::{
+    CellMember, HomeClaims, RecordBody, RecordKey, Site, SiteRecord as _, Summary,
+};
 use wattle_mesh_core::bundles::{Lacking, Route, record_tags};
 use wattle_mesh_core::cells::role::CellRole;
 use wattle_mesh_core::records::{Output, RecordRefusal};
 use wattle_mesh_core::stores::CopyAge;
 
-use super::machine::Power;
+use super::machine::{Power, labels_at};
 use super::{Mutant, OFFICE, ROUND, Run};
 
 /// A bundle between the office and the ship.
@@ -48,7 +50,16 @@ impl Run {
             }
             self.note_peer(low, high, is_linked);
             self.note_peer(high, low, is_linked);
+            if is_linked && low == OFFICE {
+                self.describe(high);
+            }
         }
+    }
+
+    /// Lets the office see the labels with which a machine runs.
+    pub(super) fn describe(&mut self, number: usize) {
+        let machine = &self.machines[number];
+        self.descriptions.hear(machine.id, &labels_at(&machine.cell));
     }
 
     fn may_connect(&self, low: usize, high: usize) -> bool {
@@ -93,6 +104,7 @@ impl Run {
         self.execute(number, out);
 
         self.state_role(number);
+        self.claim_labels(number);
         self.flush();
     }
 
@@ -114,6 +126,20 @@ impl Run {
         let role = if number == OFFICE { CellRole::Hub } else { CellRole::Leaf };
         role.mark(&mut summary);
         self.report(number, (key, RecordBody::Cell(summary)));
+    }
+
+    /// Keeps the labels in a machine's claims current. They tell at which site it ran once it is revoked.
+    fn claim_labels(&mut self, number: usize) {
+        let machine = &self.machines[number];
+        let claims = HomeClaims {
+            labels: labels_at(&machine.cell),
+            is_relabelled: machine.has_moved,
+            ..HomeClaims::default()
+        };
+        let (key, body) = claims.to_record(machine.id);
+        if machine.get(&key).is_none_or(|written| written.body != body) {
+            self.report(number, (key, body));
+        }
     }
 
     /// Writes a machine's own record. That fails only once it knows of its revocation.
@@ -162,7 +188,7 @@ impl Run {
     /// Delivers or loses all messages about records, and those that they cause.
     pub(super) fn flush(&mut self) {
         while let Some((from, to, mut message)) = self.wire.pop_front() {
-            let to = self.machines.iter().position(|machine| machine.id == to).unwrap();
+            let to = self.number_of(to);
             if !self.reaches(from, to) || self.rng.random_bool(self.loss) {
                 continue;
             }

@@ -11,6 +11,7 @@ use wattle_contracts::record::{
     Revoked, Site, SiteClosing, SiteLine, SiteRebuild, SiteRecord, SiteValues, StoreRebuild,
     UpdatePolicy, Upgrade,
 };
+use wattle_mesh_core::homes::HomeDirectory;
 use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::rollout::UpdateRequest;
@@ -18,7 +19,7 @@ use wattle_mesh_core::roster::closing::{
     CarriedCopy, ClosingFacts, ClosingMember, ClosingStep, DRAINED_REASON, StoreSpread,
 };
 use wattle_mesh_core::roster::rebuild::RebuildFacts;
-use wattle_mesh_core::roster::{MoveFacts, PendingMove};
+use wattle_mesh_core::roster::{MoveFacts, Roster};
 use wattle_mesh_core::statement::Backlog;
 use wattle_mesh_core::stores::CopiedSite;
 
@@ -52,19 +53,26 @@ impl Run {
         self.machines[OFFICE].get(&T::key(site)).and_then(T::of).map(|(_, record)| record)
     }
 
-    /// The machines that the office's roster lists at `site`.
+    /// The office's roster, with the labels that it has last seen on each machine.
+    fn roster(&self) -> Roster {
+        let office = &self.machines[OFFICE];
+        let described = self.descriptions.iter().map(|(node, it)| (node, it.clone()));
+        Roster::of(office.current(), office.rights(), described)
+    }
+
+    /// The machines that the office's roster lists at `site`, in the order of their numbers.
     pub(super) fn members(&self, site: &CellName) -> Vec<usize> {
-        let roster = self.machines[OFFICE].roster();
-        let is_member = |number: &usize| {
-            roster.member(self.machines[*number].id).is_some_and(|member| member.site() == *site)
-        };
-        (0..self.machines.len()).filter(is_member).collect()
+        let roster = self.roster();
+        let mut members: Vec<usize> =
+            roster.members_of(site).map(|(node, _)| self.number_of(node)).collect();
+        members.sort_unstable();
+        members
     }
 
     /// `site add`, with the site's values and its first machines.
     pub(super) fn open(&mut self, text: &str) {
         let name: SiteName = text.parse().unwrap();
-        let mut names = self.machines[OFFICE].roster().names();
+        let mut names = self.roster().names();
         if self.is_broken(Mutant::ForgetsClosedIds) {
             let open = self.shops.iter().filter(|(_, shop)| !shop.is_closed);
             names = open.map(|(id, shop)| (id.clone(), shop.name.clone(), false)).collect();
@@ -129,6 +137,7 @@ impl Run {
         self.machines.push(machine);
         self.start(number);
         self.report(OFFICE, membership);
+        self.describe(number);
 
         let rights = self.machines[OFFICE].current().filter(|it| Rights::is_about_rights(&it.key));
         let current = rights.cloned().collect();
@@ -161,7 +170,7 @@ impl Run {
         let shop = &self.shops[site];
         // The ship keeps out of the shops' names.
         let name = if shop.is_ship { format!("{name} II").parse().unwrap() } else { name };
-        let checked = self.machines[OFFICE].roster().names().set(site, &name);
+        let checked = self.roster().names().set(site, &name);
         self.log.push(format!("site rename {site} {name}: {checked:?}"));
         if checked.is_ok() && self.declare(Site::key(site), Site { name: name.clone() }.to_body()) {
             self.shop(site).name = name;
@@ -236,32 +245,21 @@ impl Run {
         is_revoked
     }
 
-    /// The moves of members that do not run at their new sites yet, each with its machine.
-    fn moves(&self) -> impl Iterator<Item = (usize, PendingMove)> {
-        self.machines.iter().enumerate().filter_map(|(number, machine)| {
-            let to = self.machines[OFFICE].site_of(machine.id).filter(|to| *to != machine.cell)?;
-            Some((number, PendingMove { node: machine.id, from: machine.cell.clone(), to }))
-        })
+    /// Whether an unfinished move keeps a command from revoking the machines of `site`.
+    fn is_delayed(&self, site: &CellName, awaits_reports: bool) -> bool {
+        self.roster().pending_moves().iter().any(|pending| pending.delays(site, awaits_reports))
     }
 
     /// Revokes the burnt machines of `site`, also those that were to leave it.
     pub(super) fn revoke_burnt(&mut self, site: &CellName) {
-        let leaving = self.moves().filter(|(_, it)| it.from == *site).map(|(number, _)| number);
+        let roster = self.roster();
+        let leaving = roster.pending_moves().iter().filter(|pending| pending.from == *site);
+        let leaving = leaving.map(|pending| self.number_of(pending.node));
         for member in [self.members(site), leaving.collect()].concat() {
             if self.machines[member].power == Power::Burnt {
                 self.revoke(member, "");
             }
         }
-    }
-
-    /// The revoked machines that belonged to `site`, or last ran there.
-    fn revoked_at(&self, site: &CellName) -> BTreeSet<NodeId> {
-        let rights = self.machines[OFFICE].rights();
-        let is_of_site = |machine: &&Machine| {
-            machine.cell == *site || rights.bound_labels(machine.id).site().as_ref() == Some(site)
-        };
-        let revoked = self.machines.iter().filter(|machine| rights.is_revoked(machine.id));
-        revoked.filter(is_of_site).map(|machine| machine.id).collect()
     }
 
     /// Replaces a till that has delivered its receipts, and that its store can spare.
@@ -316,7 +314,7 @@ impl Run {
             binding: office.rights().binding_to_change(machine.id),
             from: from.clone(),
             members: closing.members.iter().map(|member| member.node).collect(),
-            moves: self.moves().map(|(_, pending)| pending).collect(),
+            moves: self.roster().pending_moves().to_vec(),
             is_draining: closing.is_closed
                 && !closing.has_begun_revoking
                 && !closing.members.iter().all(is_drained),
@@ -334,17 +332,18 @@ impl Run {
         if shop.is_closed || (!shop.needs_rebuild && last.is_none()) {
             return;
         }
-        if self.moves().any(|(_, pending)| pending.delays(site, false)) {
+        if self.is_delayed(site, false) {
             return self.revoke_burnt(site);
         }
 
         let members = self.members(site);
+        let directory = HomeDirectory::read(self.machines[OFFICE].current());
         let mut facts = RebuildFacts {
             members: members
                 .iter()
                 .map(|it| (self.machines[*it].id, self.reaches(OFFICE, *it)))
                 .collect(),
-            revoked: self.revoked_at(site),
+            revoked: directory.revoked_at(site).map(|(node, _)| node).collect(),
             last: last.as_ref(),
             has_lost_store: false,
         };
@@ -379,7 +378,7 @@ impl Run {
 
     /// `site close`, as far as it gets without waiting.
     pub(super) fn close(&mut self, site: &CellName, abandons: bool) {
-        if self.moves().any(|(_, pending)| pending.delays(site, !abandons)) {
+        if self.is_delayed(site, !abandons) {
             return self.revoke_burnt(site);
         }
 
@@ -396,7 +395,7 @@ impl Run {
             Ok(ClosingStep::Revoke(nodes)) => {
                 self.shop(site).is_abandoned |= abandons;
                 for node in nodes {
-                    let number = self.machines.iter().position(|it| it.id == node).unwrap();
+                    let number = self.number_of(node);
                     if self.revoke(number, if abandons { "" } else { DRAINED_REASON }) {
                         self.machines[number].is_abandoned = abandons;
                     }
@@ -440,7 +439,9 @@ impl Run {
         };
         ClosingFacts {
             is_closed: office.knows_closing_of(site),
-            has_begun_revoking: self.revoked_at(site).into_iter().any(was_drained),
+            has_begun_revoking: HomeDirectory::read(office.current())
+                .revoked_at(site)
+                .any(|(node, _)| was_drained(node)),
             is_offline: shop.is_ship && !members.iter().any(|it| self.reaches(OFFICE, *it)),
             members: members.iter().copied().map(member).collect(),
             stores: is_founded.then(|| (instance_at(site), spread.fate())).into_iter().collect(),

@@ -191,6 +191,7 @@ impl Run {
         self.stop(number, Power::Off);
         let machine = &mut self.machines[number];
         machine.cell = to;
+        machine.has_moved = true;
         machine.app.serving = None;
         self.start(number);
     }
