@@ -8,15 +8,15 @@ use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::id::{CellName, ConfigName, LabelSelector, Labels, NodeId, SiteName};
 use wattle_contracts::record::{
     App, AppVersion, DrainReport, OfflineSite, RebuildSource, RecordBody, RecordKey, Revocation,
-    Revoked, Site, SiteClosing, SiteLine, SiteRebuild, SiteRecord, SiteValues, StoreRebuild,
-    UpdatePolicy, Upgrade,
+    Revoked, Site, SiteClosing, SiteHandover, SiteLine, SiteRebuild, SiteRecord, SiteValues,
+    StoreRebuild, UpdatePolicy, Upgrade,
 };
 use wattle_mesh_core::homes::HomeDirectory;
 use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::rollout::UpdateRequest;
 use wattle_mesh_core::roster::closing::{
-    CarriedCopy, ClosingFacts, ClosingMember, ClosingStep, DRAINED_REASON, StoreSpread,
+    CarriedCopy, ClosingFacts, ClosingMember, ClosingStep, DrainProgress, StoreSpread,
 };
 use wattle_mesh_core::roster::rebuild::RebuildFacts;
 use wattle_mesh_core::roster::{MoveFacts, Roster};
@@ -305,8 +305,6 @@ impl Run {
         let machine = &self.machines[till];
         let store = &self.shops[from].store;
         let closing = self.closing_facts(from);
-        let is_drained =
-            |it: &ClosingMember| it.report.as_ref().is_some_and(DrainReport::is_drained);
         let with_replica = self.shops.iter().filter(|(_, it)| it.store.tills.contains(&till));
 
         MoveFacts {
@@ -315,9 +313,7 @@ impl Run {
             from: from.clone(),
             members: closing.members.iter().map(|member| member.node).collect(),
             moves: self.roster().pending_moves().to_vec(),
-            is_draining: closing.is_closed
-                && !closing.has_begun_revoking
-                && !closing.members.iter().all(is_drained),
+            is_draining: closing.is_closed && !closing.progress.is_complete(),
             stores: Vec::from_iter((!store.tills.is_empty()).then(|| instance_at(from).store)),
             // The office has a copy of each shop's store.
             only_copy: None,
@@ -392,11 +388,14 @@ impl Run {
                     self.close(site, abandons);
                 }
             }
-            Ok(ClosingStep::Revoke(nodes)) => {
+            Ok(ClosingStep::Revoke { handover, nodes }) => {
+                if handover.is_some_and(|it| !self.declare(SiteHandover::key(site), it.to_body())) {
+                    return;
+                }
                 self.shop(site).is_abandoned |= abandons;
                 for node in nodes {
                     let number = self.number_of(node);
-                    if self.revoke(number, if abandons { "" } else { DRAINED_REASON }) {
+                    if self.revoke(number, "") {
                         self.machines[number].is_abandoned = abandons;
                     }
                 }
@@ -419,7 +418,6 @@ impl Run {
                 name: number.to_string(),
                 can_drain: true,
                 backlog: Backlog { waiting: waiting as u64, parked: 0 },
-                report: report(number).and_then(|record| DrainReport::of(record, site)),
             }
         };
 
@@ -433,15 +431,10 @@ impl Run {
             ..StoreSpread::default()
         };
         let is_founded = !shop.store.tills.is_empty();
-        let was_drained = |node: NodeId| {
-            let body = office.get(&RecordKey::Revocation(Revoked::Node(node))).map(|it| &it.body);
-            matches!(body, Some(RecordBody::Revocation(it)) if it.reason == DRAINED_REASON)
-        };
+        let nodes: Vec<NodeId> = members.iter().map(|it| self.machines[*it].id).collect();
         ClosingFacts {
             is_closed: office.knows_closing_of(site),
-            has_begun_revoking: HomeDirectory::read(office.current())
-                .revoked_at(site)
-                .any(|(node, _)| was_drained(node)),
+            progress: DrainProgress::of(site, &nodes, office.rights(), |key| office.get(key)),
             is_offline: shop.is_ship && !members.iter().any(|it| self.reaches(OFFICE, *it)),
             members: members.iter().copied().map(member).collect(),
             stores: is_founded.then(|| (instance_at(site), spread.fate())).into_iter().collect(),

@@ -224,6 +224,8 @@ async fn a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales
     network.lay_link();
     let office = Office::start(folder.path(), network.place()).await;
     let till = office.add_till("south-1", "south", network.place_behind_link()).await;
+    let spare = Machine::new(folder.path(), "south-2", "office", network.place_behind_link());
+    let spare = office.invite(spare, &["--labels", "cell=south"], &[]).await;
     office.deploy("19").await.ok();
     succeeds(&office.machine, "POST", "/office/price/tea/200").await;
     let run = async |args: &[&str]| office.machine.wattle(args).await;
@@ -236,7 +238,7 @@ async fn a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales
         let price = run(&["store", "ls", "chain", "--json"]).await;
         let rows: Vec<Value> = serde_json::from_str(&price.stdout).unwrap_or_default();
         let has_price = |row: &&Value| row["store"] == "chain/prices" && row["entries"] == 1;
-        holds(rows.iter().filter(has_price).count() == 2, price)
+        holds(rows.iter().filter(has_price).count() == 3, price)
     })
     .await;
 
@@ -250,6 +252,10 @@ async fn a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales
     assert!(run(&remove).await.refused().contains("still closing"));
     let mut sold = Vec::new();
     sell(&till, &mut sold).await;
+
+    // The revocation of one machine says nothing about the others, even in the words of a closing.
+    run(&["access", "revoke", spare.name, "--reason", "its site was closed"]).await.ok();
+    assert_eq!(run(&close).await.json::<Value>()["state"], "closing");
 
     network.plug_link();
     eventually("the closing is finished", PATIENCE, async || {

@@ -3,24 +3,28 @@
 //! A closing has two steps. The record comes first: the site stops taking work when it learns of it, which may be weeks
 //! later. Each machine then reports once it has handed everything over, and only then are they all revoked. A revoked
 //! machine can deliver nothing, so the other order would lose what the site has sold meanwhile.
+//!
+//! The machines that an interrupted command has left may lack a quorum, and then withdraw their reports for good. So the
+//! command first records whose reports it has seen, and a repetition relies on that record.
 
+use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
-use wattle_contracts::record::{DrainReport, SiteLine, StoreInstance};
+use wattle_contracts::record::{
+    DrainReport, Record, RecordKey, SiteHandover, SiteLine, SiteRecord as _, StoreInstance,
+};
 use wattle_contracts::trust::UnixMillis;
 
 use crate::health::list;
+use crate::rights::Rights;
 use crate::statement::Backlog;
-
-/// The reason in the revocation of a machine whose whole site had handed everything over.
-pub const DRAINED_REASON: &str = "its site was closed";
 
 /// The office's knowledge of a site that is to close.
 #[derive(Debug, Clone, Default)]
 pub struct ClosingFacts {
     /// Whether its closing is recorded already.
     pub is_closed: bool,
-    /// Whether one of its machines was revoked for [`DRAINED_REASON`].
-    pub has_begun_revoking: bool,
+    /// The state of its members' reports.
+    pub progress: DrainProgress,
     /// Whether the deciding node is in the site.
     pub is_own: bool,
     /// An offline site that exchanges its bundles with this one.
@@ -46,8 +50,55 @@ pub struct ClosingMember {
     pub can_drain: bool,
     /// The messages that it held at the last contact.
     pub backlog: Backlog,
-    /// Its last report, once it has learnt of the closing.
-    pub report: Option<DrainReport>,
+}
+
+/// The progress of a site's members in handing everything over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DrainProgress {
+    /// These members have not reported that nothing remains.
+    Awaits(Vec<NodeId>),
+    /// All members have reported that.
+    Reported,
+    /// A closing has recorded the reports of all members, and its revocations have begun.
+    Revoking,
+}
+
+impl DrainProgress {
+    /// The progress of the `members` of `site`, by the records that `get` finds and the `rights` that those grant.
+    pub fn of<'a>(
+        site: &CellName,
+        members: &[NodeId],
+        rights: &Rights,
+        get: impl Fn(&RecordKey) -> Option<&'a Record>,
+    ) -> Self {
+        let handover = get(&SiteHandover::key(site)).and_then(SiteHandover::of);
+        let listed = handover.iter().flat_map(|(_, handover)| &handover.drained);
+        let listed: Vec<NodeId> = listed.map(|node| rights.present(*node)).collect();
+        // A machine that has joined since may have written to the stores of the others, so all must report anew.
+        let lists_all = members.iter().all(|member| listed.contains(member));
+        if lists_all && listed.iter().any(|node| rights.is_expelled(*node)) {
+            return Self::Revoking;
+        }
+
+        let is_drained = |node: NodeId| {
+            let report = get(&DrainReport::key(node)).and_then(|it| DrainReport::of(it, site));
+            report.is_some_and(|report| report.is_drained())
+        };
+        let awaited: Vec<NodeId> = members.iter().copied().filter(|it| !is_drained(*it)).collect();
+        if awaited.is_empty() { Self::Reported } else { Self::Awaits(awaited) }
+    }
+
+    /// Whether the site has handed everything over.
+    pub fn is_complete(&self) -> bool {
+        !matches!(self, Self::Awaits(_))
+    }
+}
+
+impl Default for DrainProgress {
+    fn default() -> Self {
+        Self::Awaits(Vec::new())
+    }
 }
 
 /// The things that a machine of a closed site has yet to hand over.
@@ -162,8 +213,13 @@ pub enum ClosingStep {
     Record,
     /// Wait for the reports of these members.
     Wait(Vec<NodeId>),
-    /// Revoke these members.
-    Revoke(Vec<NodeId>),
+    /// Revoke the members.
+    Revoke {
+        /// The record to write first, if their reports have just been checked.
+        handover: Option<SiteHandover>,
+        /// The members.
+        nodes: Vec<NodeId>,
+    },
     /// The site is closed, and has no members.
     Done,
 }
@@ -243,18 +299,19 @@ impl ClosingFacts {
             return Ok(ClosingStep::Done);
         }
 
-        // The machines that an interrupted command has left may lack a quorum, and would never report again.
-        if !abandons && !self.has_begun_revoking {
+        let nodes: Vec<NodeId> = self.members.iter().map(|member| member.node).collect();
+        let handover = match &self.progress {
+            _ if abandons => None,
+            DrainProgress::Revoking => None,
             // One machine may lead a store for the others, so none is revoked before all have reported.
-            let undrained = self.members.iter().filter(|member| !member.is_drained());
-            let undrained: Vec<NodeId> = undrained.map(|member| member.node).collect();
-            if !undrained.is_empty() {
-                return Ok(ClosingStep::Wait(undrained));
+            DrainProgress::Awaits(awaited) => return Ok(ClosingStep::Wait(awaited.clone())),
+            DrainProgress::Reported => {
+                // The office may have lost its copy since the first step.
+                self.check_stores()?;
+                Some(SiteHandover { drained: nodes.iter().copied().collect() })
             }
-            // The office may have lost its copy since the first step.
-            self.check_stores()?;
-        }
-        Ok(ClosingStep::Revoke(self.members.iter().map(|member| member.node).collect()))
+        };
+        Ok(ClosingStep::Revoke { handover, nodes })
     }
 
     fn check_messages(&self) -> Result<(), ClosingRefusal> {
@@ -298,29 +355,16 @@ impl ClosingFacts {
     }
 }
 
-impl ClosingMember {
-    fn is_drained(&self) -> bool {
-        self.report.as_ref().is_some_and(DrainReport::is_drained)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
-    fn member(number: u8, waiting: u64, is_drained: Option<bool>) -> ClosingMember {
-        let report = |is_drained: bool| DrainReport {
-            site: CellName::default(),
-            remaining: (!is_drained).then(|| "messages wait".into()),
-        };
+    fn member(number: u8, waiting: u64) -> ClosingMember {
         ClosingMember {
             node: NodeId::from_bytes([number; 32]),
             name: format!("till-{number}"),
             can_drain: true,
             backlog: Backlog { waiting, parked: 0 },
-            report: is_drained.map(report),
         }
     }
 
@@ -330,7 +374,7 @@ mod tests {
 
     #[test]
     fn undelivered_messages_keep_a_site_open_unless_a_bundle_has_brought_them() {
-        let mut facts = ClosingFacts { members: vec![member(1, 3, None)], ..Default::default() };
+        let mut facts = ClosingFacts { members: vec![member(1, 3)], ..Default::default() };
         let refusal = ClosingRefusal::Undelivered { count: 3, nodes: "till-1".into() };
         assert_eq!(facts.next_step(false), Err(refusal));
         assert_eq!(facts.next_step(true), Ok(ClosingStep::Record));
@@ -348,14 +392,35 @@ mod tests {
     }
 
     #[test]
-    fn a_closing_that_was_interrupted_between_two_revocations_awaits_no_new_report() {
-        let members = vec![member(1, 0, Some(false))];
-        let left = vec![members[0].node];
+    fn no_machine_is_revoked_before_all_have_handed_over_and_each_store_has_a_copy() {
+        let members = vec![member(1, 0), member(2, 0)];
+        let nodes: Vec<NodeId> = members.iter().map(|member| member.node).collect();
         let mut facts = ClosingFacts { is_closed: true, members, ..Default::default() };
-        assert_eq!(facts.next_step(false), Ok(ClosingStep::Wait(left.clone())));
+        facts.stores = shop(StoreFate::Copied);
+        facts.progress = DrainProgress::Awaits(vec![nodes[1]]);
+        assert_eq!(facts.next_step(false), Ok(ClosingStep::Wait(vec![nodes[1]])));
 
-        facts.has_begun_revoking = true;
-        assert_eq!(facts.next_step(false), Ok(ClosingStep::Revoke(left)));
+        facts.progress = DrainProgress::Reported;
+        let handover = Some(SiteHandover { drained: nodes.iter().copied().collect() });
+        assert_eq!(facts.next_step(false), Ok(ClosingStep::Revoke { handover, nodes }));
+
+        facts.stores = shop(StoreFate::Lost);
+        assert!(matches!(facts.next_step(false), Err(ClosingRefusal::OnlyCopy(_))));
+    }
+
+    #[test]
+    fn a_closing_that_abandons_or_resumes_checks_nothing_and_records_no_handover() {
+        let members = vec![member(1, 0)];
+        let revoke = Ok(ClosingStep::Revoke { handover: None, nodes: vec![members[0].node] });
+        let stores = shop(StoreFate::Lost);
+        let mut facts = ClosingFacts { is_closed: true, members, stores, ..Default::default() };
+        assert_eq!(facts.next_step(true), revoke);
+
+        facts.progress = DrainProgress::Reported;
+        assert_eq!(facts.next_step(true), revoke);
+
+        facts.progress = DrainProgress::Revoking;
+        assert_eq!(facts.next_step(false), revoke);
     }
 
     #[test]
@@ -383,23 +448,5 @@ mod tests {
         };
         assert_eq!([fate(0, 0), fate(1, 1), fate(1, 2)], [StoreFate::Serves; 3]);
         assert_eq!([fate(1, 0), fate(2, 1), fate(2, 2)], [StoreFate::LosesQuorum; 3]);
-    }
-
-    proptest! {
-        #[test]
-        fn no_machine_is_revoked_before_all_have_handed_over_and_each_store_has_a_copy(
-            reports in prop::collection::vec(prop::option::of(any::<bool>()), 1..4),
-            is_closed in any::<bool>(),
-            has_copy in any::<bool>(),
-        ) {
-            let members = (1..).zip(&reports).map(|(number, report)| member(number, 0, *report));
-            let stores = shop(StoreSpread { has_copy, ..Default::default() }.fate());
-            let facts =
-                ClosingFacts { is_closed, members: members.collect(), stores, ..Default::default() };
-
-            let revokes = matches!(facts.next_step(false), Ok(ClosingStep::Revoke(_)));
-            let is_drained = reports.iter().all(|report| *report == Some(true));
-            prop_assert_eq!(revokes, is_closed && is_drained && has_copy);
-        }
     }
 }

@@ -5,13 +5,15 @@ use proptest::prelude::*;
 use wattle_contracts::id::{InviteKey, MeshId};
 use wattle_contracts::key::SigningKey;
 use wattle_contracts::record::{
-    CellMember, Hlc, MemberBinding, MembershipRecord, Revocation, Revoked, Summary,
+    CellMember, DrainReport, Hlc, MemberBinding, MembershipRecord, Revocation, Revoked,
+    SiteHandover, Summary,
 };
 use wattle_contracts::trust::{
     Delegation, DelegationBody, Invitation, InvitationBody, Invited, KeyRotationChain,
     NodeCertificate,
 };
 
+use super::closing::DrainProgress;
 use super::*;
 
 const AUTHORITY: u8 = 1;
@@ -90,6 +92,49 @@ fn move_south(records: &[Record], writer: u8, member: u8) -> Record {
 
 fn site_ids(roster: &Roster) -> Vec<&str> {
     roster.sites().map(|(id, _)| id.as_str()).collect()
+}
+
+/// The progress of north, whose members are 2 and 3 unless `records` change that.
+fn progress_of_north(records: &[Record]) -> DrainProgress {
+    let mut all = Vec::from([2, 3].map(|member| admission(member, 40, &[("cell", "north")])));
+    all.extend_from_slice(records);
+    let members: Vec<NodeId> = roster(&all).members().map(|(node, _)| node).collect();
+    let get = |key: &RecordKey| all.iter().find(|record| record.key == *key);
+    DrainProgress::of(&cell("north"), &members, &rights(&all), get)
+}
+
+fn drain_report(member: u8, remaining: Option<&str>) -> Record {
+    let report = DrainReport { site: cell("north"), remaining: remaining.map(String::from) };
+    sign(member, DrainReport::key(node(member)), report.to_body())
+}
+
+#[test]
+fn a_closing_awaits_each_member_that_is_left_whatever_else_was_revoked() {
+    let awaited = DrainProgress::Awaits(vec![node(3)]);
+    let busy = drain_report(3, Some("messages wait"));
+    assert_eq!(progress_of_north(&[drain_report(2, None), busy]), awaited);
+    assert_eq!(progress_of_north(&[revocation(Revoked::Node(node(2)))]), awaited);
+
+    let reports = [drain_report(2, None), drain_report(3, None)];
+    assert_eq!(progress_of_north(&reports), DrainProgress::Reported);
+}
+
+#[test]
+fn a_recorded_handover_replaces_the_reports_once_it_has_revoked_one_and_while_it_lists_all() {
+    let handover = SiteHandover { drained: [node(2), node(3)].into() };
+    let mut records = vec![
+        sign(AUTHORITY, SiteHandover::key(&cell("north")), handover.to_body()),
+        drain_report(2, None),
+        drain_report(3, Some("no leader")),
+    ];
+    assert_eq!(progress_of_north(&records), DrainProgress::Awaits(vec![node(3)]));
+
+    records.push(revocation(Revoked::Node(node(2))));
+    assert_eq!(progress_of_north(&records), DrainProgress::Revoking);
+
+    records.push(admission(4, 40, &[("cell", "north")]));
+    let both = BTreeSet::from([node(3), node(4)]).into_iter().collect();
+    assert_eq!(progress_of_north(&records), DrainProgress::Awaits(both));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{DrainReport, SiteRebuild};
 use wattle_mesh_core::roster::PendingMove;
+use wattle_mesh_core::roster::closing::DrainProgress;
 use wattle_mesh_core::statement::Backlog;
 
 /// The present and the former machines of one site.
@@ -15,8 +16,8 @@ pub struct SiteMachines {
     pub members: BTreeMap<NodeId, Handover>,
     /// Its revoked machines, each with its last labels.
     pub revoked: BTreeMap<NodeId, Labels>,
-    /// Whether a closing has revoked one of them, after all had handed everything over.
-    pub has_begun_revoking: bool,
+    /// The progress of its members in handing everything over.
+    pub progress: DrainProgress,
     /// Whether a stick sets up machines for it, and none is known to have joined with the latest one.
     pub has_unanswered_stick: bool,
     /// The unfinished moves from it and to it.
@@ -25,17 +26,6 @@ pub struct SiteMachines {
     pub rebuild: Option<SiteRebuild>,
     /// The members of other sites that are not known to read the record of a closing or a rebuild.
     pub outdated: Vec<NodeId>,
-}
-
-impl SiteMachines {
-    /// Whether every member has reported that it has nothing left to hand over.
-    pub fn is_drained(&self) -> bool {
-        self.has_begun_revoking
-            || self
-                .members
-                .values()
-                .all(|member| member.report.as_ref().is_some_and(DrainReport::is_drained))
-    }
 }
 
 /// The work that a member has yet to hand over.

@@ -89,7 +89,7 @@ pub(super) async fn settle(client: &Client, timeout: Duration) -> Result<Vec<Str
 /// Waits at most `timeout` until the machines of the closed site `id` have reported that nothing remains.
 async fn settle_closing(client: &Client, id: &CellName, timeout: Duration) -> Result<Vec<String>> {
     let until = Instant::now() + timeout;
-    while !fetch_machines(client, id).await?.is_drained() {
+    while !fetch_machines(client, id).await?.progress.is_complete() {
         if Instant::now() >= until {
             let text = "this site is closed: keep its machines running until a later bundle confirms their messages";
             return Ok(vec![text.into()]);

@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::key::SigningKey;
-use wattle_contracts::record::{OfflineSite, RecordBody, SiteClosing, SiteRecord as _};
-use wattle_mesh_core::health::list;
-use wattle_mesh_core::roster::closing::{
-    ClosingFacts, ClosingMember, ClosingStep, DRAINED_REASON, StoreFate,
+use wattle_contracts::record::{
+    OfflineSite, RecordBody, SiteClosing, SiteHandover, SiteRecord as _,
 };
-use wattle_node_api::{Client, MemberStatus, REJOIN_AFTER_REVOCATION, RosterSiteInfo, SitesReply};
+use wattle_mesh_core::health::list;
+use wattle_mesh_core::roster::closing::{ClosingFacts, ClosingMember, ClosingStep, StoreFate};
+use wattle_node_api::{
+    Client, Handover, MemberStatus, REJOIN_AFTER_REVOCATION, RosterSiteInfo, SitesReply,
+};
 use wattle_node_local::timestamp;
 
 use super::roster::{Consent, NamedSite, fetch_roster, member_name};
@@ -29,6 +31,9 @@ const ABANDON_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval between two checks of the site's reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The advice after a failure in the last step.
+const UNFINISHED: &str = "the closing is not complete: run the command again";
 
 #[derive(Args)]
 pub(crate) struct Close {
@@ -66,7 +71,8 @@ impl Close {
         }
         // The flag may be there only for a store without a copy, which is no reason to lose messages.
         let timeout = if self.abandon_stores { ABANDON_TIMEOUT } else { DRAIN_TIMEOUT };
-        if step != ClosingStep::Done && has_contact(&survey.site) && !survey.machines.is_drained() {
+        let is_drained = survey.machines.progress.is_complete();
+        if step != ClosingStep::Done && has_contact(&survey.site) && !is_drained {
             await_reports(&client, &id, timeout).await?;
             let roster = fetch_roster(&client).await?;
             survey = self.survey(&roster, NamedSite::Id(id).find(&roster)?).await?;
@@ -78,7 +84,13 @@ impl Close {
                 bail!("the node has not kept the closing: run the command again")
             }
             ClosingStep::Wait(nodes) => self.report_remaining(&survey, &nodes),
-            ClosingStep::Revoke(nodes) => self.finish(&client, &signer, &survey, &nodes).await,
+            ClosingStep::Revoke { handover, nodes } => {
+                if let Some(handover) = handover {
+                    let key = SiteHandover::key(&survey.site.id);
+                    put(&client, &signer, key, handover.to_body()).await.context(UNFINISHED)?;
+                }
+                self.finish(&client, &signer, &survey, &nodes).await
+            }
             ClosingStep::Done => self.finish(&client, &signer, &survey, &[]).await,
         }
     }
@@ -87,8 +99,12 @@ impl Close {
     fn find<'a>(&self, roster: &'a SitesReply) -> Result<&'a RosterSiteInfo> {
         let site = self.site.find(roster)?;
         let mut others = roster.sites.iter().filter(|other| other.id != site.id);
+        let is_rival = |other: &&RosterSiteInfo| {
+            other.name.folded() == site.name.folded()
+                && (!other.members.is_empty() || other.is_closing_due)
+        };
         if matches!(self.site, NamedSite::Name(_))
-            && let Some(other) = others.find(|it| it.name == site.name && !it.members.is_empty())
+            && let Some(other) = others.find(is_rival)
         {
             bail!(
                 "two sites are called `{}`, so nothing was changed: name the {} one as {}, or the {} \
@@ -173,7 +189,8 @@ impl Close {
         if responds(site) {
             bail!(
                 "the site `{}` is closing, but has not handed everything over, so its machines were not revoked:\n\
-                 {remaining}once that is resolved: {again}",
+                 {remaining}once that is resolved: {again}\n\
+                 to give that up, add --abandon-stores",
                 site.name
             );
         }
@@ -202,16 +219,22 @@ impl Close {
         nodes: &[NodeId],
     ) -> Result<()> {
         let site = &survey.site;
-        let unfinished = "the closing is not complete: run the command again";
-        // A repetition without the flag must give nothing more up.
-        let reason = if self.abandon_stores { "its site was given up" } else { DRAINED_REASON };
+        let reason =
+            if self.abandon_stores { "its site was given up" } else { "its site was closed" };
         for node in nodes {
-            revoke(client, signer, *node, reason).await.context(unfinished)?;
+            revoke(client, signer, *node, reason).await.context(UNFINISHED)?;
         }
+        // The office learns late of a machine that the site has admitted without contact.
+        let left = fetch_machines(client, &site.id).await.context(UNFINISHED)?.members;
+        ensure!(
+            left.keys().all(|node| nodes.contains(node)),
+            "another machine has joined the site `{}` meanwhile, so {UNFINISHED}",
+            site.name
+        );
         // No stick is expected from it, or packed for it, any more.
         if site.offline {
             let key = OfflineSite::key(&site.id);
-            put(client, signer, key, RecordBody::Tombstone).await.context(unfinished)?;
+            put(client, signer, key, RecordBody::Tombstone).await.context(UNFINISHED)?;
         }
 
         let names: Vec<String> = nodes.iter().map(|node| survey.name(*node)).collect();
@@ -236,15 +259,11 @@ impl Close {
 
 fn facts(survey: &Survey) -> ClosingFacts {
     let Survey { site, nodes, machines, stores } = survey;
-    let member = |node: NodeId| {
-        let handover = machines.members.get(&node).cloned().unwrap_or_default();
-        ClosingMember {
-            node,
-            name: survey.name(node),
-            can_drain: handover.can_drain,
-            backlog: handover.backlog,
-            report: handover.report,
-        }
+    let member = |(node, handover): (&NodeId, &Handover)| ClosingMember {
+        node: *node,
+        name: survey.name(*node),
+        can_drain: handover.can_drain,
+        backlog: handover.backlog,
     };
     let fates =
         stores.iter().filter_map(|it| Some((it.declared.instance.clone(), survey.fate(it)?)));
@@ -252,12 +271,12 @@ fn facts(survey: &Survey) -> ClosingFacts {
 
     ClosingFacts {
         is_closed: site.closed_at.is_some(),
-        has_begun_revoking: machines.has_begun_revoking,
+        progress: machines.progress.clone(),
         is_own: survey.is_own(),
         serves: served.next().map(|(id, _)| id.clone()),
         is_offline: site.offline && !site.members.iter().any(is_alive),
         awaits_first_bundle: machines.has_unanswered_stick && site.members.is_empty(),
-        members: site.members.iter().map(|one| member(one.id)).collect(),
+        members: machines.members.iter().map(member).collect(),
         stores: fates.collect(),
     }
 }
@@ -276,7 +295,7 @@ fn has_contact(site: &RosterSiteInfo) -> bool {
 async fn await_reports(client: &Client, id: &CellName, timeout: Duration) -> Result<()> {
     eprintln!("waiting for the site to deliver its messages");
     let until = Instant::now() + timeout;
-    while Instant::now() < until && !fetch_machines(client, id).await?.is_drained() {
+    while Instant::now() < until && !fetch_machines(client, id).await?.progress.is_complete() {
         let roster = fetch_roster(client).await?;
         if !has_contact(NamedSite::Id(id.clone()).find(&roster)?) {
             break;

@@ -148,7 +148,7 @@ impl MovePlan<'_> {
             binding: member.binding.clone(),
             from: from.id.clone(),
             members: from.members.iter().map(|member| member.id).collect(),
-            is_draining: from.closed_at.is_some() && !machines.is_drained(),
+            is_draining: from.closed_at.is_some() && !machines.progress.is_complete(),
             moves: machines.moves,
             stores: stores.into_iter().map(|it| it.instance.store).collect(),
             only_copy: holdings.only_copy().cloned(),

@@ -136,7 +136,9 @@ impl Survey {
 
     /// Whether `node` is a member of the site.
     pub(super) fn has_member(&self, node: NodeId) -> bool {
+        // The machines were read after the roster, and one may have joined or left in between.
         self.site.members.iter().any(|member| member.id == node)
+            || self.machines.members.contains_key(&node)
     }
 
     /// Whether the connected node is one.

@@ -9,11 +9,11 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{
-    DrainReport, OfflineSite, RecordBody, RecordKey, Revoked, SiteRebuild, SiteRecord as _,
+    DrainReport, OfflineSite, RecordBody, SiteRebuild, SiteRecord as _,
 };
 use wattle_contracts::wire::{OPEN_RECORDS, RELEASE_0_4};
 use wattle_mesh_core::homes::HomeDirectory;
-use wattle_mesh_core::roster::closing::DRAINED_REASON;
+use wattle_mesh_core::roster::closing::DrainProgress;
 use wattle_mesh_core::statement::Backlog;
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_api::{Handover, SiteMachines};
@@ -35,7 +35,7 @@ pub(super) async fn describe(
     Json(machines_of(mesh, &id)).into_response()
 }
 
-pub(super) fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
+fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
     let records = mesh.records();
     let view = mesh.view();
     let now = WallClock::default().now();
@@ -57,17 +57,13 @@ pub(super) fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
         }
     };
     let roster = mesh.roster();
-    let members = roster.members().filter(|(_, member)| member.site() == *id);
-    let members: BTreeMap<_, _> = members.map(|(node, _)| (node, handover(node))).collect();
+    let nodes: Vec<NodeId> = roster.members_of(id).map(|(node, _)| node).collect();
+    let members: BTreeMap<_, _> = nodes.iter().map(|node| (*node, handover(*node))).collect();
+    let progress = DrainProgress::of(id, &nodes, &mesh.rights(), |key| records.get(key));
 
     let directory = HomeDirectory::read(records.iter());
     let revoked: BTreeMap<_, _> =
         directory.revoked_at(id).map(|(node, labels)| (node, labels.clone())).collect();
-    let has_begun_revoking = revoked.keys().any(|node| {
-        let record = records.get(&RecordKey::Revocation(Revoked::Node(*node)));
-        let body = record.map(|record| &record.body);
-        matches!(body, Some(RecordBody::Revocation(it)) if it.reason == DRAINED_REASON)
-    });
 
     let declared = records.get(&OfflineSite::key(id)).and_then(OfflineSite::offline_or_online);
     let invitation = declared.and_then(|(_, site)| site.invitations.last().map(|last| last.key));
@@ -82,13 +78,5 @@ pub(super) fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
 
     let mut outdated = mesh.behind(OPEN_RECORDS, now);
     outdated.retain(|node| !members.contains_key(node));
-    SiteMachines {
-        members,
-        revoked,
-        has_begun_revoking,
-        has_unanswered_stick,
-        moves,
-        rebuild,
-        outdated,
-    }
+    SiteMachines { members, revoked, progress, has_unanswered_stick, moves, rebuild, outdated }
 }

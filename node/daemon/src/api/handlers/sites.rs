@@ -12,6 +12,7 @@ use axum::{Extension, Json, Router};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{SiteRecord as _, SiteValues};
 use wattle_mesh_core::rights::Rights;
+use wattle_mesh_core::roster::closing::DrainProgress;
 use wattle_mesh_core::roster::{RosterMember, SiteState};
 use wattle_mesh_net::View;
 use wattle_node_api::{
@@ -22,7 +23,6 @@ use wattle_node_base::state::NodeState;
 use super::describe::member_status;
 use super::links::change_failure;
 use super::members::absent_status;
-use super::site_machines::machines_of;
 use super::{Shared, failure};
 use crate::deploy::{Deployer, Signer};
 
@@ -60,6 +60,11 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
         stored.map(|(_, stored)| stored.values).unwrap_or_default()
     };
 
+    let is_drained = |id: &CellName, members: &[MemberInfo]| {
+        let nodes: Vec<NodeId> = members.iter().map(|member| member.id).collect();
+        DrainProgress::of(id, &nodes, &rights, |key| records.get(key)).is_complete()
+    };
+
     let sites = roster.sites().map(|(id, site)| {
         let (state, closed_at) = match site.state {
             SiteState::Planned => ("planned", None),
@@ -77,7 +82,7 @@ async fn list(State(state): State<Arc<NodeState>>) -> Response {
             name: site.name.clone(),
             state: state.into(),
             closed_at,
-            is_closing_due: is_unfinished && machines_of(mesh, id).is_drained(),
+            is_closing_due: is_unfinished && is_drained(id, &members),
             offline,
             values: (holds_all || *id == own).then(|| values_of(id)),
             members,
