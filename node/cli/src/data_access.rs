@@ -25,7 +25,7 @@ use wattle_node_local::input::read_file;
 use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
-use crate::site::{SiteArgs, declared_app};
+use crate::site::{SiteArgs, declared_app, fetch_roster};
 use crate::store::office_copy::{self, FoundCopies};
 use crate::store::replicas::serving_replica;
 use crate::store::{closed_namesake, find_store};
@@ -155,7 +155,8 @@ impl StoreArgs {
             Err(error) if spec.keeps_office_copy() => {
                 let Some((node, copy)) = self.find_copy(&asker, store, spec, &nodes).await? else {
                     if let Some(site) = self.site.named()
-                        && let Some(advice) = closed_namesake(&client, &site.into()).await
+                        && let Ok(roster) = fetch_roster(&client).await
+                        && let Some(advice) = closed_namesake(&roster, &site.into())
                     {
                         bail!("{error:#}; {advice}");
                     }
@@ -169,8 +170,7 @@ impl StoreArgs {
                 if ![SQL_QUESTION, KEY_VALUE_QUESTION, BACKUP_STORE_QUESTION].contains(&question) {
                     bail!("{} can't be reached, and {COPY_IS_READ_ONLY}", copy.instance);
                 }
-                let origin = office_copy::named_origin(&copy, nodes.site_title(&copy.cell));
-                eprintln!("wattle: using the {origin}");
+                eprintln!("wattle: using the {}", office_copy::origin(&copy, &nodes));
                 (node, Some(copy), String::new(), false)
             }
             Err(error) => return Err(error),

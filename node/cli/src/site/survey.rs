@@ -15,7 +15,7 @@ use super::roster::{NamedSite, member_name};
 use crate::NodeArgs;
 use crate::output::shown;
 use crate::questions::Asker;
-use crate::store::office_copy::{FoundCopies, named_origin};
+use crate::store::office_copy::{self, FoundCopies};
 use crate::store::query_string;
 
 /// The office's knowledge of one site.
@@ -154,7 +154,7 @@ impl Survey {
 
     /// The origin and the age of `copy`.
     pub(super) fn origin(&self, copy: &OfficeCopy) -> String {
-        named_origin(copy, self.nodes.site_title(&copy.cell))
+        office_copy::origin(copy, &self.nodes)
     }
 
     /// The effect on `store` of revoking all members; `None` if it has no data that could be affected.

@@ -156,7 +156,7 @@ impl Ls {
                 eprintln!("wattle: {}: {}", provider.id, shown(why));
             }
         }
-        print_rows(&rows, &names)?;
+        print_rows(&rows, &nodes)?;
 
         let mut emergencies = Emergencies::default();
         elected().chain(&replicated).for_each(|store| emergencies.add_store(store));
@@ -168,17 +168,18 @@ impl Ls {
     }
 }
 
-fn print_rows(rows: &[Row], names: &Names) -> Result<()> {
+fn print_rows(rows: &[Row], nodes: &NodesReply) -> Result<()> {
+    let names = nodes.names();
     if rows.iter().any(|row| row.site.is_some()) {
         let with_site = |row: &Row| {
-            let [store, node, entries, size, state] = row.cells(names);
+            let [store, node, entries, size, state] = row.cells(nodes, &names);
             let site = row.site.as_ref().map_or("-".into(), |site| shown(&site.to_string()));
             [store, site, node, entries, size, state]
         };
         let rows: Vec<_> = rows.iter().map(with_site).collect();
         return print(&table(["STORE", "SITE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows));
     }
-    let rows: Vec<_> = rows.iter().map(|row| row.cells(names)).collect();
+    let rows: Vec<_> = rows.iter().map(|row| row.cells(nodes, &names)).collect();
     print(&table(["STORE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows))
 }
 
@@ -375,7 +376,7 @@ impl Row {
         }
     }
 
-    fn cells(&self, names: &Names) -> [String; 5] {
+    fn cells(&self, nodes: &NodesReply, names: &Names) -> [String; 5] {
         let dash = |text: Option<String>| text.unwrap_or_else(|| "-".into());
         let state = match (&self.state, self.reachable) {
             _ if self.damaged => "damaged (see wattle store check)".into(),
@@ -395,9 +396,10 @@ impl Row {
             (StoreState::Copy, _) if self.only_copy => {
                 "unused data with writes that the store may lack".into()
             }
-            (StoreState::Copy | StoreState::OfficeCopy, _) => {
-                self.office_copy.as_ref().map_or("an old copy".into(), office_copy::origin)
-            }
+            (StoreState::Copy | StoreState::OfficeCopy, _) => self
+                .office_copy
+                .as_ref()
+                .map_or("an old copy".into(), |copy| office_copy::origin(copy, nodes)),
             (StoreState::Switched, _) => {
                 format!(
                     "an old copy: switched to {}",

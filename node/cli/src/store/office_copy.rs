@@ -86,14 +86,10 @@ impl FoundCopies {
     }
 }
 
-/// The origin and the age of `copy`, with the id of its site.
-pub(crate) fn origin(copy: &OfficeCopy) -> String {
-    named_origin(copy, copy.cell.as_str())
-}
-
-/// The same, with the name of its `site`.
-pub(crate) fn named_origin(copy: &OfficeCopy, site: &str) -> String {
-    format!("read-only copy from {}, taken {}", shown(site), ago(copy.taken_ms, timestamp::now().0))
+/// The origin and the age of `copy`, whose site `nodes` names.
+pub(crate) fn origin(copy: &OfficeCopy, nodes: &NodesReply) -> String {
+    let site = shown(nodes.site_title(&copy.cell));
+    format!("read-only copy from {site}, taken {}", ago(copy.taken_ms, timestamp::now().0))
 }
 
 /// Adds the origin and the age of the `copy` that has answered, if one has, to a command's JSON `outcome`.

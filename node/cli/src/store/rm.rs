@@ -14,8 +14,8 @@ use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{StoreDeletion, StoreSite};
 use wattle_node_api::signing::Asked;
 use wattle_node_api::{
-    Client, ClientError, DeleteStatus, DeleteStore, DeletionPlan, KeptCopyInfo, Names, NodesReply,
-    RecordDeletion, StoreState, last_write_text,
+    Client, ClientError, DeleteStatus, DeleteStore, DeletionPlan, KeptCopyInfo, NodesReply,
+    RecordDeletion, RosterSiteInfo, StoreState, last_write_text,
 };
 
 use super::ls::{Row, stored, stored_in};
@@ -24,7 +24,7 @@ use super::{bytes, find_node, is_there, name_unanswered, office_copy};
 use crate::NodeArgs;
 use crate::output::{print, print_json, shown};
 use crate::questions::Asker;
-use crate::site::SiteArgs;
+use crate::site::{SiteArgs, fetch_roster};
 
 /// The time that the removal of a store from its app gets to reach the other nodes, and the interval of checks for that.
 const REMOVAL_TIME: Duration = Duration::from_secs(10);
@@ -64,14 +64,20 @@ impl Rm {
             scope.add_replicated(&client, Some(&self.store.app)).await?;
         }
         let plan = self.plan(&client, &scope).await?;
-        if let Some(site) = &scope.site
+        // A node older than 0.4 has no roster.
+        let roster = if scope.site.is_some() { fetch_roster(&client).await.ok() } else { None };
+        let at_site = roster.as_ref().zip(scope.site.as_ref());
+        let listed = at_site.and_then(|(roster, site)| in_roster(roster, site));
+        let is_closed = listed.is_some_and(|site| site.closed_at.is_some());
+
+        if let Some((roster, site)) = at_site
             && matches!(plan, DeletionPlan::Declared | DeletionPlan::Unselected { .. })
             && !self.copies
-            && let Some(listed) = in_roster(&client, site).await
+            && let Some(listed) = listed
         {
-            let namesake = closed_namesake(&client, site).await;
-            if listed.closed_at.is_some() || (listed.members.is_empty() && namesake.is_none()) {
-                return self.drop_office_copies(site, &nodes).await;
+            let namesake = closed_namesake(roster, site);
+            if is_closed || (listed.members.is_empty() && namesake.is_none()) {
+                return self.drop_office_copies(site, listed, &nodes).await;
             }
             if matches!(plan, DeletionPlan::Declared) || listed.members.is_empty() {
                 bail!(
@@ -93,7 +99,7 @@ impl Rm {
         let ends_store =
             !self.copies && !self.is_kept_copy(&rows) && (is_due || rows.iter().any(is_store));
         ensure!(
-            !(self.copies && rows.is_empty() && is_closed(&client, &scope).await),
+            !(self.copies && rows.is_empty() && is_closed),
             "`{}` has no spare copy at this closed site, so nothing was deleted; to delete its last copy, leave out --copies",
             self.store
         );
@@ -103,7 +109,7 @@ impl Rm {
             self.store
         );
         let names = nodes.names();
-        self.confirm(&format!("deletes `{}` permanently", self.store), &rows, &names)?;
+        self.confirm(&format!("deletes `{}` permanently", self.store), &rows, &nodes)?;
         for row in rows.iter().filter(|row| row.only_copy && self.yes) {
             eprintln!(
                 "deleting the only copy of writes that `{}` may lack, on node {}",
@@ -137,7 +143,12 @@ impl Rm {
 
     /// Deletes the office's copies of the store of a site that is closed or has no machine. Their nodes refuse unless the
     /// site is closed. Its id is never used again, so no record is needed.
-    async fn drop_office_copies(&self, site: &StoreSite, nodes: &NodesReply) -> Result<()> {
+    async fn drop_office_copies(
+        &self,
+        site: &StoreSite,
+        listed: &RosterSiteInfo,
+        nodes: &NodesReply,
+    ) -> Result<()> {
         let wanted = self.on.as_ref().map(|node| find_node(nodes, node)).transpose()?;
         let office: BTreeSet<NodeId> = match wanted {
             Some(node) => [node.id].into(),
@@ -146,16 +157,21 @@ impl Rm {
         let app = Some(&self.store.app);
         let (mut rows, failed) =
             stored(&self.node, nodes, app, |node| office.contains(&node)).await?;
+        // No node checks the site before it deletes data that was set aside.
+        let has_ended = listed.closed_at.is_some() && listed.members.is_empty();
         rows.retain(|row| {
             let is_of_site = match &row.office_copy {
                 Some(copy) => office_copy::is_of(copy, Some(site)),
                 None => row.site.as_ref() == Some(site),
             };
-            row.store == self.store && row.kept_as.is_some() && is_of_site
+            let is_copy = match &row.kept {
+                Some(kept) => has_ended && kept.temporary && kept.of.store == self.store,
+                None => row.store == self.store && row.kept_as.is_some(),
+            };
+            is_copy && is_of_site
         });
 
-        let names = nodes.names();
-        name_unanswered(&failed, &names);
+        name_unanswered(&failed, &nodes.names());
         ensure!(
             !rows.is_empty(),
             "no reachable node here has a copy of `{}` of {}; for a node of another site, add --on NODE",
@@ -165,7 +181,7 @@ impl Rm {
         self.confirm(
             &format!("deletes the last copy of `{}` permanently", self.store),
             &rows,
-            &names,
+            nodes,
         )?;
         let deleted = self.delete(&rows, nodes).await?;
         if self.node.json {
@@ -192,7 +208,7 @@ impl Rm {
             self.store
         );
         let effect = format!("ends `{}` at this site, and sets its data aside", self.store);
-        self.confirm(&effect, &rows, &nodes.names())?;
+        self.confirm(&effect, &rows, nodes)?;
         ensure!(self.record(client, scope).await?, "nothing was deleted");
 
         let holders: BTreeSet<NodeId> = rows.iter().map(|row| row.node).collect();
@@ -271,13 +287,13 @@ impl Rm {
             );
         }
         if self.is_kept_copy(&rows) {
-            self.check_unambiguous(&rows, &nodes.names())?;
+            self.check_unambiguous(&rows, nodes)?;
         }
         Ok(rows)
     }
 
     /// Checks that the copies in `rows` are of one history. Each node numbers its copies by itself.
-    fn check_unambiguous(&self, rows: &[Row], names: &Names) -> Result<()> {
+    fn check_unambiguous(&self, rows: &[Row], nodes: &NodesReply) -> Result<()> {
         let sites: BTreeSet<_> = rows.iter().filter_map(|row| row.site.as_ref()).collect();
         ensure!(
             sites.len() <= 1,
@@ -287,7 +303,8 @@ impl Rm {
             self.store
         );
 
-        let place = |row: &Row| format!("{}{}", names.short(row.node), origin(row));
+        let names = nodes.names();
+        let place = |row: &Row| format!("{}{}", names.short(row.node), origin(row, nodes));
         ensure!(
             are_one_history(rows.iter().map(|row| row.kept.as_ref())),
             "`{}` names different data on {}, so nothing was deleted: choose one with --on NODE",
@@ -331,7 +348,7 @@ impl Rm {
                     "deleted {} on {}{}\n",
                     row.store,
                     names.short(row.node),
-                    origin(row)
+                    origin(row, nodes)
                 ))?;
             }
         }
@@ -416,10 +433,11 @@ impl Rm {
     }
 
     /// Prompts for confirmation of the `effect` on a terminal; otherwise `--yes` is required.
-    fn confirm(&self, effect: &str, rows: &[Row], names: &Names) -> Result<()> {
+    fn confirm(&self, effect: &str, rows: &[Row], nodes: &NodesReply) -> Result<()> {
         if self.yes {
             return Ok(());
         }
+        let names = nodes.names();
         let what: Vec<String> = rows
             .iter()
             .map(|row| {
@@ -435,7 +453,7 @@ impl Rm {
                 format!(
                     "{entries} entries ({size}){site} on node {}{}{only}",
                     names.short(row.node),
-                    origin(row)
+                    origin(row, nodes)
                 )
             })
             .collect();
@@ -456,12 +474,6 @@ impl Rm {
     }
 }
 
-/// Whether `scope` is a closed site.
-async fn is_closed(client: &Client, scope: &StoreScope) -> bool {
-    let Some(site) = &scope.site else { return false };
-    in_roster(client, site).await.is_some_and(|site| site.closed_at.is_some())
-}
-
 /// Whether one decision covers all `copies`. Wattle 0.3 states no origin, so its copies match only each other.
 fn are_one_history<'a>(mut copies: impl Iterator<Item = Option<&'a KeptCopyInfo>>) -> bool {
     let Some(first) = copies.next() else { return true };
@@ -472,9 +484,9 @@ fn are_one_history<'a>(mut copies: impl Iterator<Item = Option<&'a KeptCopyInfo>
 }
 
 /// Tells apart the copies of sites, and those that were set aside.
-fn origin(row: &Row) -> String {
+fn origin(row: &Row, nodes: &NodesReply) -> String {
     if let Some(copy) = &row.office_copy {
-        return format!(" ({})", office_copy::origin(copy));
+        return format!(" ({})", office_copy::origin(copy, nodes));
     }
     let Some(copy) = &row.kept else { return String::new() };
     let epoch = copy.log.map(|(epoch, ..)| format!(", epoch {epoch}")).unwrap_or_default();

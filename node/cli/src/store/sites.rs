@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use wattle_contracts::id::{AppName, CellName, Labels, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_node_api::{
-    Client, ClientError, DeclaredStore, Names, NodeInfo, NodesReply, RosterSiteInfo,
+    Client, ClientError, DeclaredStore, Names, NodeInfo, NodesReply, RosterSiteInfo, SitesReply,
 };
 
 use crate::output::shown;
@@ -75,17 +75,17 @@ pub(super) fn named(args: &SiteArgs) -> Option<StoreSite> {
     args.named().map(Into::into)
 }
 
-/// The roster's entry for `site`, if it has one. A node older than 0.4 has no roster.
-pub(super) async fn in_roster(client: &Client, site: &StoreSite) -> Option<RosterSiteInfo> {
-    let id = site.value.parse().ok().filter(|_| site.label == CellName::LABEL)?;
-    fetch_roster(client).await.ok()?.site(&id).cloned()
+/// The entry for `site` in `roster`, if it has one.
+pub(super) fn in_roster<'a>(
+    roster: &'a SitesReply,
+    site: &StoreSite,
+) -> Option<&'a RosterSiteInfo> {
+    roster.site(&site.value.parse().ok().filter(|_| site.label == CellName::LABEL)?)
 }
 
 /// The advice for an operator who may have meant a closed site, if one has the name of the open `site`.
-pub(crate) async fn closed_namesake(client: &Client, site: &StoreSite) -> Option<String> {
-    let id = site.value.parse().ok().filter(|_| site.label == CellName::LABEL)?;
-    let roster = fetch_roster(client).await.ok()?;
-    let open = roster.site(&id).filter(|it| it.closed_at.is_none())?;
+pub(crate) fn closed_namesake(roster: &SitesReply, site: &StoreSite) -> Option<String> {
+    let open = in_roster(roster, site).filter(|it| it.closed_at.is_none())?;
     let namesakes = roster.sites.iter().filter(|it| it.name.folded() == open.name.folded());
     let closed = namesakes.filter(|it| it.closed_at.is_some()).max_by_key(|it| it.closed_at)?;
     Some(format!(
@@ -130,8 +130,11 @@ impl StoreScope {
         });
         ids.extend(elected.iter().flat_map(|one| &one.homes));
         // The office may have the copies of a site that has no machine left.
+        let is_listed = |roster: SitesReply| in_roster(&roster, named).is_some();
         ensure!(
-            !ids.is_empty() || !elected.is_empty() || in_roster(client, named).await.is_some(),
+            !ids.is_empty()
+                || !elected.is_empty()
+                || fetch_roster(client).await.is_ok_and(is_listed),
             "no node of {} is known here; see: wattle node ls",
             shown(&named.to_string())
         );
