@@ -41,7 +41,7 @@ use wattle_node_storage::state::{
     Handoff, KeyValueTables, ProviderFiles, ReplicaLogs, StampMismatch,
 };
 
-pub(crate) use self::as_copy::DataPlace;
+pub(crate) use self::as_copy::{DataPlace, ReplicaData};
 use self::group::{Command, Group};
 use self::histories::KnownEpochs;
 use self::inbound::Refusals;

@@ -14,6 +14,7 @@ use wattle_node_storage::state::{Handoff, StoreReadError, note_damage};
 use super::StoreAdmin;
 use super::requests::{is_embedded, is_replicated};
 use crate::office_copies::OfficeCopies;
+use crate::replicas::ReplicaData;
 
 /// The part of a store's name that marks data that was set aside. Wattle 0.3 left no other note of that.
 const FENCED: &str = "-fenced-";
@@ -184,7 +185,9 @@ impl StoreAdmin {
 
     /// Lists the replicas of closed sites' stores as the office's copies, since they will never serve again.
     fn mark_closed_sites(&self, desired: &DesiredState, stores: &mut [StoreInfo]) {
-        let copies = self.providers.replicas().copies().into_iter().map(|(_, copy)| copy);
+        let copies = self.providers.replicas().copies().into_iter();
+        let copies = copies
+            .filter_map(|(data, copy)| matches!(data, ReplicaData::Current(_)).then_some(copy));
         for copy in copies.filter(|copy| desired.closed_sites().owns(&copy.instance)) {
             let is_it = |info: &&mut StoreInfo| {
                 info.state == StoreState::Replica

@@ -12,6 +12,7 @@ use tokio::sync::mpsc::Sender;
 use tokio::task::spawn_blocking;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::ComponentId;
+use wattle_contracts::store_identity::Epoch;
 use wattle_mesh_net::BodyStream;
 use wattle_node_api::{
     Base64Bytes, COPY_IS_READ_ONLY, DataLine, KeyValueAction, KeyValueQuery, OfficeCopy,
@@ -20,11 +21,11 @@ use wattle_node_base::question::{Question, json_line};
 use wattle_node_providers::sql::{self, Databases};
 
 use super::keyvalue::MAX_SUGGESTIONS;
-use super::store_backup::format::{Record, Writer};
+use super::store_backup::format::{DataOrigin, Record, Writer};
 use super::store_backup::{ALL_PARTS, lines_of};
 use super::{DataAccess, channel_response, invalid};
 use crate::office_copies::{About, Generation, OfficeCopies};
-use crate::replicas::LocalReplica;
+use crate::replicas::ReplicaData;
 
 /// The number of keys in one line of a response.
 const KEYS_PER_LINE: usize = 1_000;
@@ -43,7 +44,7 @@ pub(super) struct HeldCopy {
 
 enum CopyData {
     Carried(Generation),
-    Replica(LocalReplica),
+    Replica(ReplicaData),
 }
 
 impl DataAccess {
@@ -100,10 +101,23 @@ impl DataAccess {
         };
         let OfficeCopy { name, instance, cell, taken_ms, log, .. } = copy.description;
         let completed = self.uploads.scratch()?;
-        let (contract, data) =
-            self.providers.replicas().with_whole_log(&replica, completed.path()).await?;
-        let origin = Some(self.origin_in(&instance, Some(&replica)));
-        let mut lines = self.records_of_replica(&replica.storage, &contract, data);
+        let replicas = self.providers.replicas();
+        let (storage, (contract, data)) = match replica {
+            ReplicaData::Current(replica) => {
+                let whole = replicas.with_whole_log(&replica, completed.path()).await?;
+                (replica.storage, whole)
+            }
+            ReplicaData::SetAside { storage, contract } => {
+                let data = replicas.data_of(&storage);
+                (storage, (contract, data))
+            }
+        };
+        let origin = log.map(|(epoch, term, index)| DataOrigin {
+            epoch: Epoch(epoch),
+            last: Some((term, index)),
+            ..self.origin_in(&instance, None)
+        });
+        let mut lines = self.records_of_replica(&storage, &contract, data);
 
         let scratch = self.uploads.scratch()?;
         let copies = OfficeCopies::temporary(scratch.path());
@@ -124,7 +138,7 @@ impl DataAccess {
         let opened = spawn_blocking(write).await??;
 
         // A site that has returned meanwhile may have cleared the replica, to copy it anew.
-        let after = self.providers.replicas().copy_named(&name);
+        let after = replicas.copy_named(&name);
         Ok(after.is_some_and(|(_, description)| description.log == log).then_some(opened))
     }
 

@@ -1,4 +1,4 @@
-//! The data of a replica as the office's copy of a site's store.
+//! The data of a replica, or data that one has set aside, as the office's copy of a site's store.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result};
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::{CellName, ComponentId, Digest};
 use wattle_contracts::record::ProviderKind;
-use wattle_node_api::OfficeCopy;
+use wattle_node_api::{KeptCopyInfo, OfficeCopy};
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_providers::error::BackendError;
 use wattle_node_providers::replication::Machine;
@@ -48,15 +48,21 @@ impl DataPlace {
     }
 }
 
+/// The data behind a copy.
+pub(crate) enum ReplicaData {
+    /// That of a replica.
+    Current(Box<LocalReplica>),
+    /// Data that a replica has set aside under the name `storage`.
+    SetAside { storage: ComponentId, contract: String },
+}
+
 impl LocalReplica {
     /// The description of its data as a copy; `None` if that is incomplete, or its store has no sites.
     pub(crate) fn as_copy(&self) -> Option<OfficeCopy> {
         let Self { instance, status, last_write, .. } = self;
         let site = instance.site.as_ref().filter(|_| status.has_data)?;
-        let digest = Digest::of(instance.to_string().as_bytes()).hex();
-        let name = format!("{PREFIX}{}", digest.get(..24)?).parse().ok()?;
         Some(OfficeCopy {
-            name: ComponentId::new(instance.store.app.clone(), name),
+            name: copy_name(&instance.store, &instance.to_string())?,
             instance: instance.clone(),
             cell: site.value.parse().unwrap_or_else(|_| CellName::default()),
             // A replica that got all its data by a copy knows no write. It must not pass for newer than it is.
@@ -69,18 +75,52 @@ impl LocalReplica {
 }
 
 impl ReplicaHost {
-    /// The replicas of other sites' stores that have complete data, each with its description as a copy.
-    pub(crate) fn copies(&self) -> Vec<(LocalReplica, OfficeCopy)> {
+    /// The complete data that this node has of other sites' stores, each with its description as a copy.
+    pub(crate) fn copies(&self) -> Vec<(ReplicaData, OfficeCopy)> {
         let desired = self.state.published();
         let mut all = self.statuses();
         all.retain(|one| {
             !one.instance.is_used_by(desired.labels()) && !self.is_deleted(&one.instance)
         });
-        all.into_iter().filter_map(|one| one.as_copy().map(|copy| (one, copy))).collect()
+        let current = all.into_iter().filter_map(|one| {
+            one.as_copy().map(|copy| (ReplicaData::Current(Box::new(one)), copy))
+        });
+        current.chain(self.unreplaced_copies()).collect()
+    }
+
+    /// The data that was set aside for a new copy which will never come, because its site is closed.
+    fn unreplaced_copies(&self) -> Vec<(ReplicaData, OfficeCopy)> {
+        let desired = self.state.published();
+        let mut kept = self.kept_copies(|instance| desired.closed_sites().owns(instance));
+        kept.retain(|one| one.temporary);
+        let Some(mesh) = self.state.mesh().filter(|_| !kept.is_empty()) else { return Vec::new() };
+
+        // While a machine is left, its later writes must not be given up for this old data.
+        let roster = mesh.roster();
+        kept.retain(|one| roster.has_ended(&one.of));
+
+        let notes = self.asides.all();
+        let describe = |one: KeptCopyInfo| {
+            let note = notes.get(&one.name).filter(|note| note.aside.is_whole)?;
+            let copy = OfficeCopy {
+                name: copy_name(&one.of.store, &one.name.to_string())?,
+                cell: one.of.cell()?,
+                instance: one.of,
+                taken_ms: one.last_write.unwrap_or(note.aside.lineage?.began),
+                size: StoreSize::default(),
+                log: one.log,
+                is_replica: true,
+            };
+            Some((
+                ReplicaData::SetAside { storage: one.name, contract: note.contract.clone() },
+                copy,
+            ))
+        };
+        kept.into_iter().filter_map(describe).collect()
     }
 
     /// The one of [`Self::copies`] that has this `name`.
-    pub(crate) fn copy_named(&self, name: &ComponentId) -> Option<(LocalReplica, OfficeCopy)> {
+    pub(crate) fn copy_named(&self, name: &ComponentId) -> Option<(ReplicaData, OfficeCopy)> {
         if !name.name.as_str().starts_with(PREFIX) {
             return None;
         }
@@ -128,4 +168,11 @@ impl ReplicaHost {
     pub(crate) fn data_of(&self, storage: &ComponentId) -> DataPlace {
         DataPlace { tables: self.tables.clone(), folder: self.files.of(storage) }
     }
+}
+
+/// The name for the copy of `store` that `source` tells apart from its other copies.
+fn copy_name(store: &ComponentId, source: &str) -> Option<ComponentId> {
+    let digest = Digest::of(source.as_bytes()).hex();
+    let name = format!("{PREFIX}{}", digest.get(..24)?).parse().ok()?;
+    Some(ComponentId::new(store.app.clone(), name))
 }
