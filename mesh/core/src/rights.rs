@@ -171,6 +171,18 @@ impl Rights {
         Self::rank(key) < u8::MAX
     }
 
+    /// Those of `records` that stay valid when `writer` loses its rights: all that it has signed, except summaries.
+    pub fn to_retain<'a>(
+        writer: NodeId,
+        records: impl IntoIterator<Item = &'a Record>,
+    ) -> BTreeSet<Fingerprint> {
+        let is_retained = |record: &&Record| {
+            record.version.writer == writer && !matches!(record.key, RecordKey::Cell(_))
+        };
+        let retained = records.into_iter().filter(is_retained);
+        retained.filter_map(|record| record.fingerprint().ok()).collect()
+    }
+
     /// Whether a record with this key may change the validity of other records.
     pub fn affects_rights(key: &RecordKey) -> bool {
         Self::rank(key) < 6

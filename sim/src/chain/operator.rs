@@ -230,12 +230,11 @@ impl Run {
     }
 
     /// `access revoke`. Returns whether it was not interrupted.
-    fn revoke(&mut self, number: usize, reason: &str) -> bool {
+    fn revoke(&mut self, number: usize) -> bool {
         let id = self.machines[number].id;
         let office = &self.machines[OFFICE];
-        let own = office.current().chain(office.lost()).filter(|it| it.version.writer == id);
-        let retained = own.map(|record| record.fingerprint().unwrap()).collect();
-        let body = RecordBody::Revocation(Revocation { reason: reason.into(), retained });
+        let retained = Rights::to_retain(id, office.current().chain(office.lost()));
+        let body = RecordBody::Revocation(Revocation { retained, ..Revocation::default() });
 
         self.log.push(format!("revoke {number}"));
         let is_revoked = self.declare(RecordKey::Revocation(Revoked::Node(id)), body);
@@ -257,7 +256,7 @@ impl Run {
         let leaving = leaving.map(|pending| self.number_of(pending.node));
         for member in [self.members(site), leaving.collect()].concat() {
             if self.machines[member].power == Power::Burnt {
-                self.revoke(member, "");
+                self.revoke(member);
             }
         }
     }
@@ -272,7 +271,7 @@ impl Run {
             && self.store_status(site, till).can_spare(machine.id);
         if is_spare && !self.shops[site].is_closed {
             self.stop(till, Power::Off);
-            self.revoke(till, "");
+            self.revoke(till);
             self.staff(site);
         }
     }
@@ -313,7 +312,8 @@ impl Run {
             from: from.clone(),
             members: closing.members.iter().map(|member| member.node).collect(),
             moves: self.roster().pending_moves().to_vec(),
-            is_draining: closing.is_closed && !closing.progress.is_complete(),
+            is_closed: closing.is_closed,
+            progress: closing.progress,
             stores: Vec::from_iter((!store.tills.is_empty()).then(|| instance_at(from).store)),
             // The office has a copy of each shop's store.
             only_copy: None,
@@ -366,7 +366,7 @@ impl Run {
                 .insert(instance_at(site).store, StoreRebuild { source, after: shop.store.epoch });
         }
         if self.declare(SiteRebuild::key(site), order.to_body())
-            && old.into_iter().all(|machine| self.revoke(machine, ""))
+            && old.into_iter().all(|machine| self.revoke(machine))
         {
             self.staff(site);
         }
@@ -395,7 +395,7 @@ impl Run {
                 self.shop(site).is_abandoned |= abandons;
                 for node in nodes {
                     let number = self.number_of(node);
-                    if self.revoke(number, "") {
+                    if self.revoke(number) {
                         self.machines[number].is_abandoned = abandons;
                     }
                 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{MemberBinding, StoreInstance};
 
+use super::closing::DrainProgress;
 use crate::health::list;
 
 /// A member that an admin has moved, and that was last seen at its old site.
@@ -47,8 +48,10 @@ pub struct MoveFacts {
     pub members: Vec<NodeId>,
     /// The unfinished moves of those members.
     pub moves: Vec<PendingMove>,
-    /// Whether `from` is closed, and a member has not reported that it has handed everything over.
-    pub is_draining: bool,
+    /// Whether `from` is closed.
+    pub is_closed: bool,
+    /// The progress of its members in handing everything over.
+    pub progress: DrainProgress,
     /// The stores of `from` that have data.
     pub stores: Vec<ComponentId>,
     /// A store of which the member has the only copy.
@@ -129,7 +132,7 @@ impl MoveFacts {
                 stores: list(&stores),
             });
         }
-        if self.is_draining {
+        if self.is_closed && !self.progress.is_complete() {
             return Err(MoveRefusal::Draining(self.from.clone()));
         }
         Ok(())
@@ -177,7 +180,8 @@ mod tests {
             from: cell("north"),
             members: vec![TILL, OTHER],
             moves: Vec::new(),
-            is_draining: false,
+            is_closed: false,
+            progress: DrainProgress::Awaits(vec![TILL, OTHER]),
             stores: vec![shop("north").store],
             only_copy: None,
             replicas: vec![shop("north")],
@@ -197,8 +201,11 @@ mod tests {
 
     #[test]
     fn a_till_leaves_a_closing_site_only_after_that_has_handed_everything_over() {
-        let facts = MoveFacts { is_draining: true, ..till() };
+        let mut facts = MoveFacts { is_closed: true, ..till() };
         assert_eq!(facts.binding_to(&cell("south")), Err(MoveRefusal::Draining(cell("north"))));
+
+        facts.progress = DrainProgress::Reported;
+        assert!(facts.binding_to(&cell("south")).is_ok());
     }
 
     #[test]

@@ -282,12 +282,8 @@ fn of_declarations(mesh: &Mesh, records: &RecordSnapshot) -> BTreeSet<Fingerprin
 }
 
 fn of_writer(records: &RecordSnapshot, writer: NodeId) -> BTreeSet<Fingerprint> {
-    let is_its = |record: &&Record| {
-        record.version.writer == writer && !matches!(record.key, RecordKey::Cell(_))
-    };
     let lost = records.iter().flat_map(|record| records.lost(&record.key));
-    let all = records.iter().chain(lost).filter(is_its);
-    all.filter_map(|record| record.fingerprint().ok()).collect()
+    Rights::to_retain(writer, records.iter().chain(lost))
 }
 
 /// The certificates that a node has renewed.
