@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Kept, Right, SiteRecord};
+use super::{Kept, Record, Right, SiteRecord};
 use crate::id::ConfigName;
 use crate::trust::UnixMillis;
 
@@ -50,14 +50,25 @@ impl SiteValues {
         values: BTreeMap<ConfigName, String>,
         now: UnixMillis,
     ) -> Self {
+        Self::restated(current, values, &BTreeSet::new(), now)
+    }
+
+    /// Like [`Self::changed`], but the values in `confirmed` count as set `now` even if they stay the same.
+    pub fn restated(
+        current: Option<&Self>,
+        values: BTreeMap<ConfigName, String>,
+        confirmed: &BTreeSet<ConfigName>,
+        now: UnixMillis,
+    ) -> Self {
         let Self { values: before, mut history } = current.cloned().unwrap_or_default();
 
         // The time identifies a state, so it advances even if the clock is set back.
         let last = history.values().map(|one| one.since.0).max().unwrap_or(0);
         let now = UnixMillis(now.0.max(last.saturating_add(1)));
 
-        let names: BTreeSet<&ConfigName> = before.keys().chain(values.keys()).collect();
-        for name in names.into_iter().filter(|name| before.get(*name) != values.get(*name)) {
+        let names = before.keys().chain(values.keys());
+        let changed = names.filter(|name| before.get(*name) != values.get(*name));
+        for name in changed.chain(confirmed).collect::<BTreeSet<_>>() {
             let one = history
                 .entry(name.clone())
                 .or_insert(History { since: UnixMillis(0), earlier: Vec::new() });
@@ -71,6 +82,31 @@ impl SiteValues {
         let mut next = Self { values, history };
         next.trim();
         next
+    }
+
+    /// The changes in the `superseded` records of a site that its `current` one has undone without knowing them. `None`
+    /// is a removal. Of two changes to the same value, the later one counts, so the earlier one is not among these.
+    pub fn overwritten<'a>(
+        current: &Record,
+        superseded: impl IntoIterator<Item = &'a Record>,
+    ) -> BTreeMap<ConfigName, Option<String>> {
+        let others: Vec<Self> =
+            superseded.into_iter().filter_map(|record| Some(Self::of(record)?.1)).collect();
+        let mut overwritten = BTreeMap::new();
+        if others.is_empty() {
+            return overwritten;
+        }
+
+        let Some((_, current)) = Self::of(current) else { return overwritten };
+        for name in others.iter().flat_map(|other| other.history.keys()) {
+            if let Some(last) = others.iter().max_by_key(|other| other.changed_at(name))
+                && last.changed_at(name) > current.changed_at(name)
+                && last.values.get(name) != current.values.get(name)
+            {
+                overwritten.insert(name.clone(), last.values.get(name).cloned());
+            }
+        }
+        overwritten
     }
 
     /// The time at which `name` was last set or removed; 0 if it never was.
@@ -125,6 +161,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::key::SigningKey;
+    use crate::record::Hlc;
 
     fn tax(value: &str) -> BTreeMap<ConfigName, String> {
         [("tax".parse().unwrap(), value.to_owned())].into()
@@ -139,6 +177,38 @@ mod tests {
             r#"{"values":{"tax":"20"},"history":{"tax":{"since":8,"earlier":[[7,"19"]]}}}"#
         );
         assert_eq!(SiteValues::changed(Some(&second), tax("20"), UnixMillis(99)), second);
+    }
+
+    #[test]
+    fn a_change_counts_as_overwritten_until_its_value_is_set_again_or_confirmed() {
+        let overwritten = |current: &SiteValues, superseded: &[&SiteValues]| {
+            let signer = SigningKey::from_seed([6; 32]).unwrap();
+            let record = |values: &SiteValues| {
+                let key = SiteValues::key(&"north".parse().unwrap());
+                Record::sign(&signer, key, Hlc::default(), values.to_body()).unwrap()
+            };
+            let superseded: Vec<Record> = superseded.iter().copied().map(record).collect();
+            serde_json::to_string(&SiteValues::overwritten(&record(current), &superseded)).unwrap()
+        };
+        let set = |before: &SiteValues, name: &str, value: &str, now| {
+            let mut values = before.values.clone();
+            values.insert(name.parse().unwrap(), value.into());
+            SiteValues::changed(Some(before), values, UnixMillis(now))
+        };
+
+        let base = SiteValues::changed(None, tax("19"), UnixMillis(10));
+        let raised = set(&base, "tax", "20", 20);
+        let removed = SiteValues::changed(Some(&raised), BTreeMap::new(), UnixMillis(25));
+        let other = set(&base, "plc", "a", 30);
+        assert_eq!(overwritten(&raised, &[&base]), "{}");
+        assert_eq!(overwritten(&other, &[&raised]), r#"{"tax":"20"}"#);
+        assert_eq!(overwritten(&other, &[&removed, &raised]), r#"{"tax":null}"#);
+        assert_eq!(overwritten(&set(&other, "plc", "b", 40), &[&raised]), r#"{"tax":"20"}"#);
+        assert_eq!(overwritten(&set(&other, "tax", "7", 40), &[&raised]), "{}");
+
+        let names = ["tax".parse().unwrap()].into();
+        let kept = SiteValues::restated(Some(&other), other.values.clone(), &names, UnixMillis(40));
+        assert_eq!(overwritten(&kept, &[&raised]), "{}");
     }
 
     #[test]

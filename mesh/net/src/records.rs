@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use wattle_contracts::audit::AuditEvent;
 use wattle_contracts::control::{Control, RecordMessage};
 use wattle_contracts::id::NodeId;
-use wattle_contracts::record::{CausalContext, Record, RecordKey};
+use wattle_contracts::record::{CausalContext, Record, RecordKey, SiteRecord as _, SiteValues};
 use wattle_mesh_core::records::{Limits, Output as SetOutput, RecordRefusal, Records, Write};
 use wattle_mesh_core::replicator::{self, Batch, MAX_BATCH, Output, Replicator};
 use wattle_mesh_core::rights::Rights;
@@ -201,7 +201,9 @@ impl Driver {
                     self.metrics.records_lost.one();
                     let writer = version.writer;
                     self.audit.note(AuditEvent::RecordLost { key: key.to_string(), writer });
-                    tracing::info!(%key, %writer, "a change was superseded by a concurrent one; see `wattle app history`");
+                    let command =
+                        if SiteValues::site_of(&key).is_some() { "doctor" } else { "app history" };
+                    tracing::info!(%key, %writer, "a change was superseded by a concurrent one; see `wattle {command}`");
                     changed.push(key);
                 }
                 SetOutput::Send { to, message } => {

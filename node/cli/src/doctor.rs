@@ -19,7 +19,7 @@ use wattle_node_local::timestamp;
 
 use super::NodeArgs;
 use super::output::{print_outcome, shown};
-use super::site::fetch_roster;
+use super::site::{KnownValues, fetch_roster};
 
 #[derive(Args)]
 pub(super) struct Doctor {
@@ -67,6 +67,13 @@ impl Doctor {
                 );
                 let roster = fetch_roster(&client).await.ok();
                 findings.extend(roster.iter().flat_map(closings::due));
+                if let Some(roster) = &roster
+                    && let Ok(known) = KnownValues::fetch(&client).await
+                {
+                    let undone = roster.sites.iter().flat_map(|site| known.overwritten(site));
+                    findings
+                        .extend(undone.map(|one| Finding::problem("values", one.text, one.remedy)));
+                }
                 findings
             }
             Err(error) if error.is_nobody() => machine::stopped(&error, self.node.data_folder()),

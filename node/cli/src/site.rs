@@ -27,6 +27,7 @@ pub(crate) use self::args::{SiteArgs, SiteLabel, declared_app, listed};
 pub(crate) use self::flag::resolve_flags;
 pub(crate) use self::roster::{NamedSite, fetch_roster, quoted, record_name};
 pub(crate) use self::survey::fetch_machines;
+pub(crate) use self::values::KnownValues;
 
 #[derive(Subcommand)]
 pub(super) enum SiteVerb {

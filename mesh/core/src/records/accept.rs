@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use wattle_contracts::control::ElementId;
-use wattle_contracts::record::{Record, RecordError, RecordKey, Version};
+use wattle_contracts::record::{Record, RecordError, RecordKey, SiteValues, Version};
 use wattle_contracts::trust::UnixMillis;
 
 use super::rights::AffectsRights;
@@ -33,7 +33,7 @@ impl Records {
         match self.set.get(&record.key).cloned() {
             Some(known) if known.version > version => {
                 newer_here.push(set::current_id(&record.key).map_err(RecordError::from)?);
-                if known.knew(version) || self.set.has_lost(&record.key, version) {
+                if follows(&known, &record) || self.set.has_lost(&record.key, version) {
                     return Ok(Vec::new());
                 }
                 // Neither writer knew of the other, so this is a concurrent write that was
@@ -114,7 +114,7 @@ impl Records {
         let mut news = Vec::new();
         // Store the superseded write first, so that a crash between the two does not lose it.
         if let Some(loser) = self.set.get(&key).cloned()
-            && !record.knew(loser.version)
+            && !follows(&record, &loser)
         {
             match self.keep_lost(loser, out) {
                 Ok(lost) => news.extend(lost),
@@ -225,4 +225,10 @@ impl Records {
             Some((_, key)) => Ok(Some(key.clone())),
         }
     }
+}
+
+/// Whether the writer of `later` knew `earlier`. The ancestry can't tell two writes with one key apart, such as those of an
+/// operator on two nodes, or of a restored node. The values of a site show it themselves.
+fn follows(later: &Record, earlier: &Record) -> bool {
+    later.knew(earlier.version) && SiteValues::overwritten(later, [earlier]).is_empty()
 }

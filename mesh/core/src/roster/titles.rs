@@ -1,6 +1,7 @@
 //! The names under which reports show sites.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use wattle_contracts::id::{CellName, SiteName};
 use wattle_contracts::record::{Record, Site, SiteRecord as _};
@@ -37,13 +38,15 @@ impl FromIterator<(CellName, SiteName)> for SiteTitles {
     }
 }
 
-/// The name as one word of a shell command.
-pub fn quoted(name: &SiteName) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_.,/+:@".contains(c);
-    if name.as_str().chars().all(is_plain) {
-        name.to_string()
+/// A site's name, or any other argument, as one word of a shell command.
+pub fn quoted(word: impl Display) -> String {
+    let word = word.to_string();
+    let is_plain = |c: char| c.is_alphanumeric() || "-_.,/+:@=#".contains(c);
+    // Only at the start of a word does `#` begin a comment.
+    if word.chars().all(is_plain) && !word.starts_with('#') {
+        word
     } else {
-        format!("'{}'", name.as_str().replace('\'', r"'\''"))
+        format!("'{}'", word.replace('\'', r"'\''"))
     }
 }
 
@@ -55,10 +58,11 @@ mod tests {
     fn advice_quotes_a_name_so_that_a_shell_reads_it_as_text() {
         for (name, word) in [
             ("München", "München"),
+            ("#12", "'#12'"),
             ("Old Town", "'Old Town'"),
             ("Ann's $(shop)", r"'Ann'\''s $(shop)'"),
         ] {
-            assert_eq!(quoted(&name.parse().unwrap()), word);
+            assert_eq!(quoted(name), word);
         }
     }
 }

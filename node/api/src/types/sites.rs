@@ -115,6 +115,9 @@ pub struct ValuesChange {
     pub replaces: Option<Version>,
     /// The values.
     pub values: BTreeMap<ConfigName, String>,
+    /// The values that stay the same on purpose, although a concurrent command had changed them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub confirms: BTreeSet<ConfigName>,
     /// The time of the change. The client states it, since it must know the exact record that it signs.
     pub at: UnixMillis,
 }
@@ -122,7 +125,7 @@ pub struct ValuesChange {
 impl ValuesChange {
     /// The record that follows `current`.
     pub fn record_after(&self, current: Option<&SiteValues>) -> SiteValues {
-        SiteValues::changed(current, self.values.clone(), self.at)
+        SiteValues::restated(current, self.values.clone(), &self.confirms, self.at)
     }
 }
 
@@ -144,6 +147,9 @@ pub struct StoredValues {
     pub version: Version,
     /// Its contents.
     pub record: SiteValues,
+    /// The changes that a concurrent command has undone; `None` is a removal.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub overwritten: BTreeMap<ConfigName, Option<String>>,
 }
 
 /// The result of checking [`SiteChanges`] without making them.

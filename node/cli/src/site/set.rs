@@ -1,13 +1,13 @@
 //! `wattle site set` and `wattle site unset`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use anyhow::{Result, ensure};
 use clap::Args;
 use serde_json::json;
 use wattle_contracts::id::{ConfigName, IdError};
-use wattle_node_api::{ClientError, RosterSiteInfo, SiteChange, SiteChanges};
+use wattle_node_api::{ClientError, RosterSiteInfo, SiteChange, SiteChanges, ValuesChange};
 
 use super::roster::{NamedSite, fetch_roster, quoted};
 use super::sheet::SITE_COLUMN;
@@ -91,11 +91,14 @@ impl Edit {
         loop {
             let current = known.of(&site.id);
             let values = self.apply(site, &known)?;
-            if values == current {
+            let overwritten = known.overwritten(site).into_iter().map(|one| one.name);
+            let confirms: BTreeSet<_> =
+                overwritten.filter(|name| self.values.contains_key(name)).collect();
+            if values == current && confirms.is_empty() {
                 return self.report(site, &known, None, node.json);
             }
 
-            let change = known.change(&site.id, values);
+            let change = ValuesChange { confirms, ..known.change(&site.id, values) };
             let replaces = change.replaces;
             let change =
                 SiteChange { id: site.id.clone(), is_new: false, name: None, values: Some(change) };
@@ -131,7 +134,9 @@ impl Edit {
                 Some(value) => _ = values.insert(name.clone(), value.clone()),
                 // A misspelt name must not look like success.
                 None => ensure!(
-                    values.remove(name).is_some() || known.0.declared.contains(name),
+                    values.remove(name).is_some()
+                        || known.0.declared.contains(name)
+                        || known.overwritten(site).iter().any(|one| one.name == *name),
                     "the site `{}` has no value `{name}`, and no app declares one, so nothing was \
                      changed; see: wattle site show {}",
                     site.name,

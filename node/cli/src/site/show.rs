@@ -39,11 +39,15 @@ impl Show {
     }
 }
 
-/// A line for each value of `site` that an app does not run in its current state.
+/// A line for each value of `site` whose change was undone, or that an app does not run in its current state.
 async fn values_in_force(client: &Client, site: &RosterSiteInfo) -> Result<String> {
     let mut text = String::new();
     let known = KnownValues::fetch(client).await?;
     let Some(stored) = known.0.sites.get(&site.id) else { return Ok(text) };
+
+    for one in known.overwritten(site) {
+        let _ = writeln!(text, "warning: {}; {}", one.text, shown(&one.remedy));
+    }
 
     let reply: AppsReply = client.get("/v1/apps").await?;
     for app in &reply.apps {

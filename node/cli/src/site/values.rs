@@ -12,8 +12,17 @@ use wattle_node_api::{
 };
 use wattle_node_local::timestamp;
 
+use super::roster::quoted;
+
 /// The values that a node holds, as the base of a change.
-pub(super) struct KnownValues(pub(super) SiteValuesReply);
+pub(crate) struct KnownValues(pub(super) SiteValuesReply);
+
+/// A change of a value that a concurrent command has undone.
+pub(crate) struct Overwritten {
+    pub(super) name: ConfigName,
+    pub(crate) text: String,
+    pub(crate) remedy: String,
+}
 
 /// A site whose values the connected node lacks.
 #[derive(Debug, thiserror::Error)]
@@ -24,13 +33,43 @@ pub(super) struct KnownValues(pub(super) SiteValuesReply);
 pub(super) struct NotHeld(SiteName);
 
 impl KnownValues {
-    pub(super) async fn fetch(client: &Client) -> Result<Self, ClientError> {
+    pub(crate) async fn fetch(client: &Client) -> Result<Self, ClientError> {
         client.get("/v1/sites/values").await.map(Self)
     }
 
     /// The values of the site `id`.
     pub(super) fn of(&self, id: &CellName) -> BTreeMap<ConfigName, String> {
         self.0.sites.get(id).map(|stored| stored.record.values.clone()).unwrap_or_default()
+    }
+
+    /// The changes at `site` that a concurrent command has undone.
+    pub(crate) fn overwritten(&self, site: &RosterSiteInfo) -> Vec<Overwritten> {
+        let stored = self.0.sites.get(&site.id).filter(|_| site.closed_at.is_none());
+        let Some(stored) = stored else { return Vec::new() };
+        let command = |name: &ConfigName, value: Option<&String>| {
+            let site = quoted(&site.name);
+            match value {
+                Some(value) => {
+                    format!("wattle site set {site} {}", quoted(format!("{name}={value}")))
+                }
+                None => format!("wattle site unset {site} {name}"),
+            }
+        };
+
+        let describe = |(name, value): (&ConfigName, &Option<String>)| Overwritten {
+            name: name.clone(),
+            text: format!(
+                "a change of `{name}` at the site `{}` was undone by a command on another node, \
+                 which did not know of it",
+                site.name
+            ),
+            remedy: format!(
+                "repeat it: {}; or keep the present state: {}",
+                command(name, value.as_ref()),
+                command(name, stored.record.values.get(name))
+            ),
+        };
+        stored.overwritten.iter().map(describe).collect()
     }
 
     /// The names of the values that an app declares or a site has.
@@ -68,7 +107,7 @@ impl KnownValues {
         values: BTreeMap<ConfigName, String>,
     ) -> ValuesChange {
         let replaces = self.0.sites.get(id).map(|stored| stored.version);
-        ValuesChange { replaces, values, at: timestamp::now() }
+        ValuesChange { replaces, values, confirms: BTreeSet::new(), at: timestamp::now() }
     }
 
     /// Requests `changes`. An operator's key signs only the records that follow from them.

@@ -148,7 +148,8 @@ impl Deployer {
         let sites = records.iter().filter_map(|record| {
             let id = SiteValues::site_of(&record.key)?;
             let stored = SiteValues::of(record).map(|(_, stored)| stored).unwrap_or_default();
-            Some((id, StoredValues { version: record.version, record: stored }))
+            let overwritten = SiteValues::overwritten(record, records.lost(&record.key));
+            Some((id, StoredValues { version: record.version, record: stored, overwritten }))
         });
         let declared = declared_values(records.iter().filter_map(Record::app));
 

@@ -76,7 +76,7 @@ impl Deployer {
 
             let stored = records.get(&SiteValues::key(id)).and_then(SiteValues::of);
             let current = stored.map(|(_, current)| current).unwrap_or_default();
-            if current.values != new.values {
+            if current.values != new.values || !new.confirms.is_empty() {
                 checked
                     .records
                     .push((SiteValues::key(id), new.record_after(Some(&current)).to_body()));

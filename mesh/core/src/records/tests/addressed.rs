@@ -216,3 +216,30 @@ proptest! {
         chain.assert_silent();
     }
 }
+
+#[test]
+fn values_that_the_same_writer_has_overwritten_unknowingly_stay_in_the_history_of_the_site() {
+    let mut chain = Chain::new();
+    let about = values_of("b");
+    // One operator changes another value on each side of a partition.
+    for (at, name) in [(3, "tax"), (0, "plc")] {
+        let wall = chain.wall();
+        let values = SiteValues::changed(None, [(name.parse().unwrap(), "1".into())].into(), wall);
+        let context = chain.nodes[at].causal_context(wall, &about);
+        let record = Record::sign(&key(OPERATOR), about.clone(), context.at, values.to_body());
+        chain.cut_off = [0].into();
+        chain.nodes[at]
+            .put(chain.now, wall, record.unwrap(), &mut chain.rng, &mut Vec::new())
+            .unwrap();
+        chain.run(3);
+    }
+
+    chain.cut_off.clear();
+    chain.run(10);
+    assert_eq!(chain.holders_of_history(&about), [0, 3, 4]);
+    let office = &chain.nodes[0];
+    let history = office.lost_of(&about).map(Arc::as_ref);
+    let overwritten = SiteValues::overwritten(office.get(&about).unwrap(), history);
+    assert_eq!(overwritten, [("tax".parse().unwrap(), Some("1".into()))].into());
+    chain.assert_silent();
+}

@@ -22,7 +22,10 @@ impl Mesh {
         let roster = json!({ "mesh": "", "sites": entries.collect::<Vec<_>>() });
         let stored = sites.iter().map(|(id, _, values)| {
             let record: SiteValues = serde_json::from_value(json!({ "values": values })).unwrap();
-            (id.parse().unwrap(), StoredValues { version: Version::LEAST, record })
+            (
+                id.parse().unwrap(),
+                StoredValues { version: Version::LEAST, record, overwritten: [].into() },
+            )
         });
         let declared = ["tax-rate", "zip"].map(|name| name.parse().unwrap()).into();
         let known = KnownValues(SiteValuesReply {
