@@ -14,6 +14,7 @@ use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use wattle_contracts::id::AppName;
+use wattle_mesh_core::roster::quoted;
 use wattle_node_api::{ApplyReply, Client};
 
 use self::first_calls::FirstCalls;
@@ -223,14 +224,8 @@ impl Declare {
 /// A command with these arguments for the same node, as an operator types it.
 pub(super) fn command_line(node: &NodeArgs, args: &[&str]) -> String {
     let flags = node.flags();
-    let words = args.iter().copied().chain(flags.iter().map(String::as_str)).map(shell_word);
+    let words = args.iter().copied().chain(flags.iter().map(String::as_str)).map(quoted);
     format!("wattle {}", words.collect::<Vec<_>>().join(" "))
-}
-
-/// An argument, quoted if a shell needs that.
-fn shell_word(word: &str) -> String {
-    let is_plain = word.chars().all(|c| c.is_alphanumeric() || "-_./:#=@+,".contains(c));
-    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', "'\\''")) }
 }
 
 /// Sends a manifest and its components to a node. Nothing is sent if the manifest is invalid.

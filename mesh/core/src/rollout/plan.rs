@@ -13,7 +13,7 @@ use super::begin::{affected, deadline, new_id};
 use super::gate::SiteGate;
 use super::in_force::with_homes;
 use super::kept::version_id;
-use super::unit::{can_run, is_host, per_label, unit_among, unit_of};
+use super::unit::{can_run, is_host, per_label, unit_of};
 use super::{Outcome, Rollouts, needs_trial, on_trial};
 use crate::app_versions::is_same_version;
 use crate::offline::OfflineSites;
@@ -114,16 +114,18 @@ impl Rollouts {
         let is_only_version = declared.is_none() || repeated.is_some();
         let (update, mut plan) =
             repeated.unwrap_or_else(|| self.succeed(record, app, label, request));
+        plan.offline = offline;
         let urgent = request.skips_window.map(|sites| if sites.is_empty() { &only } else { sites });
         if policy.window.is_none() {
             plan.overrides = WindowOverrides::default();
         } else if urgent.is_some_and(LabelSelector::is_empty) {
             plan.overrides = WindowOverrides::everywhere(now);
         } else if let Some(urgent) = urgent {
+            // The nodes find their units in the app together with its update.
+            let planned = Update { sites: Some(plan.clone()), ..update.clone() };
+            let planned = App { update: Some(Box::new(planned)), ..app.clone() };
             for (labels, _) in nodes.iter().filter(|(labels, _)| urgent.matches(labels)) {
-                // `app` has no update yet that would name its offline sites.
-                let unit = unit_among(&offline, labels);
-                plan.overrides.add(unit.unwrap_or_else(|| unit_of(app, label, labels)), now);
+                plan.overrides.add(unit_of(&planned, label, labels), now);
             }
         }
         // Nothing needs protection from the first version, or from the one that was released last.
@@ -136,7 +138,7 @@ impl Rollouts {
             policy: policy.clone(),
             deadline: deadline(policy, now),
             only,
-            sites: Some(SitePlan { pilots, offline, ..plan }),
+            sites: Some(SitePlan { pilots, ..plan }),
             ..update
         }
     }

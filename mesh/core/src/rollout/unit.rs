@@ -1,6 +1,5 @@
 //! The units of an app with sites, and the history of one unit as its nodes' verdicts tell it.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
 use wattle_contracts::id::{CellName, ConfigName, LabelCondition as _, Labels, NodeId};
@@ -68,11 +67,7 @@ pub(super) fn has_left(unit: &RolloutUnit, labels: &Labels) -> bool {
 
 /// The unit of a node with `labels`, if the update of `app` sets its cell apart as an offline site.
 fn offline_unit(app: &App, labels: &Labels) -> Option<RolloutUnit> {
-    unit_among(&app.update.as_ref()?.sites.as_ref()?.offline, labels)
-}
-
-/// The unit of a node with `labels`, if its cell is among the `offline` ones.
-pub(super) fn unit_among(offline: &BTreeSet<String>, labels: &Labels) -> Option<RolloutUnit> {
+    let offline = &app.update.as_ref()?.sites.as_ref()?.offline;
     let cell = labels.get(CellName::LABEL).map_or(CellName::DEFAULT, String::as_str);
     offline.contains(cell).then(|| RolloutUnit::of_site(cell))
 }

@@ -39,7 +39,7 @@ impl FromIterator<(CellName, SiteName)> for SiteTitles {
 }
 
 /// A site's name, or any other argument, as one word of a shell command.
-pub fn quoted(word: impl Display) -> String {
+pub fn quoted(word: &(impl Display + ?Sized)) -> String {
     let word = word.to_string();
     let is_plain = |c: char| c.is_alphanumeric() || "-_.,/+:@=#".contains(c);
     // Only at the start of a word does `#` begin a comment.

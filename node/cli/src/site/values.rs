@@ -50,7 +50,7 @@ impl KnownValues {
             let site = quoted(&site.name);
             match value {
                 Some(value) => {
-                    format!("wattle site set {site} {}", quoted(format!("{name}={value}")))
+                    format!("wattle site set {site} {}", quoted(&format!("{name}={value}")))
                 }
                 None => format!("wattle site unset {site} {name}"),
             }

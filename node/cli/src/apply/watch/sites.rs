@@ -269,7 +269,7 @@ fn lines(sites: &[&SiteUpdateInfo]) -> String {
 
 /// An argument as an operator types it.
 fn word(text: &str) -> String {
-    super::super::shell_word(&shown(text))
+    wattle_mesh_core::roster::quoted(&shown(text))
 }
 
 #[cfg(test)]
