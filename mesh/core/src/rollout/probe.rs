@@ -8,6 +8,9 @@ use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::LocalName;
 use wattle_contracts::record::{App, UpdatePolicy};
 
+/// Maximum number of bytes of a response that an error quotes.
+const MAX_QUOTED_BYTES: usize = 120;
+
 /// The check that a component must pass before it serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StartupProbe {
@@ -35,6 +38,20 @@ pub enum ProbeError {
     /// The request for this path had this outcome.
     #[error("the request for {0} {1}")]
     Request(String, String),
+}
+
+impl ProbeError {
+    /// Adds the start of the response's `body`, in which an app may explain which of its values is wrong.
+    pub fn with_body(self, body: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(body.get(..MAX_QUOTED_BYTES).unwrap_or(body));
+        let line = text.trim().split(char::is_control).next().unwrap_or_default();
+        match self {
+            Self::Request(path, outcome) if !line.is_empty() => {
+                Self::Request(path, format!("{outcome}: {line}"))
+            }
+            error => error,
+        }
+    }
 }
 
 impl StartupProbe {

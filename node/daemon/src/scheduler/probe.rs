@@ -1,11 +1,18 @@
 //! Probes a new version of a component before it replaces the serving one.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use http::header::HOST;
-use http::{HeaderValue, Request};
-use tokio::time::Instant;
+use http::{HeaderValue, Request, Response};
+use http_body_util::BodyExt as _;
+use tokio::time::{Instant, timeout};
 use wattle_contracts::call::Source;
 use wattle_mesh_core::rollout::{ProbeError, StartupProbe};
 use wattle_runtime::{Actor, CallContext, HttpBody};
+
+/// Timeout of the first bytes of a response that has failed the probe.
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs the startup probe against `actor`. The request looks like one from the gateway, and the component can use all
 /// its links.
@@ -23,5 +30,16 @@ pub(super) async fn probe(probe: &StartupProbe, actor: &Actor) -> Result<(), Pro
         .body(HttpBody::empty())
         .map_err(|error| asked.failed(format_args!("can't be sent: {error}")))?;
     let answered = actor.http(context, request).await;
-    asked.judge(answered.map(|response| response.status()))
+    let judged = asked.judge(answered.as_ref().map(Response::status).map_err(Clone::clone));
+    match (judged, answered) {
+        (Err(error), Ok(response)) => {
+            Err(error.with_body(&first_bytes(response.into_body()).await.unwrap_or_default()))
+        }
+        (judged, _) => judged,
+    }
+}
+
+/// The start of `body`, if it comes soon.
+async fn first_bytes(mut body: HttpBody) -> Option<Bytes> {
+    timeout(BODY_TIMEOUT, body.frame()).await.ok()??.ok()?.into_data().ok()
 }

@@ -31,6 +31,10 @@ fn only_errors_caused_by_the_component_fail_the_probe() {
     assert_eq!(request.judge(Ok(302_u16)), Ok(()));
     let why = request.judge(Ok(503_u16)).unwrap_err().to_string();
     assert_eq!(why, "the request for /health was answered with 503");
+
+    let with_body = |body| request.judge(Ok(503_u16)).unwrap_err().with_body(body).to_string();
+    assert_eq!(with_body(b"\nno PLC\r\nat all".as_slice()), format!("{why}: no PLC"));
+    assert_eq!(with_body(b" ".as_slice()), why);
     let trapped = || CallError::new(ErrorKind::Trapped, "unreachable");
     let why = request.judge::<u16>(Err(trapped())).unwrap_err().to_string();
     assert_eq!(why, "the request for /health has failed: trapped: unreachable");
