@@ -31,7 +31,7 @@
 //! ([`future`]).
 //!
 //! For replication between cells, see [`remote_peers`] and [`metered_peers`]. A leaf holds only a
-//! part of the records ([`leaves`]).
+//! part of the records ([`leaves`]). A node that is new at its site finds out when it has them ([`site_wait`]).
 //!
 //! **The driver's duties.** For each batch of outputs, first make every [`Output::Persist`]
 //! durable, atomically, and then execute the rest. So nothing is acknowledged, shown or forwarded
@@ -65,6 +65,7 @@ mod round_trips;
 mod rumours;
 mod scopes;
 mod set;
+mod site_wait;
 #[cfg(test)]
 mod tests;
 
@@ -95,6 +96,7 @@ use metered_peers::MeteredPeers;
 use round_trips::RoundTrips;
 use rumours::Rumours;
 use set::Set;
+use site_wait::SiteWait;
 
 /// Interval at which a node compares its records with a random peer.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -190,6 +192,7 @@ pub struct Records {
     unproductive_rounds: u8,
     rumours: Rumours,
     catch_up: Option<CatchUp>,
+    site_wait: Option<SiteWait>,
     /// The number of invalid records from each peer, and the time since which they are counted.
     faults: BTreeMap<NodeId, (usize, Time)>,
 }
@@ -248,6 +251,7 @@ impl Records {
             unproductive_rounds: 0,
             rumours: Rumours::default(),
             catch_up: None,
+            site_wait: None,
             faults: BTreeMap::new(),
         }
     }
@@ -300,7 +304,11 @@ impl Records {
         if let Err(why) = self.check_date(wall, &record) {
             return Err(RecordRefusal::TooFarAhead { key: record.key, why });
         }
+        let is_app = record.app().is_some();
         let news = self.accept((now, wall), record, out)?;
+        if is_app {
+            self.note_declared_app();
+        }
         self.spread(now, &news, None, rng, out);
         Ok(())
     }
@@ -406,6 +414,7 @@ impl Records {
 
     /// Does the work that is due: a round, and the release of held-back records.
     pub fn tick(&mut self, now: Time, wall: UnixMillis, rng: &mut impl Rng, out: &mut Vec<Output>) {
+        self.review_site_wait();
         self.offer_to_leaves(now, &[], out);
         if self.rumours.next_at() <= now {
             self.tell(now, None, rng, out);
@@ -431,11 +440,12 @@ impl Records {
         let is_late = self.asked.is_none_or(|(_, at)| {
             now.since(at) >= SYNC_EVERY_N_ROUNDS_WHILE_GOSSIPING * SYNC_INTERVAL
         });
-        if self.rumours.has_active() && !is_late && self.is_settled() {
+        if self.rumours.has_active() && !is_late && self.is_settled() && !self.awaits_site_records()
+        {
             return;
         }
-        if let Some(to) = self.next_to_catch_up_with(rng).or_else(|| self.next_to_compare(now, rng))
-        {
+        let urgent = self.next_to_catch_up_with(rng).or_else(|| self.next_source_to_ask(rng));
+        if let Some(to) = urgent.or_else(|| self.next_to_compare(now, rng)) {
             self.fresh.remove(&to);
             if self.round_trips.begin_comparison(now, to) {
                 self.ask(now, to, out);
@@ -454,8 +464,8 @@ impl Records {
         if !self.is_leaf_peer(to) {
             self.asked = Some((to, now));
         }
-        let root =
-            if self.is_catching_up() { NO_ROOT } else { self.root_within(&self.scope_with(to)) };
+        let needs_response = self.is_catching_up() || self.awaits_site_records();
+        let root = if needs_response { NO_ROOT } else { self.root_within(&self.scope_with(to)) };
         let message = RecordMessage::Root(root);
         out.push(Output::Send { to, message });
     }

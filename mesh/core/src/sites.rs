@@ -65,6 +65,15 @@ pub fn depends_on_labels(app: &App) -> bool {
         || app.providers.values().any(|spec| spec.per.is_some())
 }
 
+/// Whether a node needs the records of its site in order to run `app`: its values, or the version that the site runs
+/// until its maintenance window.
+pub fn needs_site_records(app: &App) -> bool {
+    !app.site.uses.is_empty()
+        || app.update.as_ref().is_some_and(|update| {
+            update.policy.window.is_some() || !update.previous.site.uses.is_empty()
+        })
+}
+
 /// Confines the per-site components and providers of `app` to the site of a node with `labels`, and fills in the
 /// configuration that comes from labels. A node without the label has no instance of them, and neither has a site
 /// that lacks a setting of a provider.

@@ -179,7 +179,10 @@ impl Driver {
                     }
                     self.replicator.handle_written(self.now(), written);
                 }
-                Output::Publish(batch) => self.publish(batch),
+                Output::Publish(batch) => {
+                    self.save_end_of_site_wait().await;
+                    self.publish(batch);
+                }
                 Output::Refuse { to, why } => _ = to.send(Err(why)),
                 Output::Imported { to, outcome } => _ = to.send(outcome),
                 Output::CausalContext { to, context } => _ = to.send(context),
@@ -250,13 +253,31 @@ impl Driver {
             .unwrap_or_else(|error| Err(StoreError(error.to_string())))
     }
 
-    fn show(&self, changed: Vec<RecordKey>) {
+    /// This precedes the start of any app, which must then start again without contact after a crash.
+    async fn save_end_of_site_wait(&self) {
+        let is_over = self.replicator.records().is_some_and(|set| !set.awaits_site_records());
+        if is_over && self.store.awaits_site_records() {
+            let store = self.store.clone();
+            _ = tokio::task::spawn_blocking(move || store.end_site_wait()).await;
+        }
+    }
+
+    fn show(&self, mut changed: Vec<RecordKey>) {
         let Some(set) = self.replicator.records() else { return };
+        let awaits_site_records = set.awaits_site_records();
+        let was_awaiting = self.shown.borrow().awaits_site_records;
+        if was_awaiting != awaits_site_records {
+            // Readers that follow the changes must read the apps that have waited.
+            let apps = set.iter().filter(|record| record.app().is_some());
+            changed.extend(apps.map(|record| record.key.clone()));
+        }
+
         let held_back: Vec<Arc<Record>> = set.held_back().cloned().map(Arc::new).collect();
         let has_caught_up = set.has_caught_up();
         let has_synced_with_restored = set.has_synced_with_restored();
         let is_shown = |shown: &RecordSnapshot| {
             shown.held_back == held_back
+                && shown.awaits_site_records == awaits_site_records
                 && shown.has_caught_up == has_caught_up
                 && shown.has_synced_with_restored == has_synced_with_restored
         };
@@ -266,6 +287,7 @@ impl Driver {
         self.shown.send_modify(|shown| {
             let shown = Arc::make_mut(shown);
             shown.held_back = held_back;
+            shown.awaits_site_records = awaits_site_records;
             shown.has_caught_up = has_caught_up;
             shown.has_synced_with_restored = has_synced_with_restored;
             for key in changed {
@@ -301,6 +323,9 @@ impl Driver {
         if self.is_restored.load(Ordering::Acquire) {
             set.begin_catch_up();
         }
+        if self.store.awaits_site_records() {
+            set.await_site_records();
+        }
         let mut writes = Vec::new();
         for output in out {
             match output {
@@ -325,7 +350,11 @@ impl Driver {
             lost.entry(record.key.clone()).or_default().push(record.clone());
         }
         let by_key = set.iter().map(|record| (record.key.clone(), record.clone())).collect();
-        self.shown.send_modify(|shown| *shown = Arc::new(shown.replaced(by_key, lost)));
+        self.shown.send_modify(|shown| {
+            let mut loaded = shown.replaced(by_key, lost);
+            loaded.awaits_site_records = set.awaits_site_records();
+            *shown = Arc::new(loaded);
+        });
         if let Some(rights) = set.rights() {
             self.install(rights);
         }

@@ -80,6 +80,14 @@ pub trait RecordStore: Send + Sync + 'static {
 
     /// Applies these writes atomically. They are on disk when this returns.
     fn persist(&self, writes: &[Write]) -> Result<(), StoreError>;
+
+    /// Whether the node is new at its site, and has not had that site's records yet.
+    fn awaits_site_records(&self) -> bool {
+        false
+    }
+
+    /// Notes for all later starts that it has them now.
+    fn end_site_wait(&self) {}
 }
 
 /// The records loaded from disk.

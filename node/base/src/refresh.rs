@@ -105,7 +105,7 @@ impl StateRefresher {
         let changed = BTreeSet::from([app.clone()]);
         let probed = self.state.published().with_changed(
             changed,
-            mesh.records().iter(),
+            mesh.records().actionable(),
             in_force,
             self.state.now(),
         );
@@ -134,11 +134,18 @@ impl StateRefresher {
         let labels = self.state.with_labels(Clone::clone);
         let in_force = |app: &App| self.updates.in_force(app, (&records, &labels), &self.running);
         let desired = Arc::new(match changed {
-            Some(apps) => before.with_changed(apps, records.iter(), in_force, self.state.now()),
+            Some(apps) => {
+                before.with_changed(apps, records.actionable(), in_force, self.state.now())
+            }
             None => {
                 self.updates.read(&records);
-                DesiredState::of_node(Some(self.state.id()), records.iter(), &labels, in_force)
-                    .after(&before, self.state.now())
+                DesiredState::of_node(
+                    Some(self.state.id()),
+                    records.actionable(),
+                    &labels,
+                    in_force,
+                )
+                .after(&before, self.state.now())
             }
         });
         let stored = |key: &RecordKey| records.get(key).map(|record| record.version);

@@ -5,6 +5,7 @@ mod launcher;
 mod lifecycle;
 mod own_site;
 mod signals;
+mod site_wait;
 mod systemd;
 mod threads;
 

@@ -52,6 +52,12 @@ pub(crate) enum SecretReadError {
     /// The node has no records yet.
     #[error("{}", .0.message)]
     NotStarted(CallError),
+    /// The node can't tell yet whether its site has a secret in place of the shared one.
+    #[error(
+        "secret `{0}`: this node is new at its site, and does not know yet whether the site has its \
+         own; it needs contact with a neighbour or the office, or a bundle"
+    )]
+    AwaitsSite(ConfigKey),
     /// It can't be opened, fetched from another node, or read from this node's values.
     #[error("secret `{about}`: {why}")]
     Unavailable { about: ConfigKey, why: String },
@@ -144,8 +150,13 @@ impl SecretService {
         name: &str,
     ) -> Result<Option<Vec<u8>>, SecretReadError> {
         let Ok(name) = name.parse::<ConfigName>() else { return Ok(None) };
-        let records = self.state.mesh_started().map_err(SecretReadError::NotStarted)?.records();
+        let mesh = self.state.mesh_started().map_err(SecretReadError::NotStarted)?;
+        let records = addressed::with_site_secrets(mesh).await;
         let Some(about) = self.in_force(&records, source, name) else { return Ok(None) };
+        if about.site().is_none() && records.may_lack_site_secrets() {
+            return Err(SecretReadError::AwaitsSite(about));
+        }
+
         let outcome = match secret_in(&records, &about) {
             Some((secret, version)) => match self.keys.open(&about, secret) {
                 Err(SecretError::NotForUs) => {

@@ -102,7 +102,8 @@ pub struct Lacking<'a> {
     /// Whether it is a superseded write.
     pub is_lost: bool,
     /// Whether the peer's inventory has it. The office repeats the site's declaration all the same: a site that was
-    /// restored to a time before it could neither take a bundle nor pack one.
+    /// restored to a time before it could neither take a bundle nor pack one. It also repeats the site's values and
+    /// secrets, since the machine that takes the bundle may be new there.
     pub is_repeated: bool,
     /// The files that the peer needs for it, and lacks.
     pub files: Vec<Digest>,
@@ -119,7 +120,10 @@ impl<'a> Lacking<'a> {
         let declaration = (!route.is_at_site).then(|| OfflineSite::key(&route.site));
         let lacking = carried(route, current, lost).filter_map(|(record, is_lost, tag)| {
             let is_repeated = theirs.contains(&tag);
-            if is_repeated && (is_lost || declaration.as_ref() != Some(&record.key)) {
+            let is_always_sent = declaration.as_ref().is_some_and(|declaration| {
+                record.key == *declaration || record.key.addressee().is_some()
+            });
+            if is_repeated && (is_lost || !is_always_sent) {
                 return None;
             }
             let mut files = if is_lost { Vec::new() } else { files_of(route, record) };
@@ -131,10 +135,13 @@ impl<'a> Lacking<'a> {
         lacking
     }
 
-    /// Whether the peer needs it in order to judge the bundle, so that no size limit leaves it out.
+    /// Whether the peer needs it in order to judge the bundle or to run its apps, so that no size limit leaves it out.
     pub fn is_essential(&self) -> bool {
         let key = &self.record.key;
-        !self.is_lost && (Rights::is_about_rights(key) || OfflineSite::cell_of(key).is_some())
+        !self.is_lost
+            && (Rights::is_about_rights(key)
+                || OfflineSite::cell_of(key).is_some()
+                || key.addressee().is_some())
     }
 }
 

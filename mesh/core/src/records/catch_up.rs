@@ -23,7 +23,7 @@ pub(super) const NO_ROOT: [u8; 32] = [0xff; 32];
 pub(super) const RESTORED_ROOT: [u8; 32] = [0xfe; 32];
 
 /// The number of rounds in which any peer is asked. The usual comparisons follow, which spare a metered line.
-const EAGER_ROUNDS: u8 = 60;
+pub(super) const EAGER_ROUNDS: u8 = 60;
 
 /// The progress of catching up.
 #[derive(Debug, Default)]

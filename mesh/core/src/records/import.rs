@@ -20,6 +20,7 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) -> Vec<RecordRefusal> {
+        self.note_bundle(&current);
         current.sort_by_key(|record| (Rights::rank(&record.key), record.version));
         let (mut news, mut refusals) = (Vec::new(), Vec::new());
         // A record may depend on a later one, such as a report on its cell's role. No next round brings it again.

@@ -76,6 +76,7 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
+        self.note_root(from, root);
         if root == RESTORED_ROOT {
             self.note_restored(from);
             return;
@@ -90,6 +91,7 @@ impl Records {
         if root == self.set.compared_mut().root() {
             self.metered.agrees(now, from);
             self.note_complete(Source::Current);
+            self.note_has_all_of(from);
             // The partition has healed, so the peers on its other side no longer need priority.
             if self.fresh.contains(&from) {
                 self.fresh.clear();
@@ -165,6 +167,7 @@ impl Records {
         for theirs in theirs {
             let ours = self.set.compared_mut().hashes(theirs.range);
             self.note_equal_parts(from, &ours, theirs);
+            self.note_has_parts_of(from, &ours, theirs);
             let parts = ranges::parts(theirs.range).zip(ours.parts.iter().zip(&theirs.parts));
             for (part, (ours, theirs)) in parts.filter(|(_, (ours, theirs))| ours != theirs) {
                 match *theirs {
@@ -259,6 +262,7 @@ impl Records {
                 unknown.push(RangeTags { range: theirs.range, tags: tags.into_iter().collect() });
             } else if let Some(source) = source {
                 self.note_complete(source);
+                self.note_has_all_of(from);
             }
         }
         let is_equal = too_long.is_empty() && missing_there.is_empty() && unknown.is_empty();

@@ -7,6 +7,7 @@ mod history;
 mod leaves;
 mod neighbours;
 mod rights;
+mod site_wait;
 
 use proptest::prelude::*;
 use rand::SeedableRng;

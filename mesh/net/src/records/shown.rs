@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::{Record, RecordKey};
+use wattle_contracts::record::{Record, RecordKey, Site, SiteRecord as _};
 use wattle_mesh_core::app_versions::VersionHistory;
+use wattle_mesh_core::sites::needs_site_records;
 
 /// Length of the log of changed keys.
 const REMEMBERED_CHANGES: usize = 256;
@@ -18,6 +19,7 @@ pub struct RecordSnapshot {
     pub(super) held_back: Vec<Arc<Record>>,
     pub(super) has_caught_up: bool,
     pub(super) has_synced_with_restored: bool,
+    pub(super) awaits_site_records: bool,
     changes: u64,
     /// The keys of the most recent changes, oldest first.
     changed: VecDeque<RecordKey>,
@@ -50,6 +52,19 @@ impl RecordSnapshot {
     /// Whether this node was restored, and has had all records of a peer that was restored too.
     pub fn has_synced_with_restored(&self) -> bool {
         self.has_synced_with_restored
+    }
+
+    /// Whether this node's site may have a secret of its own that has not arrived. The first secret of a site in a mesh
+    /// comes with the name of a site.
+    pub fn may_lack_site_secrets(&self) -> bool {
+        self.awaits_site_records && self.by_key.keys().any(|key| Site::site_of(key).is_some())
+    }
+
+    /// The records on which this node may act. An app that needs the records of the site counts as not arrived before them.
+    pub fn actionable(&self) -> impl Iterator<Item = &Record> {
+        self.iter().filter(|record| {
+            !(self.awaits_site_records && record.app().is_some_and(needs_site_records))
+        })
     }
 
     /// The number of changes so far.

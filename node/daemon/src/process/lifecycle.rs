@@ -35,6 +35,7 @@ use wattle_node_stores::admin::StoreAdmin;
 use super::credentials::{self, NodeCredentials};
 use super::own_site::{SavedSite, SiteMover};
 use super::signals::StopSignals;
+use super::site_wait::SiteWaitFile;
 use super::systemd;
 use super::threads::Threads;
 use crate::api;
@@ -155,6 +156,8 @@ async fn serve(
     let NodeCredentials { certificate, throw_away } =
         credentials::load_credentials(&data_dir, &mut options, &key)?;
     SavedSite::note_start(&data_dir, &options.labels);
+    let is_joining = certificate.invitation.is_some() || !options.join.is_empty();
+    let site_wait = SiteWaitFile::open(&data_dir, CellName::of(&options.labels), is_joining);
 
     raise_file_limit();
     let folder = Folder::new(DataDir::audit_of(data_dir.root()));
@@ -218,6 +221,7 @@ async fn serve(
     };
     let records = Arc::new(DiskRecords {
         desired: records,
+        site_wait,
         lock: Arc::clone(&lock),
         state: Arc::downgrade(&node.state),
         stores: Arc::downgrade(&node.stores),
@@ -454,6 +458,7 @@ const FIRST_READERS: [(u16, Release); 3] =
 /// The mesh's records in the node's database.
 struct DiskRecords {
     desired: RecordTable,
+    site_wait: SiteWaitFile,
     state: Weak<NodeState>,
     stores: Weak<StoreAdmin>,
     lock: Arc<DataDirLock>,
@@ -491,6 +496,14 @@ impl RecordStore for DiskRecords {
             .try_for_each(|(_, release)| self.lock.require(release))
             .and_then(|()| self.desired.persist(writes))
             .map_err(|error| StoreError(format!("{error:#}")))
+    }
+
+    fn awaits_site_records(&self) -> bool {
+        self.site_wait.is_waiting()
+    }
+
+    fn end_site_wait(&self) {
+        self.site_wait.end();
     }
 }
 

@@ -4,6 +4,10 @@
 //! can claim a label, so it is sealed and handed over only to the nodes that the roster binds to the site. It is also
 //! sealed to custodians at the office, which hand it over to the site's later machines.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
 use wattle_contracts::call::CallError;
 use wattle_contracts::id::{CellName, ComponentId, ConfigName, NodeId};
 use wattle_contracts::record::{ConfigKey, OfflineSite, RecordKey, Secret};
@@ -14,6 +18,19 @@ use wattle_mesh_net::{Mesh, RecordSnapshot};
 
 use super::sites::CUSTODIANS;
 use super::{SecretService, owner, reader, secret_in};
+
+/// Time for which a read waits for the records of a site. With contact, they take a round or two.
+const SITE_RECORDS_PATIENCE: Duration = Duration::from_secs(5);
+
+/// The records, once they have the secrets of this node's site or that has taken too long.
+pub(super) async fn with_site_secrets(mesh: &Mesh) -> Arc<RecordSnapshot> {
+    if mesh.records().may_lack_site_secrets() {
+        let mut records = mesh.watch_records();
+        let arrived = async { records.wait_for(|all| !all.may_lack_site_secrets()).await.is_ok() };
+        _ = timeout(SITE_RECORDS_PATIENCE, arrived).await;
+    }
+    mesh.records()
+}
 
 /// The site to which a signed label binds `node`.
 pub(crate) fn bound_site(roster: &Roster, node: NodeId) -> Option<CellName> {

@@ -263,6 +263,13 @@ impl ReplicaHost {
     /// Drops the notes of former replicas whose store is removed, or is an unreplicated one on another node. They would
     /// keep this node from becoming its home.
     async fn forget_undeclared(&self, desired: &DesiredState) {
+        // An app that waits for the records of this node's site is not removed.
+        let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
+        let mut apps = records.iter().filter_map(|record| record.app());
+        if apps.any(|app| desired.app(&app.name).is_none()) {
+            return;
+        }
+
         for group in self.all() {
             let is_over = group.with(|shared| !shared.owns_data);
             if is_over

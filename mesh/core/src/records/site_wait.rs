@@ -1,0 +1,125 @@
+//! Tells a node that is new at its site when it has that site's records.
+//!
+//! Records arrive in any order, and a missing one looks like one that was never written. A node that acted on the first
+//! of them would use default values, the shared secret, or a version that its site does not run yet. So it waits until it
+//! has had all that a source had, which it finds out as a restored node does ([`super::catch_up`]). A source is
+//!
+//! - a node of another cell that holds all records,
+//! - a neighbour that does not wait itself, which it shows by sending its real root, or
+//! - a bundle for the site, since each one has all records that are addressed to it.
+//!
+//! In a mesh whose first nodes all wait, there may be no source. The first app then comes from an operator, through a
+//! node that knows of no other cell to ask.
+
+use std::collections::BTreeSet;
+
+use rand::Rng;
+use rand::seq::IteratorRandom as _;
+use wattle_contracts::control::RangeHashes;
+use wattle_contracts::id::NodeId;
+use wattle_contracts::record::{OfflineSite, Record};
+
+use super::catch_up::{EAGER_ROUNDS, NO_ROOT, RESTORED_ROOT};
+use super::{RecordScope, Records, ranges};
+
+/// The progress of the wait.
+#[derive(Debug, Default)]
+pub(super) struct SiteWait {
+    /// The parts in which this node has had all that a source had.
+    parts: [bool; 16],
+    /// The members that have shown that they don't wait.
+    settled: BTreeSet<NodeId>,
+    rounds: u8,
+}
+
+impl Records {
+    /// Begins to wait for the records of this node's site, unless it is the only member of a mesh with apps.
+    pub fn await_site_records(&mut self) {
+        let is_alone = self.rights().is_some_and(|it| it.recorded().all(|node| node == self.me));
+        if !is_alone || self.set.iter().all(|record| record.app().is_none()) {
+            self.site_wait = Some(SiteWait::default());
+        }
+    }
+
+    /// Whether this node may still lack values, secrets or verdicts of its site.
+    pub fn awaits_site_records(&self) -> bool {
+        self.site_wait.is_some()
+    }
+
+    /// Ends the wait once nothing is missing. A bundle's records may be held back for their date.
+    pub(super) fn review_site_wait(&mut self) {
+        if self.site_wait.as_ref().is_some_and(|wait| !wait.parts.contains(&false))
+            && self.held_back.keys().all(|key| key.addressee().is_none())
+        {
+            self.site_wait = None;
+        }
+    }
+
+    /// The source to ask in this round.
+    pub(super) fn next_source_to_ask(&mut self, rng: &mut impl Rng) -> Option<NodeId> {
+        self.site_wait.as_ref().filter(|wait| wait.rounds < EAGER_ROUNDS)?;
+        let peers = self.peers.iter().chain(&self.remote_peers).copied();
+        let peer =
+            peers.chain(self.metered.peers()).filter(|it| self.is_source(*it)).choose(rng)?;
+        self.site_wait.as_mut()?.rounds += 1;
+        Some(peer)
+    }
+
+    /// Notes the root with which `peer` has begun a comparison.
+    pub(super) fn note_root(&mut self, peer: NodeId, root: [u8; 32]) {
+        if let Some(wait) = &mut self.site_wait
+            && ![NO_ROOT, RESTORED_ROOT].contains(&root)
+        {
+            wait.settled.insert(peer);
+        }
+    }
+
+    /// Notes that `peer` has no record that this node lacks.
+    pub(super) fn note_has_all_of(&mut self, peer: NodeId) {
+        if self.is_source(peer) {
+            self.note_site_parts([true; 16]);
+        }
+    }
+
+    /// Notes the parts in which this node's hashes equal those of `peer`.
+    pub(super) fn note_has_parts_of(
+        &mut self,
+        peer: NodeId,
+        ours: &RangeHashes,
+        theirs: &RangeHashes,
+    ) {
+        if theirs.range == ranges::ALL && self.is_source(peer) {
+            let parts = ours.parts.iter().zip(&theirs.parts);
+            self.note_site_parts(parts.map(|(ours, theirs)| ours == theirs));
+        }
+    }
+
+    /// Notes the `records` of a bundle. One for this site has the site's declaration.
+    pub(super) fn note_bundle(&mut self, records: &[Record]) {
+        let declaration = OfflineSite::key(&self.leaves.cell);
+        if records.iter().any(|record| record.key == declaration) {
+            self.note_site_parts([true; 16]);
+        }
+    }
+
+    /// Notes that an app was declared through this node.
+    pub(super) fn note_declared_app(&mut self) {
+        if !self.set.scopes.has_complete_besides(&self.leaves.cell) {
+            self.note_site_parts([true; 16]);
+        }
+    }
+
+    fn is_source(&self, peer: NodeId) -> bool {
+        self.site_wait.as_ref().is_some_and(|wait| match self.leaves.cells.get(&peer) {
+            Some(cell) => self.scope_of(cell) == RecordScope::All,
+            None => wait.settled.contains(&peer),
+        })
+    }
+
+    fn note_site_parts(&mut self, parts: impl IntoIterator<Item = bool>) {
+        let Some(wait) = &mut self.site_wait else { return };
+        for (is_done, is_equal) in wait.parts.iter_mut().zip(parts) {
+            *is_done |= is_equal;
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! A node that is new at its site.
+
+use wattle_contracts::bundle::RecordBatch;
+use wattle_contracts::record::{OfflineSite, SiteRecord as _, SiteValues};
+
+use super::leaves::{Chain, cell, id};
+use super::*;
+
+/// The two nodes of the shop `b`.
+const FIRST: usize = 3;
+const SECOND: usize = 4;
+
+/// A chain in which the office has `apps` apps and the values of the shop, whose nodes wait and are cut off.
+fn chain(apps: u16) -> Chain {
+    let mut chain = Chain::new();
+    chain.cut_off = [FIRST, SECOND].into();
+    chain.write(0, values(), SiteValues::default().to_body(), false);
+    for app in 0..apps {
+        chain.write(0, about(app), record(1, app, 0).body, false);
+    }
+    chain.nodes[FIRST].await_site_records();
+    chain.nodes[SECOND].await_site_records();
+    chain
+}
+
+fn values() -> RecordKey {
+    SiteValues::key(&cell(FIRST))
+}
+
+#[test]
+fn a_new_node_waits_until_it_has_all_that_a_hub_has_for_its_site() {
+    // Few records are described by tags, and many by hashes.
+    for apps in [1, 100] {
+        let mut chain = chain(apps);
+        // Two new nodes that agree with each other have proven nothing.
+        chain.cut_off = [0].into();
+        chain.run(5);
+        assert!([FIRST, SECOND].iter().all(|at| chain.nodes[*at].awaits_site_records()));
+
+        chain.cut_off.clear();
+        for _ in 0..8 {
+            chain.run(1);
+            for node in [&chain.nodes[FIRST], &chain.nodes[SECOND]] {
+                assert!(node.awaits_site_records() || node.get(&values()).is_some());
+            }
+        }
+        assert!([FIRST, SECOND].iter().all(|at| !chain.nodes[*at].awaits_site_records()));
+    }
+}
+
+#[test]
+fn another_leaf_does_not_end_the_wait() {
+    let mut chain = chain(0);
+    let root = chain.nodes[FIRST].root();
+    let equal = Output::Send { to: id(FIRST), message: RecordMessage::Root(root) };
+    chain.cut_off = [0].into();
+    chain.deliver(1, vec![equal]);
+    chain.run(3);
+    assert!(chain.nodes[FIRST].awaits_site_records());
+}
+
+#[test]
+fn a_bundle_for_the_site_ends_the_wait_of_its_node_and_then_of_the_neighbours() {
+    let mut chain = chain(0);
+    chain.cut_off = [0].into();
+    for (site, is_over) in [(cell(1), false), (cell(FIRST), true)] {
+        let wall = chain.wall();
+        let at = Hlc { millis: wall.0, counter: 0 };
+        let declared = Record::sign(&key(1), OfflineSite::key(&site), at, RecordBody::Tombstone);
+        let records = RecordBatch { current: vec![declared.unwrap()], lost: Vec::new() };
+        chain.nodes[FIRST].import(chain.now, wall, records, &mut chain.rng, &mut Vec::new());
+        chain.run(10);
+        assert!([FIRST, SECOND].iter().all(|at| chain.nodes[*at].awaits_site_records() != is_over));
+    }
+}
+
+#[test]
+fn declaring_an_app_ends_the_wait_only_if_there_is_no_other_cell_to_ask() {
+    for (mut chain, is_over) in [(Chain::without_summaries(), true), (Chain::new(), false)] {
+        chain.cut_off = [FIRST].into();
+        chain.nodes[FIRST].await_site_records();
+        chain.write(FIRST, about(1), record(1, 1, 0).body, false);
+        chain.run(1);
+        assert_eq!(chain.nodes[FIRST].awaits_site_records(), !is_over);
+    }
+}
