@@ -4,13 +4,14 @@ use std::io;
 
 use wattle_contracts::bundle::IndexError;
 use wattle_contracts::call::{CallError, ErrorKind};
-use wattle_contracts::id::{CellName, SiteName};
+use wattle_contracts::id::{CellName, NodeId, SiteName};
 use wattle_contracts::quantity::format_size;
 use wattle_contracts::record::OfflineSite;
 use wattle_contracts::secret::SecretError;
 use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire::WireError;
 use wattle_mesh_core::bundles::BundleRefusal;
+use wattle_mesh_core::rights::NotAMember;
 use wattle_mesh_core::roster::{SiteTitles, quoted};
 use wattle_mesh_net::{PutError, RecordSnapshot};
 use wattle_node_bundle::{FrameError, ReadError};
@@ -37,6 +38,12 @@ pub(crate) enum BundleError {
         rfc3339(.now.0), rfc3339(.packed.0)
     )]
     Clocks { now: UnixMillis, packed: UnixMillis, from: SiteName },
+    #[error(
+        "its signer {0} is not a member: its invitation is used up, as after a stick was copied. To admit that machine \
+         with its data, invite it with its labels (wattle invite --labels cell=ID,…), and run there: wattle node leave, \
+         then wattle up -d --invite TOKEN"
+    )]
+    InvitationUsedUp(NodeId),
     #[error(
         "--max-size is too small for the inventory and the records about members, which every bundle needs"
     )]
@@ -94,6 +101,9 @@ impl BundleError {
     pub(super) fn refused(why: BundleRefusal, from: SiteName) -> Self {
         match why {
             BundleRefusal::Clocks { now, packed } => Self::Clocks { now, packed, from },
+            BundleRefusal::NotAMember(signer, NotAMember::InvitationUsedUp { .. }) => {
+                Self::InvitationUsedUp(signer)
+            }
             other => Self::Refused(other),
         }
     }
