@@ -33,15 +33,20 @@ fn are_alike(one: &SiteName, other: &SiteName) -> bool {
         return number == without_zeros(other.as_str());
     }
 
-    // Chains number their shops, so another digit means another shop.
-    let digits =
-        |name: &SiteName| name.as_str().chars().filter(|c| c.is_numeric()).collect::<String>();
     let is_typo = one.as_str().chars().count() >= MIN_TYPO_LENGTH
         && strsim::damerau_levenshtein(&one.folded(), &other.folded()) <= 1;
     // Different words of another script may have one transcription.
     let is_respelt = one.as_str().chars().any(|c| c.is_ascii_alphabetic())
         && one.preferred_id() == other.preferred_id();
+    // Chains number their shops, so another digit means another shop.
     digits(one) == digits(other) && (is_typo || is_respelt)
+}
+
+/// The digits of `name`. Full-width ones, which East Asian keyboards type, count as the usual ones.
+fn digits(name: &SiteName) -> String {
+    let usual = |digit| ('０'..='９').zip('0'..='9').find(|(wide, _)| *wide == digit);
+    let all = name.as_str().chars().filter(|c| c.is_numeric());
+    all.map(|digit| usual(digit).map_or(digit, |(_, usual)| usual)).collect()
 }
 
 #[cfg(test)]
@@ -52,7 +57,12 @@ mod tests {
     fn a_typo_looks_like_its_site_and_the_next_shop_of_a_chain_does_not() {
         let alike =
             |one: &str, other: &str| are_alike(&one.parse().unwrap(), &other.parse().unwrap());
-        for (one, other) in [("Zurich HB", "Zürich HB"), ("7", "0007"), ("Am Mark", "Am Markt")] {
+        for (one, other) in [
+            ("Zurich HB", "Zürich HB"),
+            ("7", "0007"),
+            ("Am Mark", "Am Markt"),
+            ("Shop １２", "Shop 12"),
+        ] {
             assert!(alike(one, other), "{one}");
         }
         for (one, other) in [
