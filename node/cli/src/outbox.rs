@@ -241,9 +241,11 @@ async fn show(holders: &OutboxHolders, args: &NodeArgs) -> Result<()> {
                 name,
                 cell,
                 match &group.bundle {
-                    Some(OutboxGap { cell, arrived: 0 }) => format!("{cell}, by bundle"),
+                    Some(OutboxGap { cell, arrived: 0 }) => {
+                        format!("{}, by bundle", holders.site(cell))
+                    }
                     Some(OutboxGap { cell, arrived }) => {
-                        format!("{cell}, by bundle ({arrived} arrived)")
+                        format!("{}, by bundle ({arrived} arrived)", holders.site(cell))
                     }
                     None => group.node.map_or("-".into(), |node| holders.names.short(node)),
                 },

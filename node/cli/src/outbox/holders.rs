@@ -7,14 +7,14 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use wattle_contracts::id::{ComponentId, NodeId, OperatorKey};
+use wattle_contracts::id::{CellName, ComponentId, NodeId, OperatorKey};
 use wattle_contracts::message::GroupSite;
 use wattle_node_api::{Client, ClientError, Names, NodesReply, OperatorsReply, OutboxHolder};
 use wattle_node_local::data_dir;
 use wattle_node_local::timestamp::rfc3339;
 
 use crate::NodeArgs;
-use crate::output::shown;
+use crate::output::{shown, terminal_width};
 use crate::questions::Asker;
 use crate::site::SiteArgs;
 
@@ -176,7 +176,12 @@ impl OutboxHolders {
     /// The name and the cell of a node, for a table.
     pub(super) fn place(&self, node: NodeId) -> [String; 2] {
         let cell = self.selected.get(&node).and_then(|holder| holder.cell.as_ref());
-        [self.names.short(node), cell.map_or("-".into(), ToString::to_string)]
+        [self.names.short(node), cell.map_or("-".into(), |cell| self.site(cell))]
+    }
+
+    /// A site in a table: its name on a terminal, and otherwise its id, which scripts depend on.
+    pub(super) fn site(&self, id: &CellName) -> String {
+        terminal_width().map_or(id.as_str(), |_| self.nodes.site_title(id)).into()
     }
 
     /// The lines that name the nodes whose messages are missing from a result.

@@ -8,7 +8,7 @@ use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use tokio::time::timeout;
-use wattle_contracts::id::{AppName, ComponentId, NodeId};
+use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
 use wattle_contracts::record::{StoreInstance, StoreSite};
 use wattle_mesh_core::deployment::ReplicaTrouble;
 use wattle_node_api::{
@@ -21,7 +21,7 @@ use super::replicas::ReplicaRow;
 use super::sites::{StoreScope, declared_stores};
 use super::{bytes, is_there, name_unanswered};
 use crate::NodeArgs;
-use crate::output::{print, print_json, shown, table};
+use crate::output::{print, print_json, shown, table, terminal_width};
 use crate::questions::Asker;
 use crate::recovery::{Emergencies, Emergency};
 use crate::site::SiteArgs;
@@ -173,7 +173,7 @@ fn print_rows(rows: &[Row], nodes: &NodesReply) -> Result<()> {
     if rows.iter().any(|row| row.site.is_some()) {
         let with_site = |row: &Row| {
             let [store, node, entries, size, state] = row.cells(nodes, &names);
-            let site = row.site.as_ref().map_or("-".into(), |site| shown(&site.to_string()));
+            let site = row.site.as_ref().map_or("-".into(), |site| site_cell(site, nodes));
             [store, site, node, entries, size, state]
         };
         let rows: Vec<_> = rows.iter().map(with_site).collect();
@@ -181,6 +181,16 @@ fn print_rows(rows: &[Row], nodes: &NodesReply) -> Result<()> {
     }
     let rows: Vec<_> = rows.iter().map(|row| row.cells(nodes, &names)).collect();
     print(&table(["STORE", "NODE", "ENTRIES", "SIZE", "STATE"], &rows))
+}
+
+/// The column `SITE`. Only a terminal also gets the site's name, since scripts depend on the label.
+fn site_cell(site: &StoreSite, nodes: &NodesReply) -> String {
+    let is_named = site.label == CellName::LABEL && terminal_width().is_some();
+    let id: Option<CellName> = site.value.parse().ok().filter(|_| is_named);
+    match id.as_ref().map(|id| nodes.site_title(id)) {
+        Some(name) if name != site.value => shown(&format!("{name} ({site})")),
+        _ => shown(&site.to_string()),
+    }
 }
 
 /// The stores within `scope`, and the nodes that did not respond.
