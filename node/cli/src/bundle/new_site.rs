@@ -23,6 +23,7 @@ use wattle_node_bundle::Stick;
 use wattle_node_local::{data_dir, timestamp};
 
 pub(super) use self::backups::Backups;
+use self::backups::Draft;
 pub(super) use self::code::SetupCode;
 use self::kit::Program;
 pub(super) use self::kit::{Kit, write_file};
@@ -77,10 +78,18 @@ pub(crate) struct NewSite {
     key: Option<PathBuf>,
 }
 
-/// What was added to a stick for a new site.
+/// A declared site whose invitation is not on the stick yet. Until it is, an earlier one works there with its code.
+pub(super) struct Declared {
+    token: Token,
+    code: Option<SetupCode>,
+    backups: Draft,
+    report: Prepared,
+}
+
+/// The additions to a stick for a new site.
 #[derive(Serialize)]
 pub(super) struct Prepared {
-    pub(super) cell: CellName,
+    cell: CellName,
     name: SiteName,
     invitation: InviteKey,
     uses: u32,
@@ -113,14 +122,14 @@ impl NewSite {
         }
     }
 
-    /// Declares the site, and writes all but its bundle. Does nothing without `--new-site`.
+    /// Declares the site, and writes all but its bundle and its invitation. Does nothing without `--new-site`.
     pub(super) async fn prepare(
         &self,
         node: &NodeArgs,
         sites: &Sites,
         stick: &Stick,
         is_clear: bool,
-    ) -> Result<Option<Prepared>> {
+    ) -> Result<Option<Declared>> {
         let Some(wanted) = &self.site else { return Ok(None) };
         let client = &node.client()?;
         let key_file = self.key.clone().unwrap_or_else(usual_mesh_key);
@@ -199,25 +208,47 @@ impl NewSite {
         if self.papers.is_some_and(|lifetime| lifetime < renewal_lead(&site)) {
             warnings.push("--papers is less than twice the time between two bundles, so the certificates may expire on the way".into());
         }
-        let kit = Kit::on(stick);
-        let programs = kit.write_programs(&programs)?;
-        let backups = Backups::on(stick, cell, node).write(code.as_ref()).await?;
+
+        let programs = Kit::on(stick).write_programs(&programs)?;
+        let (backups, stores) = Backups::on(stick, cell, node).draft(code.as_ref()).await?;
+        if !stores.is_empty() {
+            warnings.push(
+                "set up all machines from this one stick. With another, or a copy of it, each would restore a store of its own"
+                    .into(),
+            );
+        }
+
         site.invitations.drain(..site.invitations.len().saturating_sub(MAX_INVITATIONS - 1));
         site.invitations.push(SiteInvitation::of(&body));
         eprint!("{}", notes(&declare(client, cell, &site).await?.notes));
-        kit.write_invitation(cell, &name, &token, code.as_ref())?;
-        let (cell, code) = (cell.clone(), code.map(|code| code.to_string()));
-        Ok(Some(Prepared {
-            cell,
+
+        let report = Prepared {
+            cell: cell.clone(),
             name,
             invitation: body.key,
             uses: body.uses,
             expires: body.expires,
-            code,
+            code: code.as_ref().map(ToString::to_string),
             programs,
-            backups,
+            backups: stores,
             warnings,
-        }))
+        };
+        Ok(Some(Declared { token, code, backups, report }))
+    }
+}
+
+impl Declared {
+    pub(super) fn cell(&self) -> &CellName {
+        &self.report.cell
+    }
+
+    /// Replaces the stick's invitation and backups, once it has the site's bundle.
+    pub(super) fn commit(self, stick: &Stick) -> Result<Prepared> {
+        let Self { token, code, backups, report } = self;
+        // After an interruption between the two, the earlier code is refused before a machine has joined with it.
+        Kit::on(stick).write_invitation(&report.cell, &report.name, &token, code.as_ref())?;
+        backups.commit()?;
+        Ok(report)
     }
 }
 

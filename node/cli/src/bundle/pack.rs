@@ -4,23 +4,20 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use clap::Args;
+use clap::{Args, Parser};
 use serde_json::{Value, json};
 use wattle_contracts::bundle::Index;
 use wattle_contracts::id::CellName;
 use wattle_node_api::{BundlesReply, Client, PackReport, PackRequest};
 use wattle_node_bundle::{Stick, StickWriter};
 
-use super::new_site::NewSite;
+use super::new_site::{Declared, NewSite};
 use super::sites::Sites;
 use super::{labelled, listed, transfer};
 use crate::output::print_outcome;
 use crate::site::NamedSite;
 use crate::store::bytes;
 use crate::{NodeArgs, units};
-
-/// The default of `--part-size`.
-const DEFAULT_PART_BYTES: u64 = 1 << 30;
 
 /// Write what the other side of an air gap lacks to a stick.
 ///
@@ -48,7 +45,7 @@ pub(crate) struct Pack {
 }
 
 /// The flags of every command that packs.
-#[derive(Args, Clone)]
+#[derive(Parser, Clone)]
 pub(crate) struct PackOptions {
     /// Write at most this much (4 KiB or more), the most important things first. The rest follows with later bundles.
     #[arg(long, value_name = "SIZE", value_parser = units::size(1, 4096..=1 << 50))]
@@ -70,16 +67,16 @@ pub(crate) struct PackOutcome {
 
 impl Pack {
     /// The command that sets up `new_site`, with the default of every other flag.
-    pub(crate) fn of_new_site(stick: &Path, new_site: NewSite, node: &NodeArgs) -> Self {
-        Self {
+    pub(crate) fn of_new_site(stick: &Path, new_site: NewSite, node: &NodeArgs) -> Result<Self> {
+        Ok(Self {
             stick: stick.into(),
             sites: Vec::new(),
             one_way: false,
             since: Duration::ZERO,
-            options: PackOptions { max_size: None, part_size: DEFAULT_PART_BYTES, clear: false },
+            options: PackOptions::try_parse_from(["pack"])?,
             node: node.clone(),
             new_site,
-        }
+        })
     }
 
     pub(super) async fn run(self) -> Result<()> {
@@ -90,8 +87,9 @@ impl Pack {
 
     /// Writes the stick.
     pub(crate) async fn write(&self) -> Result<PackOutcome> {
-        let (stick, client) = (Stick::open(&self.stick)?, self.node.client()?);
-        let sites = Sites::fetch(&client).await;
+        let stick = Stick::open(&self.stick)?;
+        let client = self.node.client()?;
+        let mut sites = Sites::fetch(&client).await;
         let others = self.sites.iter().filter(|site| Some(*site) != self.new_site.site.as_ref());
         let mut cells = others.map(|site| sites.find(site)).collect::<Result<Vec<_>>>()?;
         if cells.is_empty() && self.new_site.site.is_none() {
@@ -99,10 +97,12 @@ impl Pack {
         }
 
         let mut writer = stick.writer()?;
-        let prepared =
+        let declared =
             self.new_site.prepare(&self.node, &sites, &stick, self.options.clear).await?;
-        let new_cell = prepared.as_ref().map(|site| site.cell.clone());
-        let new_cell = new_cell.as_ref();
+        let new_cell = declared.as_ref().map(Declared::cell);
+        if new_cell.is_some_and(|cell| sites.get(cell).is_none()) {
+            sites = Sites::fetch(&client).await;
+        }
         cells.retain(|cell| Some(cell) != new_cell);
         cells.extend(new_cell.cloned());
 
@@ -112,7 +112,7 @@ impl Pack {
             PackRequest { one_way_seconds, from_nothing, ..self.options.request(to) }
         });
         let mut packed = Packed::default();
-        packed.pack_all(&client, &mut writer, requests.collect()).await;
+        packed.pack_all(&client, &sites, &mut writer, requests.collect()).await;
         if let Some(report) = packed.reports.last_mut().filter(|_| self.options.clear) {
             let found = stick.indexes()?.into_iter();
             let encrypted =
@@ -124,12 +124,19 @@ impl Pack {
                 )
             }));
         }
-        let prepared =
-            prepared.filter(|_| packed.reports.iter().any(|report| Some(&report.to) == new_cell));
+
+        let mut prepared = None;
+        if let Some(site) = declared
+            && packed.reports.iter().any(|report| report.to == *site.cell())
+        {
+            match site.commit(&stick) {
+                Ok(report) => prepared = Some(report),
+                Err(error) => packed.errors.push(format!("{error:#}; pack the stick again")),
+            }
+        }
 
         let Packed { reports, errors } = &packed;
         let json = json!({ "packed": reports, "new_site": prepared, "errors": errors });
-        let sites = Sites::fetch(&client).await;
         let text = packed.text(&sites) + &prepared.map(|site| site.text()).unwrap_or_default();
         Ok(PackOutcome { json, text, errors: packed.errors })
     }
@@ -162,10 +169,10 @@ impl Packed {
     pub(super) async fn pack_all(
         &mut self,
         client: &Client,
+        sites: &Sites,
         writer: &mut StickWriter,
         requests: Vec<PackRequest>,
     ) {
-        let sites = Sites::fetch(client).await;
         let count = requests.len() as u64;
         let mut used = 0;
         for (mut request, left) in requests.into_iter().zip((1..=count).rev()) {

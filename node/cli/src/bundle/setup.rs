@@ -144,6 +144,7 @@ impl Setup {
         };
         let apps = apps.await;
         let apps = apps.map_err(|error| packed.errors.push(format!("{error:#}"))).ok();
+        let sites = Sites::fetch(&client).await;
         if !answers.is_empty() {
             if apps.is_some() {
                 super::settle::settle(&client, self.timeout).await?;
@@ -158,9 +159,9 @@ impl Setup {
                     }
                 }
             };
-            packed.pack_all(&client, &mut writer, answers).await;
+            packed.pack_all(&client, &sites, &mut writer, answers).await;
         }
-        self.say(&packed.text(&Sites::fetch(&client).await))?;
+        self.say(&packed.text(&sites))?;
         if self.json {
             let (node, errors) = (certificate.node(), &packed.errors);
             print_json(

@@ -118,15 +118,16 @@ impl SyncVerb {
         }
 
         let mut packed = Packed { errors, ..Packed::default() };
+        let sites = Sites::fetch(&client).await;
         if let Some(mut writer) = writer {
-            packed.pack_all(&client, &mut writer, answers).await;
+            packed.pack_all(&client, &sites, &mut writer, answers).await;
         }
         if self.node.json {
             print_json(
                 &serde_json::json!({ "taken": taken, "upgrade": upgrade, "apps": apps, "packed": packed.reports, "errors": packed.errors }),
             )?;
         } else {
-            print(&packed.text(&Sites::fetch(&client).await))?;
+            print(&packed.text(&sites))?;
         }
         fail_with(packed.errors)
     }

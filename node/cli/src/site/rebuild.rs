@@ -115,7 +115,7 @@ impl Rebuild {
             && let Some((labels, uses)) = kinds.next()
         {
             let machines = NewSite::for_machines(labels, *uses, &self.invitation, &self.programs);
-            let written = Pack::of_new_site(stick, machines, &self.node).write().await;
+            let written = Pack::of_new_site(stick, machines, &self.node)?.write().await;
             packed = Some(written.context("the stick is not ready: run the command again")?);
         }
         let errors = packed.as_ref().map(|it| it.errors.clone()).unwrap_or_default();

@@ -118,6 +118,13 @@ async fn a_stick_opens_and_updates_a_shop_that_sends_no_packet_and_its_sales_are
     let rebuild = [&rebuild[..], &["--program", program.to_str().unwrap()]].concat();
     let rebuilt: Value = office.wattle(&rebuild).await.json();
     let code = rebuilt["stick"]["new_site"]["code"].as_str().unwrap();
+
+    // A repetition that fails at its last step leaves the stick usable with that code.
+    let obstacle = Path::new(stick.path()).join("wattle/ship.invitation.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    let failed = office.wattle(&rebuild).await;
+    assert!(failed.code == Some(1) && failed.stderr.contains("pack the stick again"), "{failed:?}");
+
     let mut spare = Machine::new(folder, "spare", "spare", network.isolated_place());
     let said = spare.set_up(stick.path(), code).await;
     assert!(said.contains("restored chain/shop"), "{said}");

@@ -192,13 +192,18 @@ pub(in crate::bundle) fn write_file(path: &Path, content: &[u8]) -> Result<()> {
             .or_else(|why| if why.kind() == ErrorKind::NotFound { Ok(()) } else { Err(why) })?;
         let mut file = File::create_new(&draft)?;
         file.write_all(content)?;
-        // FAT has no permissions, and some file systems can't sync a folder.
+        // FAT has no permissions.
         let _ = file.set_permissions(Permissions::from_mode(0o644));
         file.sync_all()?;
         fs::rename(&draft, path)?;
-        let _ = path.parent().map(|folder| File::open(folder)?.sync_all());
+        sync_parent(path);
         io::Result::Ok(())
     };
     let written = write().inspect_err(|_| _ = fs::remove_file(&draft));
     written.with_context(|| format!("can't write {}", path.display()))
+}
+
+/// Syncs the folder that contains `path`, on a file system that can.
+pub(super) fn sync_parent(path: &Path) {
+    let _ = path.parent().map(|folder| File::open(folder)?.sync_all());
 }
