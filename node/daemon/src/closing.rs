@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use wattle_contracts::consensus::{ReplicaState, ReplicaStatus};
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::merge::MergeStatus;
-use wattle_contracts::record::DrainReport;
+use wattle_contracts::record::{DrainReport, StoreInstance};
 use wattle_mesh_core::roster::closing::DrainFacts;
 use wattle_mesh_net::{Mesh, Messenger, NodeView, View};
 use wattle_node_base::running::Running;
@@ -82,7 +82,7 @@ impl DrainReporter {
         let view = self.mesh.view();
         let replicas = self.providers.replicas().statuses().into_iter();
         let mut replicas = replicas.filter(|one| one.instance.is_used_by(desired.labels()));
-        let uncopied = replicas.find(|one| !self.is_copied(&view, &one.status));
+        let uncopied = replicas.find(|one| !self.is_copied(&view, &one.instance, &one.status));
         let mut merging = self.providers.each_side().statuses().into_iter();
         let unmerged = merging.find(|(_, status)| !self.is_merged(&view, status));
 
@@ -99,10 +99,16 @@ impl DrainReporter {
     }
 
     /// Whether the tiebreaker has all writes, or a leader that can be reached answers for that.
-    fn is_copied(&self, view: &View, status: &ReplicaStatus) -> bool {
+    fn is_copied(&self, view: &View, instance: &StoreInstance, status: &ReplicaStatus) -> bool {
         let node = |id: NodeId| view.node(self.mesh.present(id));
         if status.state != ReplicaState::Leader {
-            return status.leader.and_then(node).is_some_and(NodeView::is_reachable);
+            // A tiebreaker that leads for a while delivers no outbox, and makes no report.
+            let is_at_site = |leader: &&NodeView| instance.is_used_by(&leader.about.labels);
+            return status
+                .leader
+                .and_then(node)
+                .filter(is_at_site)
+                .is_some_and(NodeView::is_reachable);
         }
         // Across an air gap, bundles carry the copy instead.
         let is_awaited = |id: NodeId| {
