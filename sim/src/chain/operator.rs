@@ -423,11 +423,12 @@ impl Run {
 
         let reported =
             members.iter().filter_map(|it| report(*it)).map(|it| it.version.at.written());
-        let packed = shop.store.carried.map(|copy| copy.taken);
-        let carried = CarriedCopy { line: SiteLine::Sometimes, packed, reported: reported.max() };
+        let follows = shop.store.carried.map(|copy| copy.taken);
+        let has_copy = shop.store.lengths.contains_key(&OFFICE);
         let spread = StoreSpread {
-            has_copy: shop.store.lengths.contains_key(&OFFICE),
-            is_copy_old: shop.is_ship && carried.is_old(),
+            is_offline: shop.is_ship,
+            has_replica: has_copy,
+            carried: has_copy.then_some(CarriedCopy { follows, latest_report: reported.max() }),
             ..StoreSpread::default()
         };
         let is_founded = !shop.store.tills.is_empty();

@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{
-    DrainReport, Record, RecordKey, SiteHandover, SiteLine, SiteRecord as _, StoreInstance,
+    DrainReport, Record, RecordKey, SiteHandover, SiteRecord as _, StoreInstance,
 };
 use wattle_contracts::trust::UnixMillis;
 
@@ -37,6 +37,8 @@ pub struct ClosingFacts {
     pub members: Vec<ClosingMember>,
     /// The stores that have data on them.
     pub stores: Vec<(StoreInstance, StoreFate)>,
+    /// The other histories of those stores that its members have set aside.
+    pub forks: Vec<ComponentId>,
 }
 
 /// A member of a site that is to close.
@@ -149,9 +151,9 @@ pub enum StoreFate {
     Serves,
     /// It ends, and the office has a copy.
     Copied,
-    /// It ends, and the office has a copy from a bundle that was packed before the site's last writes.
+    /// It ends, and the office's copy may lack the last writes until another bundle comes.
     CopiedEarlier,
-    /// It has no copy elsewhere.
+    /// It has no copy elsewhere that the site updates.
     Lost,
     /// Other sites use it, and their replicas are no majority.
     LosesQuorum,
@@ -162,10 +164,12 @@ pub enum StoreFate {
 pub struct StoreSpread {
     /// Whether a machine in another site is its home, or has a replica that may serve.
     pub serves_elsewhere: bool,
-    /// Whether a copy elsewhere can be read now.
-    pub has_copy: bool,
-    /// Whether that copy may lack writes that the site has made before it reported.
-    pub is_copy_old: bool,
+    /// Whether the site is offline. Only bundles update a copy then, and otherwise only replication does.
+    pub is_offline: bool,
+    /// Whether a replica elsewhere can be read now.
+    pub has_replica: bool,
+    /// The office's copy, if it has one and the store has `office_copy`.
+    pub carried: Option<CarriedCopy>,
     /// The number of its voters in the site.
     pub voters_inside: usize,
     /// The number of its voters elsewhere.
@@ -178,32 +182,28 @@ impl StoreSpread {
         // One of two voters continues alone once the other is revoked.
         let keeps_quorum = self.voters_outside > self.voters_inside
             || self.voters_inside <= self.voters_outside.min(1);
-        match (self.serves_elsewhere, self.has_copy) {
-            (true, _) if keeps_quorum => StoreFate::Serves,
-            (true, _) => StoreFate::LosesQuorum,
-            (false, true) if self.is_copy_old => StoreFate::CopiedEarlier,
-            (false, true) => StoreFate::Copied,
-            (false, false) => StoreFate::Lost,
+        if self.serves_elsewhere {
+            return if keeps_quorum { StoreFate::Serves } else { StoreFate::LosesQuorum };
+        }
+
+        match (self.is_offline, self.carried) {
+            (false, _) if self.has_replica => StoreFate::Copied,
+            (true, Some(copy)) if copy.follows < copy.latest_report => StoreFate::CopiedEarlier,
+            (true, Some(_)) => StoreFate::Copied,
+            _ => StoreFate::Lost,
         }
     }
 }
 
-/// The times, by a site's clock, that tell whether the copy from its last bundle has its last writes.
+/// The dates of reports that tell whether a copy from a bundle has the site's last writes.
+///
+/// The reports may arrive without the copy: over a line, or in a bundle that had no room for it.
 #[derive(Debug, Clone, Copy)]
 pub struct CarriedCopy {
-    /// The site's use of a line.
-    pub line: SiteLine,
-    /// The packing of the last bundle that the office has taken.
-    pub packed: Option<UnixMillis>,
+    /// The latest report that the site's node had when it took the copy.
+    pub follows: Option<UnixMillis>,
     /// The latest report of a member.
-    pub reported: Option<UnixMillis>,
-}
-
-impl CarriedCopy {
-    /// Whether a line may have brought the reports, and no bundle has been packed since.
-    pub fn is_old(self) -> bool {
-        !self.line.is_never() && self.packed < self.reported
-    }
+    pub latest_report: Option<UnixMillis>,
 }
 
 /// The next step of a closing.
@@ -261,16 +261,24 @@ pub enum ClosingRefusal {
     OldNodes(String),
     /// A store's data would be gone.
     #[error(
-        "{0} has no copy elsewhere that can be reached: give it a `tiebreaker` or an \
-         `office_copy`, or move it; or save it (wattle store backup), and add --abandon-stores"
+        "{0} has no current copy elsewhere that can be reached: give it a `tiebreaker`, or an \
+         `office_copy` if the site is offline, or move it; or save it at the site (wattle store \
+         backup), and add --abandon-stores"
     )]
     OnlyCopy(StoreInstance),
-    /// A line has brought the reports, but only a bundle brings the copy.
+    /// The reports have arrived without the copy.
     #[error(
-        "its messages are delivered, but the office's copy of {0} is from an earlier bundle: bring \
-         one more from the site; or save the store (wattle store backup), and add --abandon-stores"
+        "its messages are delivered, but the office's copy of {0} may lack the last writes: bring \
+         one more bundle from the site, with room for that copy; or save the store at the site \
+         (wattle store backup), and add --abandon-stores"
     )]
     OldCopy(StoreInstance),
+    /// A member has writes that neither the store nor its copy has.
+    #[error(
+        "`{0}` has writes that were set aside at the site: save or delete them (see: wattle help \
+         two-histories), or give them up with --abandon-stores"
+    )]
+    Fork(ComponentId),
     /// Other sites would lose a store.
     #[error(
         "{0} has no quorum without the site: first move its replicas (change `on`), or accept \
@@ -345,7 +353,7 @@ impl ClosingFacts {
                 StoreFate::LosesQuorum => return Err(ClosingRefusal::Quorum(store.clone())),
             }
         }
-        Ok(())
+        self.forks.first().map_or(Ok(()), |name| Err(ClosingRefusal::Fork(name.clone())))
     }
 
     fn names_of(&self, is_meant: impl Fn(&ClosingMember) -> bool) -> Option<String> {
@@ -424,15 +432,35 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_old_if_a_line_has_brought_a_later_report() {
-        let is_old = |line, packed: u64, reported: Option<u64>| {
-            let packed = Some(UnixMillis(packed));
-            CarriedCopy { line, packed, reported: reported.map(UnixMillis) }.is_old()
+    fn a_history_that_a_member_has_set_aside_keeps_a_site_open() {
+        let fork: ComponentId = "chain/shop-fenced-1".parse().unwrap();
+        let members = vec![member(1, 0)];
+        let facts = ClosingFacts { members, forks: vec![fork.clone()], ..Default::default() };
+        assert_eq!(facts.next_step(false), Err(ClosingRefusal::Fork(fork)));
+        assert_eq!(facts.next_step(true), Ok(ClosingStep::Record));
+    }
+
+    #[test]
+    fn a_copy_from_a_bundle_is_old_unless_it_was_taken_after_the_latest_report() {
+        let fate = |follows: Option<u64>, latest_report: Option<u64>| {
+            let carried = Some(CarriedCopy {
+                follows: follows.map(UnixMillis),
+                latest_report: latest_report.map(UnixMillis),
+            });
+            StoreSpread { is_offline: true, carried, ..Default::default() }.fate()
         };
-        assert!(is_old(SiteLine::Sometimes, 1, Some(2)));
-        assert!(!is_old(SiteLine::Sometimes, 3, Some(2)));
-        assert!(!is_old(SiteLine::Sometimes, 1, None));
-        assert!(!is_old(SiteLine::Never, 1, Some(2)));
+        assert_eq!([fate(None, Some(2)), fate(Some(1), Some(2))], [StoreFate::CopiedEarlier; 2]);
+        assert_eq!([fate(None, None), fate(Some(2), Some(2))], [StoreFate::Copied; 2]);
+    }
+
+    #[test]
+    fn a_copy_that_the_site_no_longer_updates_does_not_count() {
+        let tiebreaker = StoreSpread { has_replica: true, ..Default::default() };
+        assert_eq!(tiebreaker.fate(), StoreFate::Copied);
+        assert_eq!(StoreSpread { is_offline: true, ..tiebreaker }.fate(), StoreFate::Lost);
+
+        let carried = Some(CarriedCopy { follows: None, latest_report: None });
+        assert_eq!(StoreSpread { carried, ..Default::default() }.fate(), StoreFate::Lost);
     }
 
     #[test]

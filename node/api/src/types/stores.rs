@@ -88,6 +88,9 @@ pub struct OfficeCopy {
     /// Whether it is the data of a replica, such as a tiebreaker.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replica: bool,
+    /// The date of the latest report about its site's closing that had been made when it was taken.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub follows_report: Option<UnixMillis>,
 }
 
 impl OfficeCopy {

@@ -159,15 +159,19 @@ impl Close {
                     "{instance} stays readable at the office ({}).",
                     copy.unwrap_or("a replica".into())
                 )),
-                Some(StoreFate::Lost) => {
-                    Some(format!("{instance} has no copy elsewhere: its data is LOST."))
-                }
+                Some(StoreFate::Lost) => Some(match copy {
+                    Some(copy) => format!(
+                        "{instance} has only an old copy at the office ({copy}): later writes are LOST."
+                    ),
+                    None => format!("{instance} has no copy elsewhere: its data is LOST."),
+                }),
                 Some(StoreFate::LosesQuorum) => Some(format!(
                     "{instance} loses its quorum, until you run: {}",
                     instance.take_over_command()
                 )),
             });
         }
+        lines.extend(survey.forks().map(|name| format!("The writes in `{name}` are LOST.")));
         lines.push(
             "Messages that wait for the site are dropped, and its unused invitations admit nobody."
                 .into(),
@@ -278,6 +282,7 @@ fn facts(survey: &Survey) -> ClosingFacts {
         awaits_first_bundle: machines.has_unanswered_stick && site.members.is_empty(),
         members: machines.members.iter().map(member).collect(),
         stores: fates.collect(),
+        forks: survey.forks().cloned().collect(),
     }
 }
 

@@ -1,13 +1,13 @@
 //! Collects the facts about a site whose machines are to be revoked: those machines, its stores, and their copies.
 
 use anyhow::{Result, bail, ensure};
-use wattle_contracts::id::{CellName, Labels, NodeId};
-use wattle_contracts::record::{ProviderSpec, SiteLine, StoreSite};
+use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
+use wattle_contracts::record::{ProviderSpec, StoreSite};
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::roster::closing::{CarriedCopy, StoreFate, StoreSpread};
 use wattle_node_api::{
-    BundlesReply, Client, DeclaredStore, MemberInfo, MemberStatus, NodesReply, OfficeCopy,
-    ReplicaRole, RosterSiteInfo, SiteMachines, SitesReply,
+    Client, DeclaredStore, MemberInfo, MemberStatus, NodesReply, OfficeCopy, ReplicaRole,
+    RosterSiteInfo, SiteMachines, SitesReply,
 };
 
 use super::declared_app;
@@ -35,8 +35,8 @@ pub(super) struct SiteStore {
     pub(super) copy: Option<(NodeId, OfficeCopy)>,
     /// Whether every live node that may have a copy has responded.
     pub(super) is_searched: bool,
-    /// Whether the copy came in a bundle, and the members' reports by a line afterwards.
-    is_copy_old: bool,
+    /// All copies outside the site.
+    copies: Vec<OfficeCopy>,
 }
 
 impl Survey {
@@ -87,24 +87,10 @@ impl Survey {
                 .retain(|(node, copy)| copy.instance == *instance && !survey.has_member(*node));
             let copy = found.newest()?;
             let is_searched = found.failure.is_none() || !spec.keeps_office_copy();
-            let is_carried = copy.as_ref().is_some_and(|(_, copy)| !copy.is_replica);
-            let is_copy_old = is_carried && survey.carried_copy(&client).await?.is_old();
-            survey.stores.push(SiteStore { declared, spec, copy, is_searched, is_copy_old });
+            let copies = found.copies.into_iter().map(|(_, copy)| copy).collect();
+            survey.stores.push(SiteStore { declared, spec, copy, is_searched, copies });
         }
         Ok(survey)
-    }
-
-    async fn carried_copy(&self, client: &Client) -> Result<CarriedCopy> {
-        let declared = self.nodes.offline_sites.get(&self.site.id);
-        let bundles: BundlesReply = client.get("/v1/bundles").await?;
-        let exchange = bundles.sites.iter().find(|one| one.site == self.site.id);
-        let reports = self.machines.members.values().filter_map(|member| member.reported_at);
-
-        Ok(CarriedCopy {
-            line: declared.map_or(SiteLine::Always, |site| site.line),
-            packed: exchange.and_then(|one| one.last.as_ref()).map(|last| UnixMillis(last.packed)),
-            reported: reports.max().map(UnixMillis),
-        })
     }
 
     /// Checks that no unfinished move stands in the way of revoking the members, which `awaits_reports` or not.
@@ -162,12 +148,22 @@ impl Survey {
         let is_inside =
             |node: NodeId| self.has_member(node) || self.machines.revoked.contains_key(&node);
         let has_copy = store.copy.is_some();
-        let is_copy_old = store.is_copy_old;
+        let reports = self.machines.members.values().filter_map(|member| member.reported_at);
+        let carried = CarriedCopy {
+            follows: store.copies.iter().filter_map(|copy| copy.follows_report).max(),
+            latest_report: reports.max().map(UnixMillis),
+        };
+        let copied = StoreSpread {
+            is_offline: self.site.offline,
+            has_replica: store.copies.iter().any(|copy| copy.is_replica),
+            carried: (has_copy && store.spec.office_copy).then_some(carried),
+            ..StoreSpread::default()
+        };
+
         let Some(set) = &store.declared.replication else {
             let homes = &store.declared.homes;
             let serves_elsewhere = homes.iter().any(|home| !is_inside(*home));
-            let spread =
-                StoreSpread { serves_elsewhere, has_copy, is_copy_old, ..StoreSpread::default() };
+            let spread = StoreSpread { serves_elsewhere, ..copied };
             return (has_copy || !homes.is_empty()).then(|| spread.fate());
         };
 
@@ -178,12 +174,18 @@ impl Survey {
         let spread = StoreSpread {
             serves_elsewhere: may_serve_outside
                 && outside().any(|one| one.role.works() && one.role != ReplicaRole::Tiebreaker),
-            has_copy: has_copy || outside().any(|one| one.log.is_some()),
-            is_copy_old,
+            has_replica: copied.has_replica || outside().any(|one| one.log.is_some()),
             voters_inside: set.members.iter().filter(|one| one.voter).count() - voters_outside,
             voters_outside,
+            ..copied
         };
         Some(spread.fate())
+    }
+
+    /// The names of the other histories of its stores that the members have set aside.
+    pub(super) fn forks(&self) -> impl Iterator<Item = &ComponentId> {
+        let all = self.stores.iter().flat_map(|store| &store.declared.identity.forks);
+        all.filter(|fork| self.has_member(fork.node)).map(|fork| &fork.kept_as)
     }
 }
 

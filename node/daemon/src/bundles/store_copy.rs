@@ -15,12 +15,13 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
-use wattle_contracts::record::{ProviderSpec, StoreInstance};
+use wattle_contracts::record::{DrainReport, ProviderSpec, StoreInstance};
+use wattle_contracts::trust::UnixMillis;
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
 use wattle_node_base::state::NodeState;
-use wattle_node_stores::data_access::DataAccess;
+use wattle_node_stores::data_access::{DataAccess, DataOrigin};
 
 use super::cargo::{Cargo, Frames, Source, Taken, Turn, Work};
 use super::store_frames::{produce, work};
@@ -31,7 +32,7 @@ const PIECES: &str = ".tmp-store-pieces";
 /// The start of a frame. Its bytes follow.
 #[derive(Debug, Serialize, Deserialize)]
 enum Step {
-    /// Begins a copy that was taken at this time, on the basis of an earlier one. Its bytes are the store's identity as JSON.
+    /// Begins a copy that was taken at this time, on the basis of an earlier one. Its bytes are a [`Preface`].
     Begin { taken_ms: u64, base: Option<Digest> },
     /// Appends a range of that one.
     Keep { start: u64, length: u64 },
@@ -39,6 +40,15 @@ enum Step {
     Add,
     /// Ends the copy that has this id, and this number of keys, databases or objects.
     End { id: Digest, entries: u64 },
+}
+
+/// The facts about a copy that precede its data, as JSON. Wattle 0.3 sends none.
+#[derive(Default, Serialize, Deserialize)]
+struct Preface {
+    /// The identity of the store.
+    origin: Option<DataOrigin>,
+    /// The date of the latest report about the site's closing that the packing node had before it read the store.
+    follows_report: Option<UnixMillis>,
 }
 
 /// Carries copies of stores from a site to its office.
@@ -167,11 +177,17 @@ impl Cargo for StoreCopyCargo {
             let store = declared(&self.data.refresher.fresh_desired_state(), name)?.0.store;
             let base = newest(&turn.known.theirs, name, |node| !turn.known.away.contains(&node));
             let folder = self.folder.join(PIECES).join(Digest::of(name.as_bytes()).hex());
+            let records = self.state.mesh_started()?.records();
+            let reports =
+                records.iter().filter(|it| DrainReport::of(it, &turn.route.site).is_some());
+            let follows_report = reports.map(|report| report.version.at.written()).max();
+
             let packer = pack::Packer {
                 data: self.data.clone(),
                 store,
                 folder,
                 base: base.map(|(_, id)| id),
+                follows_report,
             };
             Ok(produce(move |out| async move { spawn_blocking(move || packer.pack(&out)).await? }))
         })

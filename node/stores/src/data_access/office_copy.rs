@@ -132,7 +132,16 @@ impl DataAccess {
                     _ => bail!("the reading of the replica was interrupted"),
                 }
             };
-            let about = |id| About { instance, cell, contract, taken_ms, entries, id, origin };
+            let about = |id| About {
+                instance,
+                cell,
+                contract,
+                taken_ms,
+                entries,
+                id,
+                origin,
+                follows_report: None,
+            };
             Ok((draft.finish(about)?, Some(scratch)))
         };
         let opened = spawn_blocking(write).await??;

@@ -70,6 +70,7 @@ impl LocalReplica {
             size: StoreSize::default(),
             log: Some((status.lineage.epoch().0, status.last.term, status.last.index)),
             is_replica: true,
+            follows_report: None,
         })
     }
 }
@@ -110,6 +111,7 @@ impl ReplicaHost {
                 size: StoreSize::default(),
                 log: one.log,
                 is_replica: true,
+                follows_report: None,
             };
             Some((
                 ReplicaData::SetAside { storage: one.name, contract: note.contract.clone() },

@@ -134,6 +134,26 @@ async fn a_stick_opens_and_updates_a_shop_that_sends_no_packet_and_its_sales_are
     assert_eq!(kept.lines().last(), Some(sold.len().to_string().as_str()));
 
     // The office knows no machine of the ship yet, but one may be selling.
-    let refusal = office.wattle(&["site", "close", "ship", "--yes"]).await.refused();
+    let close = ["site", "close", "ship", "--yes", "--json"];
+    let refusal = office.wattle(&close).await.refused();
     assert!(refusal.contains("bring the stick back"), "{refusal}");
+
+    // The report that nothing remains fits into a bundle that has no room for the last write.
+    bundle(office, "sync", &stick).await;
+    assert_eq!(office.wattle(&close).await.json::<Value>()["state"], "closing");
+    let write = "CREATE TABLE scans AS SELECT randomblob(400000) AS scan";
+    spare.wattle(&["sql", "chain/shop", write]).await.ok();
+    eventually("only the copy is missing", PATIENCE, async || {
+        bundle(office, "pack", &stick).await;
+        spare.wattle(&["bundle", "sync", stick.path(), "--max-size", "200KiB"]).await.ok();
+        bundle(office, "sync", &stick).await;
+        let answer = office.wattle(&close).await;
+        holds(answer.stderr.contains("may lack the last writes"), answer)
+    })
+    .await;
+
+    bundle(&spare, "sync", &stick).await;
+    bundle(office, "sync", &stick).await;
+    assert_eq!(office.wattle(&close).await.json::<Value>()["state"], "closed");
+    assert_eq!(hq.query("ship", "SELECT count(*) FROM scans").await, "1");
 }

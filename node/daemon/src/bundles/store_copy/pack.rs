@@ -7,13 +7,14 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use tokio::runtime::Handle;
 use wattle_contracts::id::{ComponentId, Digest};
+use wattle_contracts::trust::UnixMillis;
 use wattle_node_api::DataLine;
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 use wattle_node_local::timestamp;
 use wattle_node_stores::data_access::DataAccess;
 use wattle_node_stores::office_copies::{MAX_PIECE, Splitter, generation_path, generations};
 
-use super::Step;
+use super::{Preface, Step};
 use crate::bundles::store_frames::{FRAME_BYTES, FrameSender};
 
 /// Maximum number of pieces of one copy that are remembered: about 10 GiB. The others are sent each time.
@@ -36,6 +37,8 @@ pub(super) struct Packer {
     pub(super) folder: PathBuf,
     /// The id of the office's copy.
     pub(super) base: Option<Digest>,
+    /// The date of the latest report about the site's closing.
+    pub(super) follows_report: Option<UnixMillis>,
 }
 
 /// Joins adjacent pieces into steps, and sends nothing before the first difference.
@@ -43,7 +46,7 @@ struct Steps<'a> {
     out: &'a FrameSender,
     begin: Option<Step>,
     /// The bytes of that step.
-    origin: Vec<u8>,
+    preface: Vec<u8>,
     /// The range of the base that comes next, or else the bytes.
     kept: Option<(u64, u64)>,
     added: Vec<u8>,
@@ -68,8 +71,10 @@ impl Packer {
                 list,
             )
         };
+        // A closing waits for a copy that follows the reports, so even an unchanged store must answer.
+        let may_skip = self.follows_report.is_none();
         // Another node has packed the office's copy, which may still be current.
-        if self.base.is_some() && base_at.is_none() {
+        if may_skip && self.base.is_some() && base_at.is_none() {
             let (_, _, list) = self.read(|_, _| Ok(()))?;
             if is_base(&list) {
                 return remember(&list);
@@ -81,8 +86,9 @@ impl Packer {
         let (known, mut in_place): (HashMap<_, _>, _) =
             (pieces(&base_list).collect(), pieces(&base_list));
         let begin = Some(Step::Begin { taken_ms: timestamp::now().0, base });
-        let origin = serde_json::to_vec(&self.data.origin_of(&self.store))?;
-        let mut steps = Steps { out, begin, origin, kept: None, added: Vec::new() };
+        let origin = self.data.origin_of(&self.store);
+        let preface = serde_json::to_vec(&Preface { origin, follows_report: self.follows_report })?;
+        let mut steps = Steps { out, begin, preface, kept: None, added: Vec::new() };
         let (id, entries, list) = self.read(|tag, piece| {
             // A piece may occur several times, and an unchanged store must be one range.
             let same = in_place.next().filter(|(old, _)| old == tag).map(|(_, start)| start);
@@ -92,7 +98,11 @@ impl Packer {
             }
         })?;
         // If a later copy was packed, the office may have that one by now.
-        if steps.begin.is_some() && base == Some(id) && base_at.as_ref() == lists.first() {
+        if may_skip
+            && steps.begin.is_some()
+            && base == Some(id)
+            && base_at.as_ref() == lists.first()
+        {
             return Ok(());
         }
         remember(&list)?;
@@ -175,7 +185,7 @@ impl Steps<'_> {
     fn send(&mut self, items: u32, step: &Step, bytes: &[u8]) -> Result<()> {
         let runtime = Handle::current();
         if let Some(begin) = self.begin.take() {
-            runtime.block_on(self.out.send(0, &begin, &self.origin))?;
+            runtime.block_on(self.out.send(0, &begin, &self.preface))?;
         }
         runtime.block_on(self.out.send(items, step, bytes))
     }

@@ -9,7 +9,7 @@ use wattle_node_base::state::NodeState;
 use wattle_node_stores::data_access::DataOrigin;
 use wattle_node_stores::office_copies::{About, OfficeCopies};
 
-use super::Step;
+use super::{Preface, Step};
 use crate::bundles::cargo::{Frames, Taken};
 use crate::bundles::store_frames::receive;
 
@@ -28,11 +28,11 @@ pub(super) fn take(
     let mut next = || {
         Handle::current().block_on(receive::<Step>(&mut frames))?.context("the copy is incomplete")
     };
-    let (Step::Begin { taken_ms, base }, origin) = next()? else {
+    let (Step::Begin { taken_ms, base }, preface) = next()? else {
         bail!("the copy has no beginning")
     };
     ensure!(state.hold(&instance) != Some(StoreHold::Deleted), "{}", StoreHold::Deleted);
-    let origin: Option<DataOrigin> = serde_json::from_slice(&origin).ok();
+    let Preface { origin, follows_report } = serde_json::from_slice(&preface).unwrap_or_default();
     if origin.as_ref().is_some_and(|it| it.incarnation < state.data_incarnation(&instance)) {
         let warning = format!(
             "the copy of {instance} was not kept: it is of a deleted store, whose data the site sets aside with the next bundle"
@@ -72,7 +72,16 @@ pub(super) fn take(
                         file.display()
                     ));
                 }
-                let about = About { instance, cell, contract, taken_ms, entries, id, origin };
+                let about = About {
+                    instance,
+                    cell,
+                    contract,
+                    taken_ms,
+                    entries,
+                    id,
+                    origin,
+                    follows_report,
+                };
                 let is_intact = draft.commit(&about, base)?;
                 // A damaged base is set aside, so that the next inventory no longer names it.
                 base.filter(|_| !is_intact).map(|base| base.verify()).transpose()?;
