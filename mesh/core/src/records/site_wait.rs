@@ -4,7 +4,7 @@
 //! of them would use default values, the shared secret, or a version that its site does not run yet. So it waits until it
 //! has had all that a source had, which it finds out as a restored node does ([`super::catch_up`]). A source is
 //!
-//! - a node of another cell that holds all records,
+//! - a node of another cell that holds all records, or any leaf if this node is in the only hub,
 //! - a neighbour that does not wait itself, which it shows by sending its real root, or
 //! - a bundle for the site, since each one has all records that are addressed to it.
 //!
@@ -58,7 +58,7 @@ impl Records {
     /// The source to ask in this round.
     pub(super) fn next_source_to_ask(&mut self, rng: &mut impl Rng) -> Option<NodeId> {
         self.site_wait.as_ref().filter(|wait| wait.rounds < EAGER_ROUNDS)?;
-        let peers = self.peers.iter().chain(&self.remote_peers).copied();
+        let peers = self.peers.iter().chain(&self.remote_peers).chain(&self.leaves.peers).copied();
         let peer =
             peers.chain(self.metered.peers()).filter(|it| self.is_source(*it)).choose(rng)?;
         self.site_wait.as_mut()?.rounds += 1;
@@ -111,9 +111,16 @@ impl Records {
 
     fn is_source(&self, peer: NodeId) -> bool {
         self.site_wait.as_ref().is_some_and(|wait| match self.leaves.cells.get(&peer) {
-            Some(cell) => self.scope_of(cell) == RecordScope::All,
+            Some(cell) => self.scope_of(cell) == RecordScope::All || self.has_only_leaves(wait),
             None => wait.settled.contains(&peer),
         })
+    }
+
+    /// Whether this node is in the only hub, and has no neighbour to ask, as a machine that replaces the office.
+    fn has_only_leaves(&self, wait: &SiteWait) -> bool {
+        self.is_hub(&self.leaves.cell)
+            && !self.set.scopes.has_complete_besides(&self.leaves.cell)
+            && wait.settled.is_disjoint(&self.peers)
     }
 
     fn note_site_parts(&mut self, parts: impl IntoIterator<Item = bool>) {

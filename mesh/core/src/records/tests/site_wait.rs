@@ -84,3 +84,11 @@ fn declaring_an_app_ends_the_wait_only_if_there_is_no_other_cell_to_ask() {
         assert_eq!(chain.nodes[FIRST].awaits_site_records(), !is_over);
     }
 }
+
+#[test]
+fn a_new_machine_of_the_only_hub_needs_only_the_records_of_a_leaf() {
+    let mut chain = Chain::new();
+    chain.nodes[0].await_site_records();
+    chain.run(5);
+    assert!(!chain.nodes[0].awaits_site_records());
+}
