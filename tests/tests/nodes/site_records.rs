@@ -90,7 +90,7 @@ async fn an_import_is_checked_whole_and_concurrent_changes_keep_each_other() {
 #[tokio::test]
 async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound_to_it() {
     let mesh = TestMesh::new().await;
-    let hq = office(&mesh).await;
+    let mut hq = office(&mesh).await;
     import(&hq, &mesh.write("sites.csv", "site,tax\nnorth,19\nsouth,7\n")).await.ok();
     secrets::put(&hq, FIRST).await;
     let own = mesh.write("own", SECOND);
@@ -98,9 +98,10 @@ async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound
     hq.verb(put.into_iter().chain(own.to_str())).await.ok();
 
     let invite = mesh.invite(["--labels", "cell=south,role=till"]).await;
-    let claiming = |name, cell| mesh.node(name).label("cell", cell).label("role", "till");
+    let at = |cell: &'static str| ["--no-mdns", "--label", cell];
+    let claiming = |name, cell| mesh.node(name).label("role", "till").discovery(at(cell));
     let south = mesh.node("south").invited(&invite.token);
-    let [north, south] = Up::start_all([claiming("north", "north"), south]).await;
+    let [mut north, mut south] = Up::start_all([claiming("north", "cell=north"), south]).await;
     hq.sees_running("vault/keeper", &[&north, &south]).await;
     says(&north, &fingerprint(FIRST)).await;
     says(&south, &fingerprint(SECOND)).await;
@@ -113,13 +114,23 @@ async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound
     assert!(refused.contains("such as the office"), "{refused}");
 
     // A node that only claims the label gets neither the site's secret nor the shared one instead.
-    let stranger = claiming("stranger", "south").start().await;
+    // Without contact it can't know of either, so it does not start the app.
+    hq.kill();
+    south.kill();
+    north.discover(at("cell=south"));
+    north.restart().await;
+    assert_eq!(north.api("/v1/apps").await["apps"], json!([]));
+
+    // A node that has had the site's records needs no office, and passes them on.
+    south.restart().await;
+    says(&south, &fingerprint(SECOND)).await;
     eventually("the secret is refused", PATIENCE, async || {
-        let said = stranger.call("vault/keeper", "fingerprint", "\"token\"").await;
+        let said = north.call("vault/keeper", "fingerprint", "\"token\"").await;
         holds(said.as_ref().is_ok_and(|said| said.contains("wattle site confirm")), said)
     })
     .await;
 
+    hq.restart().await;
     hq.verb(["secret", "rm", "vault/keeper", "token", "--cell", "south"]).await.ok();
     says(&south, &fingerprint(FIRST)).await;
     hq.verb(put.into_iter().chain(own.to_str())).await.ok();
