@@ -12,7 +12,7 @@ mod zone;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use wattle_contracts::id::{CellName, ConfigName, LabelCondition, LabelSelector, Labels};
+use wattle_contracts::id::{AppName, CellName, ConfigName, LabelCondition, LabelSelector, Labels};
 use wattle_contracts::record::{App, ComponentSpec};
 use wattle_contracts::wire::reasons::Reason;
 
@@ -73,6 +73,14 @@ pub fn needs_site_records(app: &App) -> bool {
             update.policy.window.is_some() || !update.previous.site.uses.is_empty()
         })
 }
+
+/// An app that a node withholds, since it is new at its site.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "`{0}` waits on this node for the records of its site, at which the node is new: it needs \
+     contact with a neighbour or the office, or a bundle"
+)]
+pub struct AwaitsSite(pub AppName);
 
 /// Confines the per-site components and providers of `app` to the site of a node with `labels`, and fills in the
 /// configuration that comes from labels. A node without the label has no instance of them, and neither has a site

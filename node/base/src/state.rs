@@ -16,6 +16,7 @@ use wattle_mesh_core::cells::role::awaits_role;
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::placement::Candidate as Home;
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::sites::AwaitsSite;
 use wattle_mesh_core::time::Time;
 use wattle_mesh_net::{Mesh, Messenger, View, WallClock};
 
@@ -171,6 +172,13 @@ impl NodeState {
     /// The id of this node's site.
     pub fn cell(&self) -> CellName {
         self.with_labels(CellName::of)
+    }
+
+    /// Fails while an app waits for the records of this node's site. Its stores look undeclared meanwhile, so check this
+    /// before refreshing the desired state, and deleting or declaring anything by it.
+    pub fn check_has_all_apps(&self) -> Result<(), AwaitsSite> {
+        let withheld = self.mesh().and_then(|mesh| mesh.records().withheld_apps().next().cloned());
+        withheld.map_or(Ok(()), |app| Err(AwaitsSite(app)))
     }
 
     /// Whether this node holds the records that are addressed to other sites.

@@ -3,7 +3,9 @@
 use anyhow::Result;
 use clap::Args;
 use wattle_contracts::id::{LabelSelector, NodeId};
-use wattle_node_api::{AppInfo, AppsReply, ComponentInfo, HealthState, Names, Status, TimerInfo};
+use wattle_node_api::{
+    AppInfo, AppsReply, ComponentInfo, HealthState, Names, NodesReply, Status, TimerInfo,
+};
 use wattle_node_local::timestamp::{self, rfc3339};
 
 use super::NodeArgs;
@@ -25,7 +27,8 @@ impl Apps {
     pub(super) async fn run(self) -> Result<()> {
         let client = self.node.client()?;
         let mut reply: AppsReply = client.get("/v1/apps").await?;
-        let asker = Asker::new(&self.node, &client.get("/v1/nodes").await?)?;
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let asker = Asker::new(&self.node, &nodes)?;
         call_stats::name_out_of_range(&asker, &reply);
         let unanswered = call_stats::gather(&asker, &mut reply).await?;
         name_unanswered("call counts", &unanswered, &reply.names);
@@ -35,7 +38,8 @@ impl Apps {
         if let Some(off) = &reply.clock_off {
             print(&format!("{off}: correct the clock; see: wattle help wrong-clock\n\n"))?;
         }
-        if reply.apps.is_empty() {
+        print(&super::nodes::withheld_apps(&nodes))?;
+        if reply.apps.is_empty() && nodes.withheld_apps.is_empty() {
             return print(
                 "no app is declared in this mesh; declare one with: wattle app apply APP.toml\n",
             );

@@ -14,6 +14,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
+use wattle_mesh_core::sites::AwaitsSite;
 use wattle_node_api::{Diagnosis, NodesReply};
 use wattle_node_local::timestamp;
 
@@ -115,6 +116,9 @@ fn check(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
     findings.push(machine::disk(diagnosis.disk_left_bytes));
     findings.extend(machine::stores(nodes));
     findings.push(machine::versions(nodes));
+    findings.extend(nodes.withheld_apps.iter().map(|app| {
+        Finding::problem("sites", AwaitsSite(app.clone()).to_string(), "restore that contact")
+    }));
     findings
 }
 

@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use wattle_contracts::id::CellName;
 use wattle_mesh_core::membership::duplicates::REMEDY;
+use wattle_mesh_core::sites::AwaitsSite;
 use wattle_mesh_net::JoinTarget;
 use wattle_node_api::{
     Difference, LinkWarning, MemberStatus, Names, NodeInfo, NodesReply, Reachability, RefusalInfo,
@@ -66,7 +67,7 @@ impl Nodes {
         let (versions, clock) = (versions(&reply), clock.unwrap_or_default());
         let (duplicates, refusals) = (
             duplicates(&reply) + &splits(&reply) + &member_warnings(&reply),
-            refusals(&reply) + &damage(&reply) + &link_warnings(&reply),
+            refusals(&reply) + &damage(&reply) + &link_warnings(&reply) + &withheld_apps(&reply),
         );
         let partial = reply.partial_note().map(|note| format!("\n{note}\n")).unwrap_or_default();
         let upgrade = super::upgrade::notice(&client).await;
@@ -170,6 +171,11 @@ pub(crate) fn failed_dials(reply: &NodesReply) -> Vec<String> {
         format!("can't connect to {} over TCP: {}", first_few(addresses), shown(reason))
     };
     causes.into_iter().map(line).collect()
+}
+
+/// A line for each app that waits on the responding node.
+pub(crate) fn withheld_apps(reply: &NodesReply) -> String {
+    reply.withheld_apps.iter().map(|app| format!("{}\n", AwaitsSite(app.clone()))).collect()
 }
 
 /// The warnings about slow and metered links.

@@ -12,6 +12,7 @@ use clap::Args;
 use serde::Serialize;
 use wattle_contracts::id::{AppName, CellName, NodeId};
 use wattle_mesh_core::health::list;
+use wattle_mesh_core::sites::AwaitsSite;
 use wattle_node_api::{
     AppInfo, AppsReply, BundlesReply, Client, ComponentInfo, DeclaredStore, HealthState,
     HistoryReply, MemberStatus, Names, NodeInfo, NodesReply, SiteHealthInfo, TransferInfo,
@@ -90,6 +91,10 @@ impl Status {
         };
         let client = self.node.client()?;
         let mut nodes: NodesReply = client.get("/v1/nodes").await?;
+        if nodes.withheld_apps.contains(name) {
+            bail!(AwaitsSite(name.clone()));
+        }
+
         let mut reply: AppsReply = client.get("/v1/apps").await?;
         reply.apps.retain(|app| app.name == *name);
         let mut asker = Asker::new(&self.node, &nodes)?;

@@ -45,6 +45,12 @@ impl DrainReporter {
                     continue;
                 }
 
+                // The outbox of an app that waits would be overlooked.
+                if self.state.check_has_all_apps().is_err() {
+                    sleep(CHECK_INTERVAL).await;
+                    continue;
+                }
+
                 let report = self.report().await;
                 last.take_if(|(before, _)| *before != report);
                 let (report, since) = last.get_or_insert((report, Instant::now()));

@@ -120,6 +120,8 @@ async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound
     north.discover(at("cell=south"));
     north.restart().await;
     assert_eq!(north.api("/v1/apps").await["apps"], json!([]));
+    let refused = north.verb(["status", "vault"]).await.refused();
+    assert!(refused.contains("for the records of its site"), "{refused}");
 
     // A node that has had the site's records needs no office, and passes them on.
     south.restart().await;

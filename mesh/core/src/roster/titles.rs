@@ -43,7 +43,7 @@ pub fn quoted(word: &(impl Display + ?Sized)) -> String {
     let word = word.to_string();
     let is_plain = |c: char| c.is_alphanumeric() || "-_.,/+:@=#".contains(c);
     // Only at the start of a word does `#` begin a comment.
-    if word.chars().all(is_plain) && !word.starts_with('#') {
+    if word.chars().all(is_plain) && !word.is_empty() && !word.starts_with('#') {
         word
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
@@ -58,6 +58,7 @@ mod tests {
     fn advice_quotes_a_name_so_that_a_shell_reads_it_as_text() {
         for (name, word) in [
             ("München", "München"),
+            ("", "''"),
             ("#12", "'#12'"),
             ("Old Town", "'Old Town'"),
             ("Ann's $(shop)", r"'Ann'\''s $(shop)'"),

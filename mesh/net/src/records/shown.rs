@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use wattle_contracts::id::AppName;
-use wattle_contracts::record::{Record, RecordKey, Site, SiteRecord as _};
+use wattle_contracts::record::{App, Record, RecordKey, Site, SiteRecord as _};
 use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::sites::needs_site_records;
 
@@ -62,9 +62,17 @@ impl RecordSnapshot {
 
     /// The records on which this node may act. An app that needs the records of the site counts as not arrived before them.
     pub fn actionable(&self) -> impl Iterator<Item = &Record> {
-        self.iter().filter(|record| {
-            !(self.awaits_site_records && record.app().is_some_and(needs_site_records))
-        })
+        self.iter().filter(|record| !record.app().is_some_and(|app| self.withholds(app)))
+    }
+
+    /// The apps that wait for the records of the site. They are missing from the desired state, but not removed.
+    pub fn withheld_apps(&self) -> impl Iterator<Item = &AppName> {
+        let all = self.iter().take_while(|_| self.awaits_site_records).filter_map(Record::app);
+        all.filter(|app| self.withholds(app)).map(|app| &app.name)
+    }
+
+    fn withholds(&self, app: &App) -> bool {
+        self.awaits_site_records && needs_site_records(app)
     }
 
     /// The number of changes so far.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId, SiteName};
+use wattle_contracts::id::{AppName, CellName, ComponentId, Labels, NodeId, SiteName};
 use wattle_contracts::record::OfflineSite;
 use wattle_mesh_core::line;
 use wattle_mesh_core::roster::SiteTitles;
@@ -61,6 +61,9 @@ pub struct NodesReply {
     /// Warnings about slow links within the responding node's cell and about costly metered links.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub link_warnings: Vec<LinkWarning>,
+    /// The apps that wait on the responding node for the records of its site.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub withheld_apps: Vec<AppName>,
 }
 
 /// A link that is slow, or carries more than it needs to.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use wattle_contracts::id::{AppName, ComponentId, LabelSelector};
 use wattle_mesh_core::routing::carries;
+use wattle_mesh_core::sites::AwaitsSite;
 use wattle_node_api::{
     AppInfo, AppsReply, Client, ComponentInfo, MemberStatus, NodeInfo, NodesReply, Status,
     UpdateInfo, UpdateState,
@@ -91,10 +92,17 @@ pub(super) async fn until_running(
     let deadline = app.manifest().update.time();
     let mut watch = Watch::new(name.clone(), command.clone(), patience, pause, deadline);
     let (begun, mut checked) = (Instant::now(), Instant::now());
+    let mut may_be_withheld = true;
     loop {
         let asked = Instant::now();
         let reply: AppsReply = client.get("/v1/apps").await.with_context(lost)?;
         let queried = asked.elapsed();
+        if std::mem::take(&mut may_be_withheld) && reply.apps.iter().all(|info| info.name != *name)
+        {
+            until_not_withheld(client, name).await.with_context(lost)?;
+            continue;
+        }
+
         watch.arriving = arrivals.of_files().map(|at| at.saturating_duration_since(begun));
         let verdict = watch.step(begun.elapsed(), &reply);
         // After the status was read: a verdict about somebody else's version must not count.
@@ -141,6 +149,24 @@ pub(super) async fn until_running(
         }
         // With hundreds of sites, the queries must leave the node time for the update.
         tokio::time::sleep(POLL_INTERVAL.max(queried * 2).min(REPLACEMENT_CHECK_INTERVAL)).await;
+    }
+}
+
+/// Waits briefly while the node withholds `app`, as one does that is new at its site.
+async fn until_not_withheld(client: &Client, app: &AppName) -> Result<()> {
+    let begun = Instant::now();
+    loop {
+        let nodes: NodesReply = client.get("/v1/nodes").await?;
+        let is_withheld = nodes.withheld_apps.contains(app);
+        if is_withheld && begun.elapsed() >= SETTLE_TIME {
+            return Err(AwaitsSite(app.clone()).into());
+        }
+
+        // The node lists an app a moment after it has released it.
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if !is_withheld {
+            return Ok(());
+        }
     }
 }
 

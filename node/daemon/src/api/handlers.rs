@@ -321,6 +321,7 @@ fn apply_failure(error: &ApplyError) -> Response {
         | ApplyError::Unguarded(_)
         | ApplyError::NoSuchSite(_)
         | ApplyError::OfflinePilot(_)
+        | ApplyError::AwaitsSite(_)
         | ApplyError::NotCounted(_) => StatusCode::CONFLICT,
         ApplyError::NoSuchApp(_) => StatusCode::NOT_FOUND,
         ApplyError::Node(_) => StatusCode::INTERNAL_SERVER_ERROR,

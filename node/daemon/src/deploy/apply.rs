@@ -88,6 +88,9 @@ pub(crate) enum ApplyError {
     /// `first` selects an offline site.
     #[error(transparent)]
     OfflinePilot(#[from] wattle_mesh_core::offline::OfflinePilot),
+    /// This node can't judge the change yet.
+    #[error("nothing was changed, since {0}")]
+    AwaitsSite(#[from] wattle_mesh_core::sites::AwaitsSite),
     /// No app has this name.
     #[error("no app `{0}` is declared in this mesh")]
     NoSuchApp(AppName),

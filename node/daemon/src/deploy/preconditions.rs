@@ -19,6 +19,7 @@ impl Deployer {
         routes: &[HttpRoute],
     ) -> Result<(), ApplyError> {
         let Some(mesh) = self.state.mesh() else { return Ok(()) };
+        self.state.check_has_all_apps()?;
         let app = &preconditions.app;
         // Counting may wait for a new member, so it is done only if a version is expected.
         let is_counted = preconditions.if_version.is_some() && counts_versions(mesh).await;

@@ -25,6 +25,7 @@ impl Deployer {
         request: &RecordDeletion,
     ) -> Result<DeletionPlan, ApplyError> {
         let _one_by_one = self.declaring.lock().await;
+        self.state.check_has_all_apps()?;
         let mesh = self.state.mesh_started().map_err(|error| ApplyError::Node(error.message))?;
         let desired = self.refresher.fresh_desired_state();
         let site = request.site.as_ref();
@@ -62,6 +63,7 @@ impl Deployer {
         &self,
         StoreDeletion { store, site, .. }: StoreDeletion,
     ) -> Result<(), ApplyError> {
+        self.state.check_has_all_apps()?;
         if self.refresher.fresh_desired_state().declares_store(&store)
             && !self.is_unselected(&store, site.as_ref())
         {

@@ -36,6 +36,10 @@ pub async fn recover_moves(stores: Arc<StoreAdmin>, stop: CancellationToken) {
             () = stop.cancelled() => return,
             _ = interval.tick() => {}
         }
+        if stores.state.check_has_all_apps().is_err() {
+            continue;
+        }
+
         let handoffs = stores.keyvalue.handoffs().unwrap_or_default();
         settled.retain(|(store, attempt)| {
             matches!(handoffs.get(store), Some(Handoff::Moved { attempt: last, .. }) if last == attempt)
@@ -51,8 +55,8 @@ pub async fn recover_moves(stores: Arc<StoreAdmin>, stop: CancellationToken) {
             };
             let is_settled = key.as_ref().is_some_and(|key| settled.contains(key));
             let Ok(store) = name.parse::<ComponentId>() else { continue };
-            let is_home =
-                stores.home_of(&stores.state.desired(), &store) == Some(stores.state.id());
+            let is_home = stores.home_of(&stores.refresher.fresh_desired_state(), &store)
+                == Some(stores.state.id());
             if (is_settled && !is_home)
                 || stores.keyvalue.is_leaving(&name)
                 || stores.state.hold_of(&store).is_some()

@@ -151,6 +151,7 @@ impl StoreAdmin {
         store: &ComponentId,
         request: &DeleteStore,
     ) -> Result<StoreSize> {
+        self.state.check_has_all_apps()?;
         let (tables, name) = (&self.keyvalue, store.to_string());
         let desired = self.refresher.fresh_desired_state();
         let copies = OfficeCopies::of(&self.data_dir);

@@ -36,6 +36,7 @@ pub async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
     let founding_waits = Refusals::<FoundingWait>::default();
     loop {
         records.mark_unchanged();
+        let has_all_apps = host.state.check_has_all_apps().is_ok();
         let (desired, view) = (host.refresher.fresh_desired_state(), mesh.view());
         host.forget_deleted_leaders(&desired);
         let (has_strays, unfounded) =
@@ -44,7 +45,9 @@ pub async fn run(host: Arc<ReplicaHost>, mesh: Mesh, stop: CancellationToken) {
         for instance in unfounded {
             host.found(&desired, &view, instance, &founding_waits).await;
         }
-        host.forget_undeclared(&desired).await;
+        if has_all_apps {
+            host.forget_undeclared(&desired).await;
+        }
         host.histories_due.notify_one();
         // An update comes into force without a new record.
         let is_updating = desired.updates().any(|update| update.outcome.is_mixed());
@@ -263,13 +266,6 @@ impl ReplicaHost {
     /// Drops the notes of former replicas whose store is removed, or is an unreplicated one on another node. They would
     /// keep this node from becoming its home.
     async fn forget_undeclared(&self, desired: &DesiredState) {
-        // An app that waits for the records of this node's site is not removed.
-        let records = self.state.mesh().map(|mesh| mesh.records()).unwrap_or_default();
-        let mut apps = records.iter().filter_map(|record| record.app());
-        if apps.any(|app| desired.app(&app.name).is_none()) {
-            return;
-        }
-
         for group in self.all() {
             let is_over = group.with(|shared| !shared.owns_data);
             if is_over

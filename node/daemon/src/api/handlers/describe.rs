@@ -65,6 +65,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
             .filter_map(Site::of)
             .map(|(id, site)| (id, site.name))
             .collect(),
+        withheld_apps: mesh.records().withheld_apps().cloned().collect(),
         ..MeshSnapshot::describe_nodes(&view, state.id(), &certificate)
     };
     super::members::complete(&mut reply, mesh, &view, state.desired().closed_sites(), now);
@@ -103,6 +104,7 @@ impl MeshSnapshot<'_> {
             offline_sites: BTreeMap::new(),
             site_names: BTreeMap::new(),
             link_warnings: link_warnings(view),
+            withheld_apps: Vec::new(),
         }
     }
 }
