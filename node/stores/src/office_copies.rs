@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 use wattle_contracts::id::{CellName, ComponentId, Digest};
 use wattle_contracts::record::StoreInstance;
-use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_node_api::OfficeCopy;
 use wattle_node_local::data_dir::{DataDir, make_private_folder};
 use wattle_node_local::store_report::StoreSize;
@@ -67,9 +67,9 @@ pub struct About {
     /// The identity of the store, unless the site runs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<DataOrigin>,
-    /// The date of the latest report about the site's closing that had been made when it was taken.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub follows_report: Option<UnixMillis>,
+    /// The reports about the site's closing that had been made when it was taken.
+    #[serde(default, skip_serializing_if = "ReportDates::is_empty")]
+    pub reports: ReportDates,
 }
 
 /// An open generation.
@@ -223,8 +223,7 @@ impl Generation {
 
     /// Its description for operators. `name` is that of its copy.
     pub(crate) fn describe(&self, name: ComponentId) -> OfficeCopy {
-        let About { instance, cell, taken_ms, entries, origin, follows_report, .. } =
-            self.about.clone();
+        let About { instance, cell, taken_ms, entries, origin, reports, .. } = self.about.clone();
         OfficeCopy {
             name,
             instance,
@@ -233,7 +232,7 @@ impl Generation {
             size: StoreSize { entries, bytes: self.records.size() },
             log: origin.and_then(|it| it.last.map(|(term, index)| (it.epoch.0, term, index))),
             is_replica: false,
-            follows_report,
+            reports,
         }
     }
 

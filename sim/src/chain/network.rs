@@ -13,6 +13,7 @@ use wattle_contracts::record::{
 use wattle_mesh_core::bundles::{Lacking, Route, record_tags};
 use wattle_mesh_core::cells::role::CellRole;
 use wattle_mesh_core::records::{Output, RecordRefusal};
+use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_mesh_core::stores::CopyAge;
 
 use super::machine::{Power, labels_at};
@@ -25,6 +26,8 @@ pub(super) struct Stick {
     records: RecordBatch,
     /// The copy of the ship's store, on the way to the office.
     copy: Option<CopyAge>,
+    /// The reports about a closing that preceded the copy.
+    reports: ReportDates,
 }
 
 impl Run {
@@ -246,12 +249,13 @@ impl Run {
         }
 
         let copy = self.shops.get(&sender.cell).and_then(|it| it.store.copy_on(from, self.wall));
+        let reports = ReportDates::of(&sender.cell, sender.current());
         self.log.push(format!("{from} packs a stick for {to}"));
-        self.sticks.push(Stick { from, to, records, copy });
+        self.sticks.push(Stick { from, to, records, copy, reports });
     }
 
     pub(super) fn take_stick(&mut self, which: usize) {
-        let Stick { from, to, records, copy } = self.sticks.remove(which);
+        let Stick { from, to, records, copy, reports } = self.sticks.remove(which);
         let receiver = &self.machines[to];
         if receiver.power != Power::On || !receiver.admits(&self.machines[from], self.wall) {
             return;
@@ -261,7 +265,7 @@ impl Run {
         self.import(to, records);
         if let Some(copy) = copy {
             let site = self.machines[from].cell.clone();
-            self.shop(&site).store.take_copy(copy);
+            self.shop(&site).store.take_copy(copy, reports);
         }
     }
 }

@@ -16,7 +16,7 @@ use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::rollout::UpdateRequest;
 use wattle_mesh_core::roster::closing::{
-    CarriedCopy, ClosingFacts, ClosingMember, ClosingStep, DrainProgress, StoreSpread,
+    ClosingFacts, ClosingMember, ClosingStep, DrainProgress, ReportDates, StoreSpread,
 };
 use wattle_mesh_core::roster::rebuild::RebuildFacts;
 use wattle_mesh_core::roster::{MoveFacts, Roster};
@@ -421,14 +421,13 @@ impl Run {
             }
         };
 
-        let reported =
-            members.iter().filter_map(|it| report(*it)).map(|it| it.version.at.written());
-        let follows = shop.store.carried.map(|copy| copy.taken);
+        let reports = ReportDates::of(site, members.iter().filter_map(|it| report(*it)));
         let has_copy = shop.store.lengths.contains_key(&OFFICE);
         let spread = StoreSpread {
             is_offline: shop.is_ship,
             has_replica: has_copy,
-            carried: has_copy.then_some(CarriedCopy { follows, latest_report: reported.max() }),
+            is_carried: has_copy,
+            follows_reports: shop.store.carried_reports.follows(&reports),
             ..StoreSpread::default()
         };
         let is_founded = !shop.store.tills.is_empty();

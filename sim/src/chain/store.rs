@@ -12,6 +12,7 @@ use wattle_contracts::store_identity::Epoch;
 use wattle_contracts::trust::UnixMillis;
 use wattle_mesh_core::deployment::StoreStatus;
 use wattle_mesh_core::homes::HomeDirectory;
+use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_mesh_core::roster::rebuild::{LostStore, has_left};
 use wattle_mesh_core::stores::{CopyAge, Handover, LeavingReplica, newest_copy};
 
@@ -29,6 +30,8 @@ pub(super) struct Store {
     pub(super) lengths: BTreeMap<usize, usize>,
     /// The copy that a stick has brought to the office.
     pub(super) carried: Option<CopyAge>,
+    /// The reports that preceded that copy.
+    pub(super) carried_reports: ReportDates,
 }
 
 impl Store {
@@ -42,9 +45,12 @@ impl Store {
         Some(CopyAge { log: Some(log), taken, is_replica: false })
     }
 
-    pub(super) fn take_copy(&mut self, copy: CopyAge) {
+    pub(super) fn take_copy(&mut self, copy: CopyAge, reports: ReportDates) {
         let copies: Vec<CopyAge> = self.carried.into_iter().chain([copy]).collect();
         self.carried = newest_copy(&copies, |copy| *copy).copied();
+        if self.carried == Some(copy) {
+            self.carried_reports = reports;
+        }
         let (.., length) = self.carried.and_then(|copy| copy.log).unwrap();
         self.lengths.insert(OFFICE, length as usize);
     }

@@ -7,12 +7,13 @@
 //! The machines that an interrupted command has left may lack a quorum, and then withdraw their reports for good. So the
 //! command first records whose reports it has seen, and a repetition relies on that record.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::record::{
-    DrainReport, Record, RecordKey, SiteHandover, SiteRecord as _, StoreInstance,
+    DrainReport, Hlc, Record, RecordKey, SiteHandover, SiteRecord as _, StoreInstance,
 };
-use wattle_contracts::trust::UnixMillis;
 
 use crate::health::list;
 use crate::rights::Rights;
@@ -168,8 +169,10 @@ pub struct StoreSpread {
     pub is_offline: bool,
     /// Whether a replica elsewhere can be read now.
     pub has_replica: bool,
-    /// The office's copy, if it has one and the store has `office_copy`.
-    pub carried: Option<CarriedCopy>,
+    /// Whether the office has a copy, and the store has `office_copy`.
+    pub is_carried: bool,
+    /// Whether a copy [follows](ReportDates::follows) the present reports of all members.
+    pub follows_reports: bool,
     /// The number of its voters in the site.
     pub voters_inside: usize,
     /// The number of its voters elsewhere.
@@ -186,24 +189,38 @@ impl StoreSpread {
             return if keeps_quorum { StoreFate::Serves } else { StoreFate::LosesQuorum };
         }
 
-        match (self.is_offline, self.carried) {
+        match (self.is_offline, self.is_carried) {
             (false, _) if self.has_replica => StoreFate::Copied,
-            (true, Some(copy)) if copy.follows < copy.latest_report => StoreFate::CopiedEarlier,
-            (true, Some(_)) => StoreFate::Copied,
+            (true, true) if self.follows_reports => StoreFate::Copied,
+            (true, true) => StoreFate::CopiedEarlier,
             _ => StoreFate::Lost,
         }
     }
 }
 
-/// The dates of reports that tell whether a copy from a bundle has the site's last writes.
+/// The date of each machine's report about the closing of one site.
 ///
-/// The reports may arrive without the copy: over a line, or in a bundle that had no room for it.
-#[derive(Debug, Clone, Copy)]
-pub struct CarriedCopy {
-    /// The latest report that the site's node had when it took the copy.
-    pub follows: Option<UnixMillis>,
-    /// The latest report of a member.
-    pub latest_report: Option<UnixMillis>,
+/// The reports may arrive without a store's copy: over a line, or in a bundle that had no room for it. So a copy states
+/// the reports that its node had before it read the store.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportDates(BTreeMap<NodeId, Hlc>);
+
+impl ReportDates {
+    /// The dates of the reports about `site` among `records`.
+    pub fn of<'a>(site: &CellName, records: impl IntoIterator<Item = &'a Record>) -> Self {
+        let reports = records.into_iter().filter(|record| DrainReport::of(record, site).is_some());
+        Self(reports.map(|report| (report.version.writer, report.version.at)).collect())
+    }
+
+    /// Whether there is no report.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether these include each report of `others`, or a later one of the same machine.
+    pub fn follows(&self, others: &Self) -> bool {
+        others.0.iter().all(|(node, date)| self.0.get(node) >= Some(date))
+    }
 }
 
 /// The next step of a closing.
@@ -441,16 +458,28 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_from_a_bundle_is_old_unless_it_was_taken_after_the_latest_report() {
-        let fate = |follows: Option<u64>, latest_report: Option<u64>| {
-            let carried = Some(CarriedCopy {
-                follows: follows.map(UnixMillis),
-                latest_report: latest_report.map(UnixMillis),
-            });
-            StoreSpread { is_offline: true, carried, ..Default::default() }.fate()
+    fn a_copy_from_a_bundle_is_old_unless_it_follows_the_report_of_each_machine() {
+        let dates = |all: &[(u8, u64)]| {
+            let date = |(number, millis): &(u8, u64)| {
+                (NodeId::from_bytes([*number; 32]), Hlc { millis: *millis, counter: 0 })
+            };
+            ReportDates(all.iter().map(date).collect())
         };
-        assert_eq!([fate(None, Some(2)), fate(Some(1), Some(2))], [StoreFate::CopiedEarlier; 2]);
-        assert_eq!([fate(None, None), fate(Some(2), Some(2))], [StoreFate::Copied; 2]);
+        let fate = |of_copy: &[(u8, u64)]| {
+            // The clock of the second machine is behind.
+            let follows_reports = dates(of_copy).follows(&dates(&[(1, 9), (2, 5)]));
+            StoreSpread {
+                is_offline: true,
+                is_carried: true,
+                follows_reports,
+                ..Default::default()
+            }
+            .fate()
+        };
+        for old in [&[][..], &[(1, 9)], &[(1, 9), (2, 4)]] {
+            assert_eq!(fate(old), StoreFate::CopiedEarlier, "{old:?}");
+        }
+        assert_eq!(fate(&[(1, 9), (2, 5), (3, 1)]), StoreFate::Copied);
     }
 
     #[test]
@@ -459,8 +488,8 @@ mod tests {
         assert_eq!(tiebreaker.fate(), StoreFate::Copied);
         assert_eq!(StoreSpread { is_offline: true, ..tiebreaker }.fate(), StoreFate::Lost);
 
-        let carried = Some(CarriedCopy { follows: None, latest_report: None });
-        assert_eq!(StoreSpread { carried, ..Default::default() }.fate(), StoreFate::Lost);
+        let carried = StoreSpread { is_carried: true, follows_reports: true, ..Default::default() };
+        assert_eq!(carried.fate(), StoreFate::Lost);
     }
 
     #[test]

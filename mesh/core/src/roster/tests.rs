@@ -13,7 +13,7 @@ use wattle_contracts::trust::{
     NodeCertificate,
 };
 
-use super::closing::DrainProgress;
+use super::closing::{ClosingFacts, ClosingMember, ClosingStep, DrainProgress};
 use super::*;
 
 const AUTHORITY: u8 = 1;
@@ -94,13 +94,26 @@ fn site_ids(roster: &Roster) -> Vec<&str> {
     roster.sites().map(|(id, _)| id.as_str()).collect()
 }
 
-/// The progress of north, whose members are 2 and 3 unless `records` change that.
-fn progress_of_north(records: &[Record]) -> DrainProgress {
+/// The closed site north, whose members are 2 and 3 unless `records` change that.
+fn closed_north(records: &[Record]) -> ClosingFacts {
     let mut all = Vec::from([2, 3].map(|member| admission(member, 40, &[("cell", "north")])));
     all.extend_from_slice(records);
-    let members: Vec<NodeId> = roster(&all).members().map(|(node, _)| node).collect();
+    let nodes: Vec<NodeId> = roster(&all).members().map(|(node, _)| node).collect();
     let get = |key: &RecordKey| all.iter().find(|record| record.key == *key);
-    DrainProgress::of(&cell("north"), &members, &rights(&all), get)
+    let progress = DrainProgress::of(&cell("north"), &nodes, &rights(&all), get);
+
+    let member = |node| ClosingMember {
+        node,
+        name: String::new(),
+        can_drain: true,
+        backlog: Default::default(),
+    };
+    let members = nodes.into_iter().map(member).collect();
+    ClosingFacts { is_closed: true, progress, members, ..Default::default() }
+}
+
+fn progress_of_north(records: &[Record]) -> DrainProgress {
+    closed_north(records).progress
 }
 
 fn drain_report(member: u8, remaining: Option<&str>) -> Record {
@@ -221,6 +234,27 @@ fn the_right_of_a_renewer_is_reported_from_a_month_before_its_end_until_it_is_wi
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn a_closing_revokes_only_members_that_have_all_reported_or_are_all_in_a_begun_handover(
+        reports in prop::collection::btree_map(2..5_u8, any::<bool>(), 0..=3),
+        revoked in prop::collection::btree_set(2..5_u8, 0..=2),
+        listed in prop::collection::btree_set(2..5_u8, 0..=3),
+    ) {
+        let mut records = vec![admission(4, 40, &[("cell", "north")])];
+        for (member, is_drained) in &reports {
+            records.push(drain_report(*member, (!is_drained).then_some("messages wait")));
+        }
+        records.extend(revoked.iter().map(|member| revocation(Revoked::Node(node(*member)))));
+        let handover = SiteHandover { drained: listed.iter().map(|member| node(*member)).collect() };
+        records.push(sign(AUTHORITY, SiteHandover::key(&cell("north")), handover.to_body()));
+
+        let left = || (2..5_u8).filter(|member| !revoked.contains(member));
+        let have_reported = left().all(|member| reports.get(&member) == Some(&true));
+        let has_begun = left().all(|member| listed.contains(&member)) && !listed.is_disjoint(&revoked);
+        let step = closed_north(&records).next_step(false);
+        prop_assert_eq!(matches!(step, Ok(ClosingStep::Revoke { .. })), have_reported || has_begun);
+    }
 
     #[test]
     fn the_order_of_the_records_does_not_change_the_roster(

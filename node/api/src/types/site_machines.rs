@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{Labels, NodeId};
 use wattle_contracts::record::{DrainReport, SiteRebuild};
 use wattle_mesh_core::roster::PendingMove;
-use wattle_mesh_core::roster::closing::DrainProgress;
+use wattle_mesh_core::roster::closing::{DrainProgress, ReportDates};
 use wattle_mesh_core::statement::Backlog;
 
 /// The present and the former machines of one site.
@@ -18,6 +18,8 @@ pub struct SiteMachines {
     pub revoked: BTreeMap<NodeId, Labels>,
     /// The progress of its members in handing everything over.
     pub progress: DrainProgress,
+    /// The dates of their reports.
+    pub reports: ReportDates,
     /// Whether a stick sets up machines for it, and none is known to have joined with the latest one.
     pub has_unanswered_stick: bool,
     /// The unfinished moves from it and to it.
@@ -37,6 +39,4 @@ pub struct Handover {
     pub backlog: Backlog,
     /// Its last report, once it has learnt that its site is closed.
     pub report: Option<DrainReport>,
-    /// The time of that by the site's clock, in milliseconds since the Unix epoch.
-    pub reported_at: Option<u64>,
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, CellName, ComponentId, NodeId};
 use wattle_contracts::record::{Record, RecordBody, StoreDeletion, StoreInstance, StoreSite};
 use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_mesh_core::stores::CopyAge;
 use wattle_node_local::store_report::{Damage, StoreSize};
 
@@ -88,9 +89,9 @@ pub struct OfficeCopy {
     /// Whether it is the data of a replica, such as a tiebreaker.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replica: bool,
-    /// The date of the latest report about its site's closing that had been made when it was taken.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub follows_report: Option<UnixMillis>,
+    /// The reports about its site's closing that had been made when a bundle took it.
+    #[serde(default, skip_serializing_if = "ReportDates::is_empty")]
+    pub reports: ReportDates,
 }
 
 impl OfficeCopy {

@@ -3,8 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{ProviderSpec, StoreSite};
-use wattle_contracts::trust::UnixMillis;
-use wattle_mesh_core::roster::closing::{CarriedCopy, StoreFate, StoreSpread};
+use wattle_mesh_core::roster::closing::{StoreFate, StoreSpread};
 use wattle_node_api::{
     Client, DeclaredStore, MemberInfo, MemberStatus, NodesReply, OfficeCopy, ReplicaRole,
     RosterSiteInfo, SiteMachines, SitesReply,
@@ -148,15 +147,12 @@ impl Survey {
         let is_inside =
             |node: NodeId| self.has_member(node) || self.machines.revoked.contains_key(&node);
         let has_copy = store.copy.is_some();
-        let reports = self.machines.members.values().filter_map(|member| member.reported_at);
-        let carried = CarriedCopy {
-            follows: store.copies.iter().filter_map(|copy| copy.follows_report).max(),
-            latest_report: reports.max().map(UnixMillis),
-        };
+        let is_current = |copy: &OfficeCopy| copy.reports.follows(&self.machines.reports);
         let copied = StoreSpread {
             is_offline: self.site.offline,
             has_replica: store.copies.iter().any(|copy| copy.is_replica),
-            carried: (has_copy && store.spec.office_copy).then_some(carried),
+            is_carried: has_copy && store.spec.office_copy,
+            follows_reports: store.copies.iter().any(is_current),
             ..StoreSpread::default()
         };
 

@@ -15,11 +15,11 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use wattle_contracts::bundle::{CargoKind, Holding, Section};
 use wattle_contracts::id::{ComponentId, Digest, NodeId};
-use wattle_contracts::record::{DrainReport, ProviderSpec, StoreInstance};
-use wattle_contracts::trust::UnixMillis;
+use wattle_contracts::record::{ProviderSpec, StoreInstance};
 use wattle_contracts::wire;
 use wattle_mesh_core::bundles::Route;
 use wattle_mesh_core::desired_state::{DesiredState, Target};
+use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_node_base::state::NodeState;
 use wattle_node_stores::data_access::{DataAccess, DataOrigin};
 
@@ -47,8 +47,8 @@ enum Step {
 struct Preface {
     /// The identity of the store.
     origin: Option<DataOrigin>,
-    /// The date of the latest report about the site's closing that the packing node had before it read the store.
-    follows_report: Option<UnixMillis>,
+    /// The reports about the site's closing that the packing node had before it read the store.
+    reports: ReportDates,
 }
 
 /// Carries copies of stores from a site to its office.
@@ -178,16 +178,14 @@ impl Cargo for StoreCopyCargo {
             let base = newest(&turn.known.theirs, name, |node| !turn.known.away.contains(&node));
             let folder = self.folder.join(PIECES).join(Digest::of(name.as_bytes()).hex());
             let records = self.state.mesh_started()?.records();
-            let reports =
-                records.iter().filter(|it| DrainReport::of(it, &turn.route.site).is_some());
-            let follows_report = reports.map(|report| report.version.at.written()).max();
+            let reports = ReportDates::of(&turn.route.site, records.iter());
 
             let packer = pack::Packer {
                 data: self.data.clone(),
                 store,
                 folder,
                 base: base.map(|(_, id)| id),
-                follows_report,
+                reports,
             };
             Ok(produce(move |out| async move { spawn_blocking(move || packer.pack(&out)).await? }))
         })

@@ -43,7 +43,7 @@ pub(super) struct HeldCopy {
 }
 
 enum CopyData {
-    Carried(Generation),
+    Carried(Box<Generation>),
     Replica(ReplicaData),
 }
 
@@ -61,7 +61,7 @@ impl DataAccess {
     pub(super) fn copy_named(&self, name: &ComponentId) -> Option<HeldCopy> {
         if let Some(current) = self.copies.current(name) {
             let description = current.describe(name.clone());
-            return Some(HeldCopy { description, data: CopyData::Carried(current) });
+            return Some(HeldCopy { description, data: CopyData::Carried(Box::new(current)) });
         }
         let (replica, description) = self.providers.replicas().copy_named(name)?;
         Some(HeldCopy { description, data: CopyData::Replica(replica) })
@@ -96,10 +96,10 @@ impl DataAccess {
     /// One attempt of [`Self::open_copy`]; `None` if the copy has changed meanwhile.
     async fn read_copy(&self, copy: HeldCopy) -> Result<Option<OpenCopy>> {
         let replica = match copy.data {
-            CopyData::Carried(current) => return Ok(Some((current, None))),
+            CopyData::Carried(current) => return Ok(Some((*current, None))),
             CopyData::Replica(replica) => replica,
         };
-        let OfficeCopy { name, instance, cell, taken_ms, log, .. } = copy.description;
+        let OfficeCopy { name, instance, cell, taken_ms, log, reports, .. } = copy.description;
         let completed = self.uploads.scratch()?;
         let replicas = self.providers.replicas();
         let (storage, (contract, data)) = match replica {
@@ -132,16 +132,8 @@ impl DataAccess {
                     _ => bail!("the reading of the replica was interrupted"),
                 }
             };
-            let about = |id| About {
-                instance,
-                cell,
-                contract,
-                taken_ms,
-                entries,
-                id,
-                origin,
-                follows_report: None,
-            };
+            let about =
+                |id| About { instance, cell, contract, taken_ms, entries, id, origin, reports };
             Ok((draft.finish(about)?, Some(scratch)))
         };
         let opened = spawn_blocking(write).await??;

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result};
 use tokio::task::spawn_blocking;
 use wattle_contracts::id::{CellName, ComponentId, Digest};
 use wattle_contracts::record::ProviderKind;
+use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_node_api::{KeptCopyInfo, OfficeCopy};
 use wattle_node_local::store_report::StoreSize;
 use wattle_node_providers::error::BackendError;
@@ -70,7 +71,7 @@ impl LocalReplica {
             size: StoreSize::default(),
             log: Some((status.lineage.epoch().0, status.last.term, status.last.index)),
             is_replica: true,
-            follows_report: None,
+            reports: ReportDates::default(),
         })
     }
 }
@@ -111,7 +112,7 @@ impl ReplicaHost {
                 size: StoreSize::default(),
                 log: one.log,
                 is_replica: true,
-                follows_report: None,
+                reports: ReportDates::default(),
             };
             Some((
                 ReplicaData::SetAside { storage: one.name, contract: note.contract.clone() },

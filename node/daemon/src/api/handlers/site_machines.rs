@@ -13,7 +13,7 @@ use wattle_contracts::record::{
 };
 use wattle_contracts::wire::{OPEN_RECORDS, RELEASE_0_4};
 use wattle_mesh_core::homes::HomeDirectory;
-use wattle_mesh_core::roster::closing::DrainProgress;
+use wattle_mesh_core::roster::closing::{DrainProgress, ReportDates};
 use wattle_mesh_core::statement::Backlog;
 use wattle_mesh_net::{Mesh, WallClock};
 use wattle_node_api::{Handover, SiteMachines};
@@ -53,13 +53,14 @@ fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
             can_drain: !behind.contains(&node),
             backlog,
             report: record.and_then(|record| DrainReport::of(record, id)),
-            reported_at: record.map(|record| record.version.at.written().0),
         }
     };
     let roster = mesh.roster();
     let nodes: Vec<NodeId> = roster.members_of(id).map(|(node, _)| node).collect();
     let members: BTreeMap<_, _> = nodes.iter().map(|node| (*node, handover(*node))).collect();
     let progress = DrainProgress::of(id, &nodes, &mesh.rights(), |key| records.get(key));
+    let reports = nodes.iter().filter_map(|node| records.get(&DrainReport::key(*node)));
+    let reports = ReportDates::of(id, reports);
 
     let directory = HomeDirectory::read(records.iter());
     let revoked: BTreeMap<_, _> =
@@ -78,5 +79,14 @@ fn machines_of(mesh: &Mesh, id: &CellName) -> SiteMachines {
 
     let mut outdated = mesh.behind(OPEN_RECORDS, now);
     outdated.retain(|node| !members.contains_key(node));
-    SiteMachines { members, revoked, progress, has_unanswered_stick, moves, rebuild, outdated }
+    SiteMachines {
+        members,
+        revoked,
+        progress,
+        reports,
+        has_unanswered_stick,
+        moves,
+        rebuild,
+        outdated,
+    }
 }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use tokio::runtime::Handle;
 use wattle_contracts::id::{ComponentId, Digest};
-use wattle_contracts::trust::UnixMillis;
+use wattle_mesh_core::roster::closing::ReportDates;
 use wattle_node_api::DataLine;
 use wattle_node_local::data_dir::{make_private_folder, replace_file};
 use wattle_node_local::timestamp;
@@ -37,8 +37,8 @@ pub(super) struct Packer {
     pub(super) folder: PathBuf,
     /// The id of the office's copy.
     pub(super) base: Option<Digest>,
-    /// The date of the latest report about the site's closing.
-    pub(super) follows_report: Option<UnixMillis>,
+    /// The reports about the site's closing that this node has.
+    pub(super) reports: ReportDates,
 }
 
 /// Joins adjacent pieces into steps, and sends nothing before the first difference.
@@ -72,7 +72,7 @@ impl Packer {
             )
         };
         // A closing waits for a copy that follows the reports, so even an unchanged store must answer.
-        let may_skip = self.follows_report.is_none();
+        let may_skip = self.reports.is_empty();
         // Another node has packed the office's copy, which may still be current.
         if may_skip && self.base.is_some() && base_at.is_none() {
             let (_, _, list) = self.read(|_, _| Ok(()))?;
@@ -87,7 +87,7 @@ impl Packer {
             (pieces(&base_list).collect(), pieces(&base_list));
         let begin = Some(Step::Begin { taken_ms: timestamp::now().0, base });
         let origin = self.data.origin_of(&self.store);
-        let preface = serde_json::to_vec(&Preface { origin, follows_report: self.follows_report })?;
+        let preface = serde_json::to_vec(&Preface { origin, reports: self.reports.clone() })?;
         let mut steps = Steps { out, begin, preface, kept: None, added: Vec::new() };
         let (id, entries, list) = self.read(|tag, piece| {
             // A piece may occur several times, and an unchanged store must be one range.

@@ -32,7 +32,7 @@ pub(super) fn take(
         bail!("the copy has no beginning")
     };
     ensure!(state.hold(&instance) != Some(StoreHold::Deleted), "{}", StoreHold::Deleted);
-    let Preface { origin, follows_report } = serde_json::from_slice(&preface).unwrap_or_default();
+    let Preface { origin, reports } = serde_json::from_slice(&preface).unwrap_or_default();
     if origin.as_ref().is_some_and(|it| it.incarnation < state.data_incarnation(&instance)) {
         let warning = format!(
             "the copy of {instance} was not kept: it is of a deleted store, whose data the site sets aside with the next bundle"
@@ -72,16 +72,8 @@ pub(super) fn take(
                         file.display()
                     ));
                 }
-                let about = About {
-                    instance,
-                    cell,
-                    contract,
-                    taken_ms,
-                    entries,
-                    id,
-                    origin,
-                    follows_report,
-                };
+                let about =
+                    About { instance, cell, contract, taken_ms, entries, id, origin, reports };
                 let is_intact = draft.commit(&about, base)?;
                 // A damaged base is set aside, so that the next inventory no longer names it.
                 base.filter(|_| !is_intact).map(|base| base.verify()).transpose()?;
