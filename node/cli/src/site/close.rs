@@ -171,7 +171,7 @@ impl Close {
                 )),
             });
         }
-        lines.extend(survey.forks().map(|name| format!("The writes in `{name}` are LOST.")));
+        lines.extend(survey.forks().iter().map(|name| format!("The writes in `{name}` are LOST.")));
         lines.push(
             "Messages that wait for the site are dropped, and its unused invitations admit nobody."
                 .into(),
@@ -282,7 +282,7 @@ fn facts(survey: &Survey) -> ClosingFacts {
         awaits_first_bundle: machines.has_unanswered_stick && site.members.is_empty(),
         members: machines.members.iter().map(member).collect(),
         stores: fates.collect(),
-        forks: survey.forks().cloned().collect(),
+        forks: survey.forks().into_iter().collect(),
     }
 }
 

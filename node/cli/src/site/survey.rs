@@ -1,5 +1,7 @@
 //! Collects the facts about a site whose machines are to be revoked: those machines, its stores, and their copies.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Result, bail, ensure};
 use wattle_contracts::id::{CellName, ComponentId, Labels, NodeId};
 use wattle_contracts::record::{ProviderSpec, StoreSite};
@@ -179,9 +181,9 @@ impl Survey {
     }
 
     /// The names of the other histories of its stores that the members have set aside.
-    pub(super) fn forks(&self) -> impl Iterator<Item = &ComponentId> {
+    pub(super) fn forks(&self) -> BTreeSet<ComponentId> {
         let all = self.stores.iter().flat_map(|store| &store.declared.identity.forks);
-        all.filter(|fork| self.has_member(fork.node)).map(|fork| &fork.kept_as)
+        all.filter(|fork| self.has_member(fork.node)).map(|fork| fork.kept_as.clone()).collect()
     }
 }
 

@@ -211,7 +211,8 @@ pub(super) async fn stored_in(
     rows.retain(|row| match &row.office_copy {
         Some(copy) => scope.site.is_none() || office_copy::is_of(copy, scope.site.as_ref()),
         None => {
-            scope.has_node(row.node)
+            // A site without machines may have nothing left but data that the office has set aside.
+            (scope.has_node(row.node) || row.kept.is_some())
                 && scope.has_data(row.site.as_ref(), labels.get(&row.node).copied())
         }
     });
