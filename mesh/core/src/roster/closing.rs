@@ -169,7 +169,7 @@ pub struct StoreSpread {
     pub is_offline: bool,
     /// Whether a replica elsewhere can be read now.
     pub has_replica: bool,
-    /// Whether the office has a copy, and the store has `office_copy`.
+    /// Whether the store has `office_copy`, and a bundle has brought a copy, which shows that the site knows of that.
     pub is_carried: bool,
     /// Whether a copy [follows](ReportDates::follows) the present reports of all members.
     pub follows_reports: bool,
@@ -278,9 +278,9 @@ pub enum ClosingRefusal {
     OldNodes(String),
     /// A store's data would be gone.
     #[error(
-        "{0} has no current copy elsewhere that can be reached: give it a `tiebreaker`, or an \
-         `office_copy` if the site is offline, or move it; or save it at the site (wattle store \
-         backup), and add --abandon-stores"
+        "{0} has no current copy elsewhere that can be reached: give it a `tiebreaker`, or at an \
+         offline site an `office_copy` and bring a bundle back, or move it; or save it at the site \
+         (wattle store backup), and add --abandon-stores"
     )]
     OnlyCopy(StoreInstance),
     /// The reports have arrived without the copy.
