@@ -79,6 +79,12 @@ impl Run {
             }
         }
 
+        // Until the office has seen a moved till at its new site, it refuses to close or rebuild the old one, however
+        // long the new one stays dark. That wait is by design, so it ends here with the faults.
+        for number in self.running() {
+            self.describe(number);
+        }
+
         let candidates: Vec<CellName> =
             self.shops.keys().filter(|it| self.may_stay_dark(it)).cloned().collect();
         let dark = candidates.into_iter().choose(&mut self.rng);
