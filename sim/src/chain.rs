@@ -37,7 +37,7 @@ use crate::stores::seeds;
 const STEPS: usize = 40;
 
 /// The seeds that have found a fault. They join the sample of the tests.
-const REGRESSIONS: [u64; 7] = [108, 185, 571, 770, 1212, 1542, 1897];
+const REGRESSIONS: [u64; 8] = [108, 119, 185, 571, 770, 1212, 1542, 1897];
 
 /// The time that one round of all machines takes.
 const ROUND: Duration = Duration::from_secs(5);
@@ -284,7 +284,7 @@ fn office_cell() -> CellName {
 fn a_year_of_steps_in_any_order_loses_no_sale_and_leaves_no_site_behind() {
     let failed = |seed| Some((seed, Run::new(seed, None).run().violation?));
     let is_sample = std::env::var_os("WATTLE_MODEL_SEEDS").is_none();
-    let all = seeds(8).chain(REGRESSIONS.into_iter().filter(|_| is_sample));
+    let all = seeds(7).chain(REGRESSIONS.into_iter().filter(|_| is_sample));
     let found: Vec<_> = Remembered::default().during(|| all.filter_map(failed).collect());
     let Some((seed, _)) = found.first() else { return };
 
@@ -299,15 +299,15 @@ fn each_oracle_catches_its_mutant() {
     use Mutant::*;
     let known = [
         (RevokesBeforeDrain, Oracle::Books, 2),
-        (RebuildsEmpty, Oracle::Store, 9),
-        (ForgetsHandled, Oracle::BookedOnce, 1),
+        (RebuildsEmpty, Oracle::Store, 11),
+        (ForgetsHandled, Oracle::BookedOnce, 2),
         (KeepsFormerLabels, Oracle::OwnSite, 1),
-        (StickCarriesAll, Oracle::Privacy, 1),
-        (ForgetsClosedIds, Oracle::Ids, 2),
+        (StickCarriesAll, Oracle::Privacy, 3),
+        (ForgetsClosedIds, Oracle::Ids, 9),
         (AppClockIsWrong, Oracle::Window, 1),
-        (UpgradeIgnoresWindow, Oracle::Window, 1),
+        (UpgradeIgnoresWindow, Oracle::Window, 2),
         (AppClockStands, Oracle::Newest, 1),
-        (WaitsForDarkSite, Oracle::Unblocked, 3),
+        (WaitsForDarkSite, Oracle::Unblocked, 4),
         (NamesStayAtOffice, Oracle::Roster, 1),
     ];
     for (mutant, oracle, first) in known {

@@ -16,7 +16,8 @@ use wattle_mesh_core::offline::OfflineSites;
 use wattle_mesh_core::rights::Rights;
 use wattle_mesh_core::rollout::UpdateRequest;
 use wattle_mesh_core::roster::closing::{
-    ClosingFacts, ClosingMember, ClosingStep, DrainProgress, ReportDates, StoreSpread,
+    ClosingFacts, ClosingMember, ClosingRefusal, ClosingStep, DrainProgress, ReportDates,
+    StoreSpread,
 };
 use wattle_mesh_core::roster::rebuild::RebuildFacts;
 use wattle_mesh_core::roster::{MoveFacts, Roster};
@@ -379,7 +380,15 @@ impl Run {
         }
 
         let skips_checks = abandons || self.is_broken(Mutant::RevokesBeforeDrain);
-        let step = self.closing_facts(site).next_step(skips_checks);
+        let facts = self.closing_facts(site);
+        let step = match facts.next_step(skips_checks) {
+            // No stick brings a store that has burnt, so the operator adds `--abandon-stores`. The site has drained,
+            // so the oracles excuse nothing for that.
+            Err(ClosingRefusal::OldCopy(_)) if self.shops[site].needs_rebuild => {
+                facts.next_step(true)
+            }
+            step => step,
+        };
         self.log.push(format!("site close {site}, abandoning {abandons}: {step:?}"));
         match step {
             Ok(ClosingStep::Record) => {
