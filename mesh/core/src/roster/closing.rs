@@ -287,7 +287,7 @@ pub enum ClosingRefusal {
     #[error(
         "its messages are delivered, but the office's copy of {0} may lack the last writes: bring \
          one more bundle from the site, with room for that copy; or save the store at the site \
-         (wattle store backup), and add --abandon-stores"
+         (wattle store backup) unless it is lost there, and add --abandon-stores"
     )]
     OldCopy(StoreInstance),
     /// A member has writes that neither the store nor its copy has.
