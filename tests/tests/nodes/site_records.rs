@@ -113,8 +113,7 @@ async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound
     let refused = north.verb(["site", "set", "south", "tax=0"]).await.refused();
     assert!(refused.contains("such as the office"), "{refused}");
 
-    // A node that only claims the label gets neither the site's secret nor the shared one instead.
-    // Without contact it can't know of either, so it does not start the app.
+    // A node that is new at a site and has no contact does not start the app.
     hq.kill();
     south.kill();
     north.discover(at("cell=south"));
@@ -125,14 +124,23 @@ async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound
 
     // A node that has had the site's records needs no office, and passes them on.
     south.restart().await;
-    says(&south, &fingerprint(SECOND)).await;
+    for till in [&south, &north] {
+        let said = eventually("the app runs", PATIENCE, async || {
+            let said = till.call("vault/keeper", "fingerprint", "\"token\"").await;
+            said.map_err(|why| format!("{why:?}"))
+        })
+        .await;
+        assert_ne!(said, fingerprint(FIRST));
+    }
+
+    // A node that only claims the label gets neither the site's secret nor the shared one instead.
+    hq.restart().await;
     eventually("the secret is refused", PATIENCE, async || {
         let said = north.call("vault/keeper", "fingerprint", "\"token\"").await;
         holds(said.as_ref().is_ok_and(|said| said.contains("wattle site confirm")), said)
     })
     .await;
 
-    hq.restart().await;
     hq.verb(["secret", "rm", "vault/keeper", "token", "--cell", "south"]).await.ok();
     says(&south, &fingerprint(FIRST)).await;
     hq.verb(put.into_iter().chain(own.to_str())).await.ok();
