@@ -55,7 +55,7 @@ impl Run {
     }
 
     /// The office's roster, with the labels that it has last seen on each machine.
-    fn roster(&self) -> Roster {
+    pub(super) fn roster(&self) -> Roster {
         let office = &self.machines[OFFICE];
         let described = self.descriptions.iter().map(|(node, it)| (node, it.clone()));
         Roster::of(office.current(), office.rights(), described)

@@ -8,7 +8,7 @@ use wattle_contracts::record::{
     RecordKey, SiteRecord as _, SiteValues, UpdateVerdicts, UpgradeReport,
 };
 
-use super::machine::Power;
+use super::machine::{Machine, Power};
 use super::sales::subject_of;
 use super::updates::WINDOW;
 use super::{OFFICE, Run};
@@ -79,12 +79,6 @@ impl Run {
             }
         }
 
-        // Until the office has seen a moved till at its new site, it refuses to close or rebuild the old one, however
-        // long the new one stays dark. That wait is by design, so it ends here with the faults.
-        for number in self.running() {
-            self.describe(number);
-        }
-
         let candidates: Vec<CellName> =
             self.shops.keys().filter(|it| self.may_stay_dark(it)).cloned().collect();
         let dark = candidates.into_iter().choose(&mut self.rng);
@@ -98,12 +92,18 @@ impl Run {
         self.check_sales();
     }
 
-    /// Whether no other site has a reason to wait for `site`: it is no pilot, and no till is on its way from it.
+    /// Whether no other site has a reason to wait for `site`: it is no pilot, and none of its tills is between two sites as
+    /// far as the office knows. Such a till may have data of the other site, which is neither closed nor rebuilt meanwhile.
     fn may_stay_dark(&self, site: &CellName) -> bool {
         let office = &self.machines[OFFICE];
         let mut tills = self.machines.iter().filter(|it| it.cell == *site && it.power == Power::On);
+        let roster = self.roster();
+        let is_settled = |till: &Machine| {
+            office.site_of(till.id).as_ref() == Some(site)
+                && roster.pending_moves().iter().all(|pending| pending.node != till.id)
+        };
         office.upgrade().is_none_or(|(_, upgrade)| !upgrade.pilots.contains(site))
-            && tills.all(|till| office.site_of(till.id).as_ref() == Some(site))
+            && tills.all(is_settled)
     }
 
     /// Lets nights pass until nothing is pending outside the `dark` site. Returns what still is after the last.
