@@ -18,7 +18,7 @@ use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
     BACKUP_STORE_QUESTION, COPY_IS_READ_ONLY, Client, ClientError, DataLine, KEY_VALUE_QUESTION,
-    MemberStatus, NodeInfo, NodesReply, OfficeCopy, SQL_QUESTION,
+    MemberStatus, NODE_IS_REVOKED, NodeInfo, NodesReply, OfficeCopy, SQL_QUESTION,
 };
 use wattle_node_local::input::read_file;
 
@@ -201,7 +201,13 @@ impl StoreArgs {
             || format!("the response of {} was interrupted, so the outcome is unknown", on_node());
         loop {
             match lines.try_next().await.with_context(interrupted)?.with_context(interrupted)? {
-                DataLine::Done => return Ok(copy),
+                DataLine::Done => {
+                    // Its stores still respond, so that their data can be saved.
+                    if nodes.is_told_revoked() {
+                        eprintln!("wattle: warning: {NODE_IS_REVOKED}");
+                    }
+                    return Ok(copy);
+                }
                 DataLine::Failed(why) if !has_begun && Reason::NotLeading.matches(&why) => {
                     bail!(NotBegun)
                 }

@@ -215,7 +215,7 @@ pub(crate) fn find_site<'a>(app: &'a AppInfo, wanted: &SiteLabel) -> Result<&'a 
         known if known.is_empty() => "it has no site yet".into(),
         known => format!("its sites are {known}"),
     };
-    bail!("this node knows no site {wanted} of `{}`; {known}", app.name)
+    bail!("this node knows no open site {wanted} of `{}`; {known}; see: wattle site ls", app.name)
 }
 
 /// Whether the log may explain something: a failure at a site that has contact.

@@ -264,6 +264,11 @@ async fn a_shop_that_is_closed_while_it_is_cut_off_still_delivers_its_last_sales
     })
     .await;
     assert_eq!(till.request("POST", "localhost", "/sell/tea").await.0, 404);
+    eventually("the till warns that its writes go nowhere", PATIENCE, async || {
+        let answer = till.wattle(&["sql", "chain/shop", "SELECT 1"]).await;
+        holds(answer.stderr.contains("warning: this node was revoked"), answer)
+    })
+    .await;
     let booked = run(&["sql", "chain/books", "--csv", "SELECT receipt FROM sales"]).await.ok();
     assert!(sold.iter().all(|receipt| booked.contains(receipt)), "{sold:?} in {booked}");
 

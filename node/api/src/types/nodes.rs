@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use wattle_contracts::id::{AppName, CellName, ComponentId, Labels, NodeId, SiteName};
 use wattle_contracts::record::OfflineSite;
+use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::line;
 use wattle_mesh_core::roster::SiteTitles;
 
@@ -84,6 +85,12 @@ impl NodesReply {
             "this node sees only its own site and the central ones; for the other sites, run this \
              command at a central site, such as the office",
         )
+    }
+
+    /// Whether a member has refused the responding node as revoked.
+    pub fn is_told_revoked(&self) -> bool {
+        let mut refusals = self.refused_by.iter();
+        refusals.any(|one| !one.other_mesh && Reason::NodeRevoked.matches(&one.reason))
     }
 
     /// The timeout of one exchange with the most distant of the live nodes, which is `base` on a local network.

@@ -10,7 +10,6 @@ use futures::TryStreamExt as _;
 use serde_json::json;
 use wattle_contracts::id::{ComponentId, NodeId};
 use wattle_contracts::record::{ProviderSpec, ReplicationMode, StoreInstance};
-use wattle_contracts::wire::reasons::Reason;
 use wattle_mesh_core::desired_state::Target;
 use wattle_mesh_core::routing::carries;
 use wattle_node_api::{
@@ -66,11 +65,7 @@ impl TakeOver {
         let spec = spec.with_context(|| {
             format!("no store `{store}` is declared in this mesh; see: wattle store ls")
         })?;
-        let is_revoked = nodes
-            .refused_by
-            .iter()
-            .any(|one| !one.other_mesh && Reason::NodeRevoked.matches(&one.reason));
-        ensure!(!is_revoked, "nothing was changed: {NODE_IS_REVOKED}");
+        ensure!(!nodes.is_told_revoked(), "nothing was changed: {NODE_IS_REVOKED}");
 
         let instance = self.instance(spec, &nodes)?;
         match spec.replication_mode() {
