@@ -259,8 +259,8 @@ fn plan(survey: &Survey, has_lost_store: bool) -> Result<RebuildPlan> {
         ),
         Err(RebuildRefusal::Alive(node)) => bail!(
             "node {} of the site `{}` is alive, so nothing was changed. To replace a single machine, see: wattle help \
-             dead-machine. If that node is new, revoke the old ones first (wattle access revoke NODE). Just after a \
-             new machine has started, lost ones seem alive for a while: try again in a minute",
+             dead-machine. If that node is new, revoke the old ones first (wattle access revoke NODE). A lost \
+             machine seems alive for a while after it has failed or a new one has started: try again in a minute",
             survey.name(node),
             site.name
         ),
