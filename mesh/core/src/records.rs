@@ -464,6 +464,7 @@ impl Records {
         if !self.is_leaf_peer(to) {
             self.asked = Some((to, now));
         }
+        self.note_asked(to);
         let needs_response = self.is_catching_up() || self.awaits_site_records();
         let root = if needs_response { NO_ROOT } else { self.root_within(&self.scope_with(to)) };
         let message = RecordMessage::Root(root);

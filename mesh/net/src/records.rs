@@ -258,7 +258,7 @@ impl Driver {
         let is_over = self.replicator.records().is_some_and(|set| !set.awaits_site_records());
         if is_over && self.store.awaits_site_records() {
             let store = self.store.clone();
-            _ = tokio::task::spawn_blocking(move || store.end_site_wait()).await;
+            _ = tokio::task::spawn_blocking(move || store.save_site_wait(false)).await;
         }
     }
 
@@ -316,15 +316,16 @@ impl Driver {
             let mut out = Vec::new();
             let mut set = Records::load(me, limits, loaded.records, &mut out);
             set.enforce_rights(mesh, known_rotations, &mut out);
+            if store.awaits_site_records() {
+                set.await_site_records(store.former_site().as_ref());
+                store.save_site_wait(set.awaits_site_records());
+            }
             Ok((set, loaded.damaged, out))
         });
         let loaded = loading.await.unwrap_or_else(|error| Err(StoreError(error.to_string())));
         let (mut set, mut damaged, out) = loaded?;
         if self.is_restored.load(Ordering::Acquire) {
             set.begin_catch_up();
-        }
-        if self.store.awaits_site_records() {
-            set.await_site_records();
         }
         let mut writes = Vec::new();
         for output in out {

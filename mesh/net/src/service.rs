@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncSeek};
 use wattle_contracts::call::{CallError, CallHeader};
-use wattle_contracts::id::{Digest, NodeId};
+use wattle_contracts::id::{CellName, Digest, NodeId};
 use wattle_mesh_core::records::{Stored, Write};
 
 use super::body::BodyStream;
@@ -86,8 +86,13 @@ pub trait RecordStore: Send + Sync + 'static {
         false
     }
 
-    /// Notes for all later starts that it has them now.
-    fn end_site_wait(&self) {}
+    /// The site whose records the node had until this start, if that is another one.
+    fn former_site(&self) -> Option<CellName> {
+        None
+    }
+
+    /// Notes for all later starts whether it still waits.
+    fn save_site_wait(&self, _is_waiting: bool) {}
 }
 
 /// The records loaded from disk.

@@ -116,10 +116,19 @@ fn check(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
     findings.push(machine::disk(diagnosis.disk_left_bytes));
     findings.extend(machine::stores(nodes));
     findings.push(machine::versions(nodes));
-    findings.extend(nodes.withheld_apps.iter().map(|app| {
-        Finding::problem("sites", AwaitsSite(app.clone()).to_string(), "restore that contact")
-    }));
+    findings.extend(site_wait(nodes));
     findings
+}
+
+/// A problem for each thing that waits on this node for the records of its site.
+fn site_wait(nodes: &NodesReply) -> impl Iterator<Item = Finding> {
+    let remedy = "restore contact with a neighbour or the office. If no node with those records will return, \
+                  revoke the lost ones; or delete `site-records` in the data folder, and restart";
+    let apps = nodes.withheld_apps.iter().map(|app| AwaitsSite(app.clone()).to_string());
+    let secrets = nodes.withholds_secrets.then(|| {
+        "this node is new at its site, and refuses shared secrets until it has the site's records".into()
+    });
+    apps.chain(secrets).map(move |text: String| Finding::problem("sites", text, remedy))
 }
 
 fn describe(findings: &[Finding]) -> String {

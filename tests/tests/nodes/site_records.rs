@@ -132,6 +132,7 @@ async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound
         .await;
         assert_ne!(said, fingerprint(FIRST));
     }
+    says(&south, &fingerprint(SECOND)).await;
 
     // A node that only claims the label gets neither the site's secret nor the shared one instead.
     hq.restart().await;

@@ -19,7 +19,7 @@ use super::{Output, Records, ranges};
 /// A root that differs from that of any peer.
 pub(super) const NO_ROOT: [u8; 32] = [0xff; 32];
 
-/// A root that announces a description of records from a backup.
+/// A root that announces a description of records from a backup, or of a hub that is new and may lack some.
 pub(super) const RESTORED_ROOT: [u8; 32] = [0xfe; 32];
 
 /// The number of rounds in which any peer is asked. The usual comparisons follow, which spare a metered line.

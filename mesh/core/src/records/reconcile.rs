@@ -82,7 +82,7 @@ impl Records {
             return;
         }
         // Both nodes keep asking, so one that gave way to the other's request would never get a response.
-        if root == NO_ROOT && self.is_catching_up() {
+        if root == NO_ROOT && (self.is_catching_up() || self.may_lack_records_of(from)) {
             Self::announce_restored(from, out);
             self.describe_ranges(from, vec![ranges::ALL], rng, out);
             return;

@@ -4,7 +4,8 @@
 //! of them would use default values, the shared secret, or a version that its site does not run yet. So it waits until it
 //! has had all that a source had, which it finds out as a restored node does ([`super::catch_up`]). A source is
 //!
-//! - a node of another cell that holds all records, or any leaf if this node is in the only hub,
+//! - a node of another cell that holds all records, unless it announces that it may lack some itself,
+//! - any leaf, if this node is in the only hub and no other member of that could have more,
 //! - a neighbour that does not wait itself, which it shows by sending its real root, or
 //! - a bundle for the site, since each one has all records that are addressed to it.
 //!
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 use rand::Rng;
 use rand::seq::IteratorRandom as _;
 use wattle_contracts::control::RangeHashes;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{OfflineSite, Record};
 
 use super::catch_up::{EAGER_ROUNDS, NO_ROOT, RESTORED_ROOT};
@@ -29,14 +30,21 @@ pub(super) struct SiteWait {
     parts: [bool; 16],
     /// The members that have shown that they don't wait.
     settled: BTreeSet<NodeId>,
+    /// The members that have shown that they may lack records, each until it is asked again.
+    lacking: BTreeSet<NodeId>,
+    /// The members that have shown that at any time.
+    waiting: BTreeSet<NodeId>,
     rounds: u8,
 }
 
 impl Records {
-    /// Begins to wait for the records of this node's site, unless it is the only member of a mesh with apps.
-    pub fn await_site_records(&mut self) {
-        let is_alone = self.rights().is_some_and(|it| it.recorded().all(|node| node == self.me));
-        if !is_alone || self.set.iter().all(|record| record.app().is_none()) {
+    /// Begins to wait for the records of this node's site, unless it has had those of all sites at its `former` one.
+    pub fn await_site_records(&mut self, former: Option<&CellName>) {
+        // The only cell of a mesh has no summary that would say so.
+        let had_all = former.is_some_and(|cell| {
+            self.scope_of(cell) == RecordScope::All || !self.set.scopes.has_complete_besides(cell)
+        });
+        if !had_all {
             self.site_wait = Some(SiteWait::default());
         }
     }
@@ -57,21 +65,37 @@ impl Records {
 
     /// The source to ask in this round.
     pub(super) fn next_source_to_ask(&mut self, rng: &mut impl Rng) -> Option<NodeId> {
-        self.site_wait.as_ref().filter(|wait| wait.rounds < EAGER_ROUNDS)?;
+        let wait = self.site_wait.as_ref().filter(|wait| wait.rounds < EAGER_ROUNDS)?;
+        let takes_leaves = self.has_only_leaves(wait);
         let peers = self.peers.iter().chain(&self.remote_peers).chain(&self.leaves.peers).copied();
-        let peer =
-            peers.chain(self.metered.peers()).filter(|it| self.is_source(*it)).choose(rng)?;
+        let is_source = |peer: &NodeId| takes_leaves || self.has_site_records(wait, *peer);
+        let peer = peers.chain(self.metered.peers()).filter(is_source).choose(rng)?;
         self.site_wait.as_mut()?.rounds += 1;
         Some(peer)
     }
 
-    /// Notes the root with which `peer` has begun a comparison.
+    /// Notes a root that `peer` has sent.
     pub(super) fn note_root(&mut self, peer: NodeId, root: [u8; 32]) {
-        if let Some(wait) = &mut self.site_wait
-            && ![NO_ROOT, RESTORED_ROOT].contains(&root)
-        {
+        let Some(wait) = &mut self.site_wait else { return };
+        if [NO_ROOT, RESTORED_ROOT].contains(&root) {
+            wait.lacking.insert(peer);
+            wait.waiting.insert(peer);
+        } else {
+            wait.lacking.remove(&peer);
             wait.settled.insert(peer);
         }
+    }
+
+    /// Notes that this node asks `peer`, whose response shows whether it still lacks records.
+    pub(super) fn note_asked(&mut self, peer: NodeId) {
+        if let Some(wait) = &mut self.site_wait {
+            wait.lacking.remove(&peer);
+        }
+    }
+
+    /// Whether this node may lack records that the leaf `peer` expects a hub to have.
+    pub(super) fn may_lack_records_of(&self, peer: NodeId) -> bool {
+        self.awaits_site_records() && self.is_leaf_peer(peer)
     }
 
     /// Notes that `peer` has no record that this node lacks.
@@ -110,17 +134,35 @@ impl Records {
     }
 
     fn is_source(&self, peer: NodeId) -> bool {
-        self.site_wait.as_ref().is_some_and(|wait| match self.leaves.cells.get(&peer) {
-            Some(cell) => self.scope_of(cell) == RecordScope::All || self.has_only_leaves(wait),
-            None => wait.settled.contains(&peer),
-        })
+        let Some(wait) = &self.site_wait else { return false };
+        let is_remote = self.leaves.cells.contains_key(&peer);
+        !wait.lacking.contains(&peer)
+            && (self.has_site_records(wait, peer) || (is_remote && self.has_only_leaves(wait)))
     }
 
-    /// Whether this node is in the only hub, and has no neighbour to ask, as a machine that replaces the office.
+    fn has_site_records(&self, wait: &SiteWait, peer: NodeId) -> bool {
+        match self.leaves.cells.get(&peer) {
+            Some(cell) => self.scope_of(cell) == RecordScope::All,
+            None => wait.settled.contains(&peer),
+        }
+    }
+
+    /// Whether this node is in the only hub, whose other members are all revoked or new too, as after the loss of the office.
+    /// One that is merely away has the records.
     fn has_only_leaves(&self, wait: &SiteWait) -> bool {
-        self.is_hub(&self.leaves.cell)
-            && !self.set.scopes.has_complete_besides(&self.leaves.cell)
-            && wait.settled.is_disjoint(&self.peers)
+        let own = &self.leaves.cell;
+        if !self.is_hub(own) || self.set.scopes.has_complete_besides(own) {
+            return false;
+        }
+
+        let Some(rights) = self.rights() else { return true };
+        rights.recorded().map(|node| rights.present(node)).all(|node| {
+            node == self.me
+                || rights.is_expelled(node)
+                || self.leaves.cells.contains_key(&node)
+                || rights.bound_labels(node).site().is_some_and(|site| site != *own)
+                || (wait.waiting.contains(&node) && !wait.settled.contains(&node))
+        })
     }
 
     fn note_site_parts(&mut self, parts: impl IntoIterator<Item = bool>) {

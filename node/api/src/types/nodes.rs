@@ -65,6 +65,9 @@ pub struct NodesReply {
     /// The apps that wait on the responding node for the records of its site.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub withheld_apps: Vec<AppName>,
+    /// Whether it refuses shared secrets for the same reason.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub withholds_secrets: bool,
 }
 
 /// A link that is slow, or carries more than it needs to.

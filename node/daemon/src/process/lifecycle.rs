@@ -502,8 +502,12 @@ impl RecordStore for DiskRecords {
         self.site_wait.is_waiting()
     }
 
-    fn end_site_wait(&self) {
-        self.site_wait.end();
+    fn former_site(&self) -> Option<CellName> {
+        self.site_wait.former_site()
+    }
+
+    fn save_site_wait(&self, is_waiting: bool) {
+        self.site_wait.set_waiting(is_waiting);
     }
 }
 

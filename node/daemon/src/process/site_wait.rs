@@ -18,33 +18,44 @@ impl SiteWaitFile {
     /// it before the database is created.
     pub(super) fn open(data_dir: &DataDir, site: CellName, is_joining: bool) -> Self {
         let path = data_dir.root().join("site-records");
-        let saved = std::fs::read_to_string(&path).ok();
+        let has_records = data_dir.database().exists();
         // The folder of an earlier release, or from a backup, has records but not this file.
-        let is_waiting = (is_joining && !data_dir.database().exists())
-            || saved.as_ref().is_some_and(|saved| saved != site.as_str());
+        let saved = std::fs::read_to_string(&path).ok().filter(|_| has_records);
+        let is_waiting = match &saved {
+            Some(saved) => saved != site.as_str(),
+            None => is_joining && !has_records,
+        };
 
         let file = Self { path, site, is_waiting: AtomicBool::new(is_waiting) };
-        if saved.as_deref() != Some(file.contents()) {
+        // The name of a former site stays until the records have shown whether the node must wait.
+        if saved.is_none() {
             file.save();
         }
-        if is_waiting {
-            tracing::info!(
-                "this node is new at its site: apps with site values or a maintenance window start \
-                 once it has the site's records"
-            );
-        }
         file
+    }
+
+    /// The site that the file still names, if the node has left it.
+    pub(super) fn former_site(&self) -> Option<CellName> {
+        let saved: CellName = std::fs::read_to_string(&self.path).ok()?.parse().ok()?;
+        (saved != self.site).then_some(saved)
     }
 
     pub(super) fn is_waiting(&self) -> bool {
         self.is_waiting.load(Ordering::Acquire)
     }
 
-    /// Ends the wait. Blocks.
-    pub(super) fn end(&self) {
-        self.is_waiting.store(false, Ordering::Release);
+    /// Begins or ends the wait. Blocks.
+    pub(super) fn set_waiting(&self, is_waiting: bool) {
+        self.is_waiting.store(is_waiting, Ordering::Release);
         self.save();
-        tracing::info!("this node has the records of its site");
+        if is_waiting {
+            tracing::info!(
+                "this node is new at its site: apps with site values or a maintenance window start \
+                 once it has the site's records"
+            );
+        } else {
+            tracing::info!("this node has the records of its site");
+        }
     }
 
     fn contents(&self) -> &str {

@@ -5,6 +5,7 @@ use wattle_contracts::record::{OfflineSite, SiteRecord as _, SiteValues};
 
 use super::leaves::{Chain, cell, id};
 use super::*;
+use crate::cells::role::CellRole;
 
 /// The two nodes of the shop `b`.
 const FIRST: usize = 3;
@@ -18,8 +19,8 @@ fn chain(apps: u16) -> Chain {
     for app in 0..apps {
         chain.write(0, about(app), record(1, app, 0).body, false);
     }
-    chain.nodes[FIRST].await_site_records();
-    chain.nodes[SECOND].await_site_records();
+    chain.nodes[FIRST].await_site_records(None);
+    chain.nodes[SECOND].await_site_records(None);
     chain
 }
 
@@ -78,7 +79,7 @@ fn a_bundle_for_the_site_ends_the_wait_of_its_node_and_then_of_the_neighbours() 
 fn declaring_an_app_ends_the_wait_only_if_there_is_no_other_cell_to_ask() {
     for (mut chain, is_over) in [(Chain::without_summaries(), true), (Chain::new(), false)] {
         chain.cut_off = [FIRST].into();
-        chain.nodes[FIRST].await_site_records();
+        chain.nodes[FIRST].await_site_records(None);
         chain.write(FIRST, about(1), record(1, 1, 0).body, false);
         chain.run(1);
         assert_eq!(chain.nodes[FIRST].awaits_site_records(), !is_over);
@@ -88,7 +89,34 @@ fn declaring_an_app_ends_the_wait_only_if_there_is_no_other_cell_to_ask() {
 #[test]
 fn a_new_machine_of_the_only_hub_needs_only_the_records_of_a_leaf() {
     let mut chain = Chain::new();
-    chain.nodes[0].await_site_records();
+    chain.nodes[0].await_site_records(None);
     chain.run(5);
     assert!(!chain.nodes[0].awaits_site_records());
+}
+
+#[test]
+fn a_hub_that_waits_itself_does_not_end_the_wait_of_a_leaf() {
+    let mut chain = chain(0);
+    // A second hub, which is away, keeps the first one waiting.
+    chain.state(1, CellRole::Hub);
+    chain.run(5);
+    chain.cut_off = [1, 2].into();
+    chain.nodes[0].await_site_records(None);
+    chain.run(10);
+    assert!([0, FIRST, SECOND].iter().all(|at| chain.nodes[*at].awaits_site_records()));
+
+    chain.cut_off.clear();
+    chain.run(20);
+    assert!([0, FIRST, SECOND].iter().all(|at| !chain.nodes[*at].awaits_site_records()));
+}
+
+#[test]
+fn a_node_with_another_label_waits_only_if_it_was_in_a_leaf() {
+    let waits = |mut chain: Chain, at: usize| {
+        chain.nodes[at].await_site_records(Some(&cell(at)));
+        chain.nodes[at].awaits_site_records()
+    };
+    assert!(waits(Chain::new(), FIRST));
+    assert!(!waits(Chain::new(), 0));
+    assert!(!waits(Chain::without_summaries(), FIRST));
 }

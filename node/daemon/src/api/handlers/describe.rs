@@ -66,6 +66,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
             .map(|(id, site)| (id, site.name))
             .collect(),
         withheld_apps: mesh.records().withheld_apps().cloned().collect(),
+        withholds_secrets: mesh.records().may_lack_site_secrets(),
         ..MeshSnapshot::describe_nodes(&view, state.id(), &certificate)
     };
     super::members::complete(&mut reply, mesh, &view, state.desired().closed_sites(), now);
@@ -105,6 +106,7 @@ impl MeshSnapshot<'_> {
             site_names: BTreeMap::new(),
             link_warnings: link_warnings(view),
             withheld_apps: Vec::new(),
+            withholds_secrets: false,
         }
     }
 }
