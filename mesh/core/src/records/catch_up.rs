@@ -5,7 +5,7 @@
 //! records of a large mesh are never all equal at one moment.
 //!
 //! A peer that is catching up too may have a backup of the same night. It says so before each description, which then counts
-//! only towards the case that the whole mesh was restored. It says so only to a node that catches up, so never to Wattle 0.3.
+//! only towards the case that the whole mesh was restored. It says so only to a node that sends that root, so never to Wattle 0.3.
 
 use std::collections::BTreeSet;
 

@@ -18,10 +18,11 @@ use rand::Rng;
 use rand::seq::IteratorRandom as _;
 use wattle_contracts::control::RangeHashes;
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::{OfflineSite, Record};
+use wattle_contracts::record::{OfflineSite, Record, RecordBody, RecordKey};
 
 use super::catch_up::{EAGER_ROUNDS, NO_ROOT, RESTORED_ROOT};
 use super::{RecordScope, Records, ranges};
+use crate::cells::listing;
 
 /// The progress of the wait.
 #[derive(Debug, Default)]
@@ -136,8 +137,9 @@ impl Records {
     fn is_source(&self, peer: NodeId) -> bool {
         let Some(wait) = &self.site_wait else { return false };
         let is_remote = self.leaves.cells.contains_key(&peer);
-        !wait.lacking.contains(&peer)
-            && (self.has_site_records(wait, peer) || (is_remote && self.has_only_leaves(wait)))
+        // A leaf may be waiting for this hub, so it counts whatever it lacks.
+        (!wait.lacking.contains(&peer) && self.has_site_records(wait, peer))
+            || (is_remote && self.has_only_leaves(wait))
     }
 
     fn has_site_records(&self, wait: &SiteWait, peer: NodeId) -> bool {
@@ -156,13 +158,30 @@ impl Records {
         }
 
         let Some(rights) = self.rights() else { return true };
+        let elsewhere = self.listed_by_other_cells();
         rights.recorded().map(|node| rights.present(node)).all(|node| {
             node == self.me
                 || rights.is_expelled(node)
                 || self.leaves.cells.contains_key(&node)
+                || elsewhere.contains(&node)
                 || rights.bound_labels(node).site().is_some_and(|site| site != *own)
                 || (wait.waiting.contains(&node) && !wait.settled.contains(&node))
         })
+    }
+
+    /// The members in the summaries of other cells, also those that are off.
+    fn listed_by_other_cells(&self) -> BTreeSet<NodeId> {
+        let mut listed = BTreeSet::new();
+        for record in self.set.iter() {
+            if let RecordKey::Cell(cell) = &record.key
+                && let RecordBody::Cell(summary) = &record.body
+                && *cell != self.leaves.cell
+            {
+                let entries = listing::entries(summary, record.version.at.written());
+                listed.extend(entries.iter().map(|(member, _)| member.node));
+            }
+        }
+        listed
     }
 
     fn note_site_parts(&mut self, parts: impl IntoIterator<Item = bool>) {

@@ -87,11 +87,14 @@ fn declaring_an_app_ends_the_wait_only_if_there_is_no_other_cell_to_ask() {
 }
 
 #[test]
-fn a_new_machine_of_the_only_hub_needs_only_the_records_of_a_leaf() {
+fn a_new_machine_of_the_only_hub_needs_only_the_records_of_a_leaf_even_a_restored_one() {
     let mut chain = Chain::new();
+    chain.cut_off = [1, 2, SECOND, 5, 6].into();
+    chain.nodes[FIRST].begin_catch_up();
     chain.nodes[0].await_site_records(None);
-    chain.run(5);
+    chain.run(50);
     assert!(!chain.nodes[0].awaits_site_records());
+    assert!(chain.nodes[FIRST].has_caught_up());
 }
 
 #[test]
