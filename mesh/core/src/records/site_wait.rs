@@ -69,7 +69,10 @@ impl Records {
         let wait = self.site_wait.as_ref().filter(|wait| wait.rounds < EAGER_ROUNDS)?;
         let takes_leaves = self.has_only_leaves(wait);
         let peers = self.peers.iter().chain(&self.remote_peers).chain(&self.leaves.peers).copied();
-        let is_source = |peer: &NodeId| takes_leaves || self.has_site_records(wait, *peer);
+        let is_source = |peer: &NodeId| {
+            self.has_site_records(wait, *peer)
+                || (takes_leaves && self.leaves.cells.contains_key(peer))
+        };
         let peer = peers.chain(self.metered.peers()).filter(is_source).choose(rng)?;
         self.site_wait.as_mut()?.rounds += 1;
         Some(peer)
@@ -158,30 +161,34 @@ impl Records {
         }
 
         let Some(rights) = self.rights() else { return true };
-        let elsewhere = self.listed_by_other_cells();
+        let listed = self.listed_only_by_other_cells();
+        let is_elsewhere = |node: NodeId| match rights.bound_labels(node).site() {
+            Some(site) => site != *own,
+            None => listed.contains(&node),
+        };
         rights.recorded().map(|node| rights.present(node)).all(|node| {
             node == self.me
                 || rights.is_expelled(node)
                 || self.leaves.cells.contains_key(&node)
-                || elsewhere.contains(&node)
-                || rights.bound_labels(node).site().is_some_and(|site| site != *own)
+                || is_elsewhere(node)
                 || (wait.waiting.contains(&node) && !wait.settled.contains(&node))
         })
     }
 
-    /// The members in the summaries of other cells, also those that are off.
-    fn listed_by_other_cells(&self) -> BTreeSet<NodeId> {
-        let mut listed = BTreeSet::new();
+    /// The members in the summaries of other cells, also those that are off. One that has moved here may be in both.
+    fn listed_only_by_other_cells(&self) -> BTreeSet<NodeId> {
+        let mut here = BTreeSet::new();
+        let mut elsewhere = BTreeSet::new();
         for record in self.set.iter() {
             if let RecordKey::Cell(cell) = &record.key
                 && let RecordBody::Cell(summary) = &record.body
-                && *cell != self.leaves.cell
             {
+                let listed = if *cell == self.leaves.cell { &mut here } else { &mut elsewhere };
                 let entries = listing::entries(summary, record.version.at.written());
                 listed.extend(entries.iter().map(|(member, _)| member.node));
             }
         }
-        listed
+        &elsewhere - &here
     }
 
     fn note_site_parts(&mut self, parts: impl IntoIterator<Item = bool>) {
