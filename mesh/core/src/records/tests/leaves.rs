@@ -95,9 +95,19 @@ impl Chain {
     }
 
     pub(super) fn state(&mut self, at: usize, role: CellRole) {
-        let (labels, serves) = (Default::default(), Default::default());
-        let member = CellMember { node: self.ids[at], addresses: vec![], labels, serves };
-        let mut summary = Summary { members: vec![member] };
+        self.state_with(at, role, &[]);
+    }
+
+    /// Like [`Self::state`], with a summary that also lists `others`.
+    pub(super) fn state_with(&mut self, at: usize, role: CellRole, others: &[NodeId]) {
+        let member = |node: &NodeId| CellMember {
+            node: *node,
+            addresses: vec![],
+            labels: Default::default(),
+            serves: Default::default(),
+        };
+        let members = [&self.ids[at]].into_iter().chain(others).map(member).collect();
+        let mut summary = Summary { members };
         role.mark(&mut summary);
         self.write(at, RecordKey::Cell(cell(at)), RecordBody::Cell(summary), false);
     }

@@ -16,7 +16,7 @@ use super::*;
 
 const AUTHORITY: u8 = 1;
 
-fn mesh() -> MeshId {
+pub(super) fn mesh() -> MeshId {
     MeshId::from_bytes(key(AUTHORITY).public())
 }
 
@@ -93,7 +93,7 @@ fn invited(who: u8) -> NodeCertificate {
 }
 
 /// The membership record of an invited node.
-fn came(writer: u8, millis: u64, who: u8) -> Record {
+pub(super) fn came(writer: u8, millis: u64, who: u8) -> Record {
     let came = invited(who);
     let about = RecordKey::Membership(came.node());
     sign(

@@ -2,8 +2,10 @@
 
 use wattle_contracts::bundle::RecordBatch;
 use wattle_contracts::record::{OfflineSite, SiteRecord as _, SiteValues};
+use wattle_contracts::trust::KeyRotationChain;
 
 use super::leaves::{Chain, cell, id};
+use super::rights::{came, mesh};
 use super::*;
 use crate::cells::role::CellRole;
 
@@ -95,6 +97,44 @@ fn a_new_machine_of_the_only_hub_needs_only_the_records_of_a_leaf_even_a_restore
     chain.run(50);
     assert!(!chain.nodes[0].awaits_site_records());
     assert!(chain.nodes[FIRST].has_caught_up());
+}
+
+#[test]
+fn a_new_machine_of_the_only_hub_waits_for_an_absent_member_unless_that_is_at_another_site() {
+    const OFFICE: usize = 0;
+    let absent = NodeId::from_bytes(key(20).public());
+    for (bound_to, listed_by, waits) in [
+        (None, &[][..], true),
+        (None, &[FIRST], false),
+        // After a move, the summary of the former site may be out of date.
+        (None, &[FIRST, OFFICE], true),
+        (Some(OFFICE), &[FIRST], true),
+        (Some(FIRST), &[OFFICE], false),
+    ] {
+        let mut chain = Chain::new();
+        chain.cut_off = [1, 2, SECOND, 5, 6].into();
+        let admissions = push(vec![came(4, 1, 4), came(20, 2, 20)]);
+        for (from, to) in [(FIRST, OFFICE), (OFFICE, FIRST)] {
+            chain.deliver(from, vec![Output::Send { to: id(to), message: admissions.clone() }]);
+        }
+        for at in [OFFICE, FIRST] {
+            chain.nodes[at].enforce_rights(mesh(), KeyRotationChain::default(), &mut Vec::new());
+        }
+
+        for (at, role) in [(OFFICE, CellRole::Hub), (FIRST, CellRole::Leaf)] {
+            chain.state_with(at, role, listed_by.contains(&at).then_some(absent).as_slice());
+        }
+        if let Some(at) = bound_to {
+            let mut binding = chain.nodes[OFFICE].rights().unwrap().binding_to_change(absent);
+            binding.move_between(&cell(1), &cell(at));
+            chain.write(OFFICE, binding.key(), binding.to_body(), false);
+        }
+        chain.run(10);
+
+        chain.nodes[OFFICE].await_site_records(None);
+        chain.run(50);
+        assert_eq!(chain.nodes[OFFICE].awaits_site_records(), waits, "{bound_to:?} {listed_by:?}");
+    }
 }
 
 #[test]
