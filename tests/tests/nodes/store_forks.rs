@@ -16,6 +16,11 @@ use wattle_tests::{TestMesh, TestNode, Up};
 const STORE: &str = "shop/data";
 const TAKE_OVER: [&str; 4] = ["store", "take-over", STORE, "--yes"];
 
+/// Writes 4,000 rows, whose copy takes more than a minute on a line of 400 kbit/s.
+const FILL: &str = "CREATE TABLE IF NOT EXISTS sales AS \
+                    WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 4000) \
+                    SELECT i, randomblob(1000) AS note FROM n";
+
 fn manifest(contract: &str, settings: &str) -> String {
     format!("app = \"shop\"\n[provider.data]\ncontract = \"{contract}\"\n{settings}\n")
 }
@@ -219,10 +224,7 @@ async fn a_learner_takes_over_with_its_previous_data_if_the_leader_dies_during_t
     let mut b = b.start().await;
     meet(&[&a, &b], PATIENCE).await;
     declare(&mesh, &a, "wattle:sql", "replicas = 2\nduring_partition = \"majority\"").await;
-    let fill = "CREATE TABLE IF NOT EXISTS sales AS \
-                WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 4000) \
-                SELECT i, randomblob(1000) AS note FROM n";
-    insist(&a, &["sql", STORE, fill]).await;
+    insist(&a, &["sql", STORE, FILL]).await;
     listed(&a, "both have it", |store| is_whole(store, 2)).await;
 
     b.kill();
@@ -238,6 +240,42 @@ async fn a_learner_takes_over_with_its_previous_data_if_the_leader_dies_during_t
     answer.ok();
     let rows = insist(&b, &["sql", STORE, "--csv", "SELECT count(*) FROM sales"]).await;
     assert_eq!(rows.lines().last(), Some("4000"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_office_reads_its_previous_data_of_a_shop_that_was_closed_during_the_copy() {
+    if !networks("the_office_reads_its_previous_data_of_a_shop_that_was_closed_during_the_copy") {
+        return;
+    }
+    let mesh = TestMesh::new().await;
+    let mut network = Network::new();
+    let hq = network.place();
+    let north = [network.place(), network.place()];
+    let mut office = mesh.node("office").label("cell", "hq").at(&hq).start().await;
+    let tills = [("till", &north[0]), ("other", &north[1])].map(|(name, place)| {
+        let till = mesh.node(name).label("cell", "north").label("role", "till").at(place);
+        till.discovery(["--no-mdns", "--join", &hq.join_address()])
+    });
+    let [mut till, mut other] = Up::start_all(tills).await;
+    let settings =
+        "on = { role = \"till\" }\nper = \"cell\"\nreplicas = 2\ntiebreaker = { cell = \"hq\" }";
+    let path = mesh.write("app.toml", manifest("wattle:sql", settings));
+    office.apply(&path).await.ok();
+    insist(&till, &["sql", STORE, FILL]).await;
+    listed(&till, "the tiebreaker has it", |store| is_whole(store, 3)).await;
+
+    office.kill();
+    other.kill();
+    insist(&till, &TAKE_OVER).await;
+    hq.line().shape(Shape::new(400, 1, 0));
+    office.restart().await;
+    office.has_logged("-previous-1").await;
+    till.kill();
+
+    let key = mesh.key().to_str().unwrap();
+    office.verb(["site", "close", "north", "--abandon-stores", "--yes", "--key", key]).await.ok();
+    let count = ["sql", STORE, "--site", "north", "--csv", "SELECT count(*) FROM sales"];
+    assert_eq!(insist(&office, &count).await.lines().last(), Some("4000"));
 }
 
 #[tokio::test]
