@@ -24,6 +24,11 @@ pub const REJOIN_AFTER_REVOCATION: &str =
 pub const HOME_IS_GONE: &str = "its home was revoked, so its data is gone; to continue with an empty store: \
      wattle app apply --new-stores app.toml (in a project: wattle deploy --new-stores)";
 
+/// The explanation for a replicated store whose first home was revoked, at a node that has never met another replica.
+pub const REPLICAS_ARE_UNKNOWN: &str = "its first home was revoked, and no other replica is known: connect each machine \
+     that may have one, or revoke it. If none is left, continue with an empty store: wattle app apply --new-stores \
+     app.toml (in a project: wattle deploy --new-stores)";
+
 /// The target of a question about the stores of all apps.
 pub const STORES_OF_ALL: &str = "wattle/stores";
 

@@ -7,7 +7,7 @@ use wattle_contracts::record::{App, StoreInstance};
 use wattle_mesh_core::deployment::{DataLocation, SiteRef, StoreLocations};
 use wattle_mesh_core::homes::{HomeDirectory, HomeState, HomeWait};
 use wattle_mesh_net::View;
-use wattle_node_api::HOME_IS_GONE;
+use wattle_node_api::{HOME_IS_GONE, REPLICAS_ARE_UNKNOWN};
 use wattle_node_base::state::NodeState;
 
 /// The location of each instance of the stores of `apps`.
@@ -29,7 +29,9 @@ pub(super) fn locate(
             );
         } else if let Some(home) = spec.node {
             let location = if state.is_gone(home) {
-                DataLocation::Unusable(format!("{store}: {HOME_IS_GONE}"))
+                let why =
+                    if spec.replication.is_some() { REPLICAS_ARE_UNKNOWN } else { HOME_IS_GONE };
+                DataLocation::Unusable(format!("{store}: {why}"))
             } else {
                 DataLocation::On(state.mesh().map_or(home, |mesh| mesh.present(home)))
             };

@@ -18,7 +18,9 @@ use wattle_mesh_core::homes::{HomeState, HomeWait};
 use wattle_mesh_core::routing::carries;
 use wattle_mesh_core::stores::{Candidates, earlier_declarations};
 use wattle_mesh_net::{NodeStatus, NodeView, View};
-use wattle_node_api::{DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, ReplicaSet, StoresQuery};
+use wattle_node_api::{
+    DeclaredStore, HOME_IS_GONE, NODE_IS_REVOKED, REPLICAS_ARE_UNKNOWN, ReplicaSet, StoresQuery,
+};
 
 use self::judge::Judge;
 pub(super) use self::judge::has_majority;
@@ -408,7 +410,9 @@ impl StoreAdmin {
         }
 
         let why = match spec.node {
-            Some(home) if self.state.is_gone(home) => HOME_IS_GONE.into(),
+            Some(home) if self.state.is_gone(home) => {
+                return format!("{instance}: {REPLICAS_ARE_UNKNOWN}");
+            }
             Some(home) => format!("it waits for node {}", home.short()),
             None if nodes.is_empty() => "it waits for a node with its labels".into(),
             None => "it is starting".into(),
