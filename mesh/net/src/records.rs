@@ -273,11 +273,15 @@ impl Driver {
         }
 
         let held_back: Vec<Arc<Record>> = set.held_back().cloned().map(Arc::new).collect();
+        let awaited_members = set.awaited_members();
+        let has_exhausted_peers = set.has_exhausted_peers();
         let has_caught_up = set.has_caught_up();
         let has_synced_with_restored = set.has_synced_with_restored();
         let is_shown = |shown: &RecordSnapshot| {
             shown.held_back == held_back
                 && shown.awaits_site_records == awaits_site_records
+                && shown.awaited_members == awaited_members
+                && shown.has_exhausted_peers == has_exhausted_peers
                 && shown.has_caught_up == has_caught_up
                 && shown.has_synced_with_restored == has_synced_with_restored
         };
@@ -288,6 +292,8 @@ impl Driver {
             let shown = Arc::make_mut(shown);
             shown.held_back = held_back;
             shown.awaits_site_records = awaits_site_records;
+            shown.awaited_members = awaited_members;
+            shown.has_exhausted_peers = has_exhausted_peers;
             shown.has_caught_up = has_caught_up;
             shown.has_synced_with_restored = has_synced_with_restored;
             for key in changed {
@@ -354,6 +360,7 @@ impl Driver {
         self.shown.send_modify(|shown| {
             let mut loaded = shown.replaced(by_key, lost);
             loaded.awaits_site_records = set.awaits_site_records();
+            loaded.awaited_members = set.awaited_members();
             *shown = Arc::new(loaded);
         });
         if let Some(rights) = set.rights() {

@@ -122,13 +122,22 @@ fn check(nodes: &NodesReply, diagnosis: &Diagnosis) -> Vec<Finding> {
 
 /// A problem for each thing that waits on this node for the records of its site.
 fn site_wait(nodes: &NodesReply) -> impl Iterator<Item = Finding> {
-    let remedy = "restore contact with a neighbour or the office. If no node with those records will return, \
-                  revoke the lost ones; or delete `site-records` in the data folder, and restart";
+    let remedy = if nodes.awaited_members.is_empty() {
+        "restore contact with a neighbour or the office. If no node with those records will return, delete \
+         `site-records` in the data folder, and restart"
+            .into()
+    } else {
+        format!(
+            "connect a machine that may have them: {}. If those are gone for good, revoke them (wattle access \
+             revoke NODE), and set this site's values and secrets again",
+            nodes.names().all(&nodes.awaited_members)
+        )
+    };
     let apps = nodes.withheld_apps.iter().map(|app| AwaitsSite(app.clone()).to_string());
     let secrets = nodes.withholds_secrets.then(|| {
         "this node is new at its site, and refuses shared secrets until it has the site's records".into()
     });
-    apps.chain(secrets).map(move |text: String| Finding::problem("sites", text, remedy))
+    apps.chain(secrets).map(move |text: String| Finding::problem("sites", text, &remedy))
 }
 
 fn describe(findings: &[Finding]) -> String {

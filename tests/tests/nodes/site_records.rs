@@ -88,6 +88,75 @@ async fn an_import_is_checked_whole_and_concurrent_changes_keep_each_other() {
 }
 
 #[tokio::test]
+async fn a_new_office_waits_for_a_machine_that_was_off_when_it_was_moved_out() {
+    let mesh = TestMesh::new().await;
+    let at_office = |name| mesh.node(name).label("cell", "hq");
+    let mut first = office(&mesh).await;
+    let books = "app = \"books\"\n[provider.data]\ncontract = \"wasi:keyvalue\"\non = { cell = \"hq\" }\nreplicas = 3\n";
+    first.apply(&mesh.write("books.toml", books)).await.ok();
+    let shop = mesh.node("shop").label("cell", "north").label("role", "till");
+    let [mut second, shop] = Up::start_all([at_office("second"), shop]).await;
+    first.sees(&[&second, &shop], PATIENCE).await;
+    let admin = mesh.admin(&first).await;
+    let key = admin.to_str().unwrap();
+    let sites = mesh.write("sites.csv", "site,tax\nhq,7\nnorth,19\n");
+    first
+        .verb(["site", "import", sites.to_str().unwrap(), "--yes", "--operator-key", key])
+        .await
+        .ok();
+    shop.has_logged("this site connects only to the central sites").await;
+    eventually("only the office's machines have its values and books", PATIENCE, async || {
+        let stores = second.api("/v1/stores").await;
+        let record = "other/site-values/mesh/history/hq";
+        let has_values = holds_record(&second, record).await && !holds_record(&shop, record).await;
+        holds(has_values && stores[0]["replication"]["members"][1]["lag"] == 0, stores)
+    })
+    .await;
+
+    second.kill();
+    eventually("the office has lost it", PATIENCE, async || {
+        let nodes = first.nodes().await;
+        holds(nodes.get(second.id()).is_some_and(|node| node.status == "unreachable"), nodes)
+    })
+    .await;
+    first.verb(["site", "move", second.id(), "north", "--yes", "--key", key]).await.ok();
+    let binding = format!("other/member-binding/admin/for-good/{}", second.id());
+    eventually("the shop has the move", PATIENCE, async || {
+        holds(holds_record(&shop, &binding).await, ())
+    })
+    .await;
+
+    first.kill();
+    let address = shop.nodes().await.get(shop.id()).unwrap().addresses[0].clone();
+    let new = at_office("new").discovery(["--no-mdns", "--join", &address]).start().await;
+    eventually("it has joined", PATIENCE, async || {
+        let nodes = new.nodes().await;
+        holds(nodes.get(shop.id()).is_some_and(|node| node.connected), nodes)
+    })
+    .await;
+    // The lost machine has signed the apps, which must stay valid although they may not have arrived yet.
+    new.verb(["revoke", first.id(), "--abandon-stores", "--key", key]).await.ok();
+    let said = eventually("only the moved machine is awaited", PATIENCE, async || {
+        let nodes = new.api("/v1/nodes").await;
+        holds(nodes["awaited_members"] == json!([second.id()]), nodes)?;
+        Ok(new.verb(["doctor"]).await.stdout)
+    })
+    .await;
+    assert!(said.contains("connect a machine that may have them"), "{said}");
+    let status = new.verb(["status", "books"]).await.stdout;
+    assert!(status.contains("books/data") && !status.contains("data is gone"), "{status}");
+
+    second.restart().await;
+    eventually("the new office has its values", PATIENCE, async || {
+        let nodes = new.api("/v1/nodes").await;
+        holds(nodes["withheld_apps"].is_null(), nodes)
+    })
+    .await;
+    assert_eq!(values(&new, "hq").await, json!({ "tax": "7" }));
+    assert_eq!(values(&new, "north").await, json!({ "tax": "19" }));
+}
+
+#[tokio::test]
 async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound_to_it() {
     let mesh = TestMesh::new().await;
     let mut hq = office(&mesh).await;

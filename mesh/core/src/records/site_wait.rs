@@ -29,6 +29,8 @@ use crate::cells::listing;
 pub(super) struct SiteWait {
     /// The parts in which this node has had all that a source had.
     parts: [bool; 16],
+    /// The parts in which it has had all that a node of another cell had, although that is no source by itself.
+    remote_parts: [bool; 16],
     /// The members that have shown that they don't wait.
     settled: BTreeSet<NodeId>,
     /// The members that have shown that they may lack records, each until it is asked again.
@@ -36,6 +38,24 @@ pub(super) struct SiteWait {
     /// The members that have shown that at any time.
     waiting: BTreeSet<NodeId>,
     rounds: u8,
+}
+
+impl SiteWait {
+    fn has_all_of_another_cell(&self) -> bool {
+        !self.remote_parts.contains(&false)
+    }
+
+    /// Whether `node` has only ever shown that it waits too.
+    fn is_new(&self, node: NodeId) -> bool {
+        self.waiting.contains(&node) && !self.settled.contains(&node)
+    }
+}
+
+/// The members in the summary of this node's cell, and in those of the others.
+#[derive(Default)]
+struct ListedMembers {
+    here: BTreeSet<NodeId>,
+    elsewhere: BTreeSet<NodeId>,
 }
 
 impl Records {
@@ -55,9 +75,31 @@ impl Records {
         self.site_wait.is_some()
     }
 
+    /// The members that keep a new machine of the only hub from taking a leaf as its source.
+    pub fn awaited_members(&self) -> BTreeSet<NodeId> {
+        let wait = self.site_wait.as_ref().filter(|_| self.is_in_only_hub());
+        wait.map(|wait| self.possible_holders(wait)).unwrap_or_default()
+    }
+
+    /// Whether this node waits although it has peers, because none of them has more records for it.
+    pub fn has_exhausted_peers(&self) -> bool {
+        let Some(wait) = &self.site_wait else { return false };
+        let may_have_more = |peer: NodeId| match self.leaves.cells.get(&peer) {
+            Some(_) if self.has_site_records(wait, peer) && !wait.is_new(peer) => true,
+            Some(_) => !wait.has_all_of_another_cell(),
+            // The founders of a mesh may all wait, and hearing that from each of them takes long.
+            None => wait.settled.contains(&peer) || wait.waiting.is_empty(),
+        };
+        self.all_peers().next().is_some() && !self.all_peers().any(may_have_more)
+    }
+
     /// Ends the wait once nothing is missing. A bundle's records may be held back for their date.
     pub(super) fn review_site_wait(&mut self) {
-        if self.site_wait.as_ref().is_some_and(|wait| !wait.parts.contains(&false))
+        let is_over = |wait: &SiteWait| {
+            !wait.parts.contains(&false)
+                || (wait.has_all_of_another_cell() && self.has_only_leaves(wait))
+        };
+        if self.site_wait.as_ref().is_some_and(is_over)
             && self.held_back.keys().all(|key| key.addressee().is_none())
         {
             self.site_wait = None;
@@ -67,13 +109,12 @@ impl Records {
     /// The source to ask in this round.
     pub(super) fn next_source_to_ask(&mut self, rng: &mut impl Rng) -> Option<NodeId> {
         let wait = self.site_wait.as_ref().filter(|wait| wait.rounds < EAGER_ROUNDS)?;
-        let takes_leaves = self.has_only_leaves(wait);
-        let peers = self.peers.iter().chain(&self.remote_peers).chain(&self.leaves.peers).copied();
+        let takes_leaves = self.is_hub(&self.leaves.cell) && !wait.has_all_of_another_cell();
         let is_source = |peer: &NodeId| {
             self.has_site_records(wait, *peer)
                 || (takes_leaves && self.leaves.cells.contains_key(peer))
         };
-        let peer = peers.chain(self.metered.peers()).filter(is_source).choose(rng)?;
+        let peer = self.all_peers().filter(is_source).choose(rng)?;
         self.site_wait.as_mut()?.rounds += 1;
         Some(peer)
     }
@@ -104,9 +145,7 @@ impl Records {
 
     /// Notes that `peer` has no record that this node lacks.
     pub(super) fn note_has_all_of(&mut self, peer: NodeId) {
-        if self.is_source(peer) {
-            self.note_site_parts([true; 16]);
-        }
+        self.note_parts_of(peer, [true; 16]);
     }
 
     /// Notes the parts in which this node's hashes equal those of `peer`.
@@ -116,9 +155,9 @@ impl Records {
         ours: &RangeHashes,
         theirs: &RangeHashes,
     ) {
-        if theirs.range == ranges::ALL && self.is_source(peer) {
+        if theirs.range == ranges::ALL {
             let parts = ours.parts.iter().zip(&theirs.parts);
-            self.note_site_parts(parts.map(|(ours, theirs)| ours == theirs));
+            self.note_parts_of(peer, parts.map(|(ours, theirs)| ours == theirs));
         }
     }
 
@@ -126,23 +165,32 @@ impl Records {
     pub(super) fn note_bundle(&mut self, records: &[Record]) {
         let declaration = OfflineSite::key(&self.leaves.cell);
         if records.iter().any(|record| record.key == declaration) {
-            self.note_site_parts([true; 16]);
+            self.note_has_site_records();
         }
     }
 
     /// Notes that an app was declared through this node.
     pub(super) fn note_declared_app(&mut self) {
         if !self.set.scopes.has_complete_besides(&self.leaves.cell) {
-            self.note_site_parts([true; 16]);
+            self.note_has_site_records();
         }
     }
 
-    fn is_source(&self, peer: NodeId) -> bool {
-        let Some(wait) = &self.site_wait else { return false };
+    fn all_peers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let peers = self.peers.iter().chain(&self.remote_peers).chain(&self.leaves.peers);
+        peers.copied().chain(self.metered.peers())
+    }
+
+    fn note_parts_of(&mut self, peer: NodeId, parts: impl IntoIterator<Item = bool>) {
+        let Some(wait) = &self.site_wait else { return };
+        let is_source = !wait.lacking.contains(&peer) && self.has_site_records(wait, peer);
         let is_remote = self.leaves.cells.contains_key(&peer);
-        // A leaf may be waiting for this hub, so it counts whatever it lacks.
-        (!wait.lacking.contains(&peer) && self.has_site_records(wait, peer))
-            || (is_remote && self.has_only_leaves(wait))
+        match &mut self.site_wait {
+            Some(wait) if is_source => add_parts(&mut wait.parts, parts),
+            // A leaf may be waiting for this hub, so it counts whatever it lacks.
+            Some(wait) if is_remote => add_parts(&mut wait.remote_parts, parts),
+            _ => {}
+        }
     }
 
     fn has_site_records(&self, wait: &SiteWait, peer: NodeId) -> bool {
@@ -153,48 +201,65 @@ impl Records {
     }
 
     /// Whether this node is in the only hub, whose other members are all revoked or new too, as after the loss of the office.
-    /// One that is merely away has the records.
     fn has_only_leaves(&self, wait: &SiteWait) -> bool {
-        let own = &self.leaves.cell;
-        if !self.is_hub(own) || self.set.scopes.has_complete_besides(own) {
-            return false;
-        }
+        self.is_in_only_hub() && self.possible_holders(wait).is_empty()
+    }
 
-        let Some(rights) = self.rights() else { return true };
-        let listed = self.listed_only_by_other_cells();
-        let is_elsewhere = |node: NodeId| match rights.bound_labels(node).site() {
-            Some(site) => site != *own,
-            None => listed.contains(&node),
+    fn is_in_only_hub(&self) -> bool {
+        let own = &self.leaves.cell;
+        self.is_hub(own) && !self.set.scopes.has_complete_besides(own)
+    }
+
+    /// The other members that may have the records of this node's site, also those that are off.
+    fn possible_holders(&self, wait: &SiteWait) -> BTreeSet<NodeId> {
+        let Some(rights) = self.rights() else { return BTreeSet::new() };
+        let own = &self.leaves.cell;
+        let listed = self.listed_members();
+        let is_elsewhere = |node: NodeId| {
+            let bound = rights.bound_labels(node);
+            match bound.site() {
+                // Until its new site lists it, it may not have heard of its move.
+                Some(_) if bound.is_moved_from(own) => listed.elsewhere.contains(&node),
+                Some(site) => site != *own,
+                // One that has come here may still be in the summary of its former site.
+                None => listed.elsewhere.contains(&node) && !listed.here.contains(&node),
+            }
         };
-        rights.recorded().map(|node| rights.present(node)).all(|node| {
+        let has_no_more = |node: NodeId| {
             node == self.me
                 || rights.is_expelled(node)
                 || self.leaves.cells.contains_key(&node)
                 || is_elsewhere(node)
-                || (wait.waiting.contains(&node) && !wait.settled.contains(&node))
-        })
+                || wait.is_new(node)
+        };
+        let members = rights.recorded().map(|node| rights.present(node));
+        members.filter(|node| !has_no_more(*node)).collect()
     }
 
-    /// The members in the summaries of other cells, also those that are off. One that has moved here may be in both.
-    fn listed_only_by_other_cells(&self) -> BTreeSet<NodeId> {
-        let mut here = BTreeSet::new();
-        let mut elsewhere = BTreeSet::new();
+    fn listed_members(&self) -> ListedMembers {
+        let mut listed = ListedMembers::default();
         for record in self.set.iter() {
             if let RecordKey::Cell(cell) = &record.key
                 && let RecordBody::Cell(summary) = &record.body
             {
-                let listed = if *cell == self.leaves.cell { &mut here } else { &mut elsewhere };
+                let is_own = *cell == self.leaves.cell;
+                let members = if is_own { &mut listed.here } else { &mut listed.elsewhere };
                 let entries = listing::entries(summary, record.version.at.written());
-                listed.extend(entries.iter().map(|(member, _)| member.node));
+                members.extend(entries.iter().map(|(member, _)| member.node));
             }
         }
-        &elsewhere - &here
+        listed
     }
 
-    fn note_site_parts(&mut self, parts: impl IntoIterator<Item = bool>) {
-        let Some(wait) = &mut self.site_wait else { return };
-        for (is_done, is_equal) in wait.parts.iter_mut().zip(parts) {
-            *is_done |= is_equal;
+    fn note_has_site_records(&mut self) {
+        if let Some(wait) = &mut self.site_wait {
+            wait.parts = [true; 16];
         }
+    }
+}
+
+fn add_parts(done: &mut [bool; 16], equal: impl IntoIterator<Item = bool>) {
+    for (is_done, is_equal) in done.iter_mut().zip(equal) {
+        *is_done |= is_equal;
     }
 }

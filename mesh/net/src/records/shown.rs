@@ -1,9 +1,9 @@
 //! The snapshot of the records that the rest of the node reads. It is replaced, so readers never wait.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use wattle_contracts::id::AppName;
+use wattle_contracts::id::{AppName, NodeId};
 use wattle_contracts::record::{App, Record, RecordKey, Site, SiteRecord as _};
 use wattle_mesh_core::app_versions::VersionHistory;
 use wattle_mesh_core::sites::needs_site_records;
@@ -20,6 +20,8 @@ pub struct RecordSnapshot {
     pub(super) has_caught_up: bool,
     pub(super) has_synced_with_restored: bool,
     pub(super) awaits_site_records: bool,
+    pub(super) awaited_members: BTreeSet<NodeId>,
+    pub(super) has_exhausted_peers: bool,
     changes: u64,
     /// The keys of the most recent changes, oldest first.
     changed: VecDeque<RecordKey>,
@@ -58,6 +60,16 @@ impl RecordSnapshot {
     /// comes with the name of a site.
     pub fn may_lack_site_secrets(&self) -> bool {
         self.awaits_site_records && self.by_key.keys().any(|key| Site::site_of(key).is_some())
+    }
+
+    /// Whether this node is new at its site, and a connected peer may have records that it lacks.
+    pub fn may_be_fetching(&self) -> bool {
+        self.awaits_site_records && !self.has_exhausted_peers
+    }
+
+    /// The members for whose records a new machine of the only central site waits. One that has just connected may still be listed.
+    pub fn awaited_members(&self) -> &BTreeSet<NodeId> {
+        &self.awaited_members
     }
 
     /// The records on which this node may act. An app that needs the records of the site counts as not arrived before them.

@@ -68,6 +68,9 @@ pub struct NodesReply {
     /// Whether it refuses shared secrets for the same reason.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub withholds_secrets: bool,
+    /// The absent members that may have those records, if it is at the only central site.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaited_members: Vec<NodeId>,
 }
 
 /// A link that is slow, or carries more than it needs to.

@@ -52,6 +52,38 @@ fn a_new_node_waits_until_it_has_all_that_a_hub_has_for_its_site() {
 }
 
 #[test]
+fn a_new_node_has_exhausted_its_peers_only_if_all_of_them_wait_too() {
+    let mut chain = chain(0);
+    chain.cut_off = [0].into();
+    chain.run(5);
+    assert!(!chain.nodes[FIRST].has_exhausted_peers(), "the hub has not responded");
+
+    for at in [FIRST, SECOND] {
+        chain.nodes[at].peer_down(id(0));
+    }
+    chain.run(3);
+    assert!(chain.nodes[FIRST].has_exhausted_peers());
+    chain.nodes[FIRST].peer_down(id(SECOND));
+    assert!(!chain.nodes[FIRST].has_exhausted_peers(), "it has no peers");
+}
+
+#[test]
+fn a_new_node_that_does_not_know_its_own_role_yet_has_not_exhausted_a_leaf() {
+    let mut chain = Chain::without_summaries();
+    chain.cut_off = [1, 2, SECOND, 5, 6].into();
+    for at in [1, 2, SECOND, 5, 6] {
+        chain.nodes[0].peer_down(id(at));
+    }
+    chain.nodes[0].await_site_records(None);
+    chain.state(FIRST, CellRole::Leaf);
+    let summary = chain.nodes[FIRST].get(&RecordKey::Cell(cell(FIRST))).unwrap();
+    let message = push(vec![Record::clone(summary)]);
+    chain.deliver(FIRST, vec![Output::Send { to: id(0), message }]);
+    assert_ne!(chain.nodes[0].scope_of(&cell(FIRST)), RecordScope::All);
+    assert!(!chain.nodes[0].has_exhausted_peers());
+}
+
+#[test]
 fn another_leaf_does_not_end_the_wait() {
     let mut chain = chain(0);
     let root = chain.nodes[FIRST].root();
@@ -102,14 +134,18 @@ fn a_new_machine_of_the_only_hub_needs_only_the_records_of_a_leaf_even_a_restore
 #[test]
 fn a_new_machine_of_the_only_hub_waits_for_an_absent_member_unless_that_is_at_another_site() {
     const OFFICE: usize = 0;
+    const THIRD_SHOP: usize = 5;
     let absent = NodeId::from_bytes(key(20).public());
-    for (bound_to, listed_by, waits) in [
+    for (moved, listed_by, waits) in [
         (None, &[][..], true),
         (None, &[FIRST], false),
         // After a move, the summary of the former site may be out of date.
         (None, &[FIRST, OFFICE], true),
-        (Some(OFFICE), &[FIRST], true),
-        (Some(FIRST), &[OFFICE], false),
+        (Some((FIRST, OFFICE)), &[FIRST], true),
+        // It has the office's records until it has arrived.
+        (Some((OFFICE, FIRST)), &[], true),
+        (Some((OFFICE, FIRST)), &[FIRST, OFFICE], false),
+        (Some((FIRST, THIRD_SHOP)), &[], false),
     ] {
         let mut chain = Chain::new();
         chain.cut_off = [1, 2, SECOND, 5, 6].into();
@@ -124,16 +160,22 @@ fn a_new_machine_of_the_only_hub_waits_for_an_absent_member_unless_that_is_at_an
         for (at, role) in [(OFFICE, CellRole::Hub), (FIRST, CellRole::Leaf)] {
             chain.state_with(at, role, listed_by.contains(&at).then_some(absent).as_slice());
         }
-        if let Some(at) = bound_to {
+        if let Some((from, to)) = moved {
             let mut binding = chain.nodes[OFFICE].rights().unwrap().binding_to_change(absent);
-            binding.move_between(&cell(1), &cell(at));
+            binding.move_between(&cell(from), &cell(to));
             chain.write(OFFICE, binding.key(), binding.to_body(), false);
         }
         chain.run(10);
 
         chain.nodes[OFFICE].await_site_records(None);
+        assert!(!chain.nodes[OFFICE].has_exhausted_peers());
         chain.run(50);
-        assert_eq!(chain.nodes[OFFICE].awaits_site_records(), waits, "{bound_to:?} {listed_by:?}");
+        assert_eq!(chain.nodes[OFFICE].has_exhausted_peers(), waits);
+        assert_eq!(chain.nodes[OFFICE].awaits_site_records(), waits, "{moved:?} {listed_by:?}");
+        assert_eq!(
+            chain.nodes[OFFICE].awaited_members(),
+            waits.then_some(absent).into_iter().collect()
+        );
     }
 }
 

@@ -47,6 +47,7 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
     let failed_dials = mesh.failed_dials().into_iter().map(describe_dial);
     let failed_dials = failed_dials.filter(|dial| !is_offline || dial.misconfigured);
     let view = mesh.view();
+    let is_absent = |node: &NodeId| !view.alive().any(|alive| alive.id == *node);
     let mut reply = NodesReply {
         mesh: mesh.mesh_id().to_string(),
         ending_renewers: mesh.rights().ending_renewers(now).map(|(id, at)| (id, at.0)).collect(),
@@ -67,6 +68,13 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
             .collect(),
         withheld_apps: mesh.records().withheld_apps().cloned().collect(),
         withholds_secrets: mesh.records().may_lack_site_secrets(),
+        awaited_members: mesh
+            .records()
+            .awaited_members()
+            .iter()
+            .copied()
+            .filter(is_absent)
+            .collect(),
         ..MeshSnapshot::describe_nodes(&view, state.id(), &certificate)
     };
     super::members::complete(&mut reply, mesh, &view, state.desired().closed_sites(), now);
@@ -107,6 +115,7 @@ impl MeshSnapshot<'_> {
             link_warnings: link_warnings(view),
             withheld_apps: Vec::new(),
             withholds_secrets: false,
+            awaited_members: Vec::new(),
         }
     }
 }

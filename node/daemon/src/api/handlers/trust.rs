@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{Path, Request, State};
@@ -11,6 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use http_body_util::BodyExt as _;
+use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
 use wattle_contracts::record::{Record, RecordBody, RecordKey, Revoked, Site, SiteRecord as _};
 use wattle_contracts::trust::NodeCertificate;
@@ -29,6 +31,10 @@ use super::links::change_failure;
 use super::{Shared, apply_failure, failure};
 use crate::api::caller::Caller;
 use crate::deploy::{ApplyError, Deployer, Drafts, Signer};
+
+/// The time that a new node gets to fetch the records which must stay valid, and the interval between two checks.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+const FETCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The routes for members and operators.
 pub(super) fn routes() -> Router<Shared> {
@@ -186,11 +192,18 @@ async fn causal_context(State(state): State<Arc<NodeState>>, Path(key): Path<Str
 /// were introduced, or those signed by a revoked key and the members that it admitted.
 async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> Response {
     let Some(mesh) = state.mesh() else { return starting() };
+    if !has_fetched_records(mesh).await {
+        let why = "this node is new at its site, and is still receiving records, which this change would \
+                   invalidate: repeat this command in a moment, or run it at another node";
+        return failure(StatusCode::CONFLICT, why);
+    }
+
     let (records, mut former) = (mesh.records(), Vec::new());
     let prints = match (of.as_str(), of.parse::<Revoked>()) {
         (_, revoked) if lacks_addressed(&state, mesh, revoked.as_ref().ok()) => {
             let why = "this node lacks the values and secrets of other sites, which this change \
-                       would invalidate: run this command at a central site, such as the office";
+                       would invalidate: run this command at a central site, such as the office. If that \
+                       has no machine left, see: wattle help dead-machine";
             return failure(StatusCode::CONFLICT, why);
         }
         ("charter", _) => of_declarations(mesh, &records),
@@ -224,6 +237,19 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
         Ok(prints) => Json(FingerprintsReply { prints, former }).into_response(),
         Err(error) => failure(StatusCode::INTERNAL_SERVER_ERROR, error),
     }
+}
+
+/// Waits while this node is new and may lack records that its peers have. Returns whether that has ended in time.
+async fn has_fetched_records(mesh: &Mesh) -> bool {
+    let has_peers = || mesh.view().nodes.values().any(|node| node.connected && !node.is_self);
+    let until = Instant::now() + FETCH_TIMEOUT;
+    while mesh.records().may_be_fetching() && has_peers() {
+        if Instant::now() >= until {
+            return false;
+        }
+        sleep(FETCH_POLL_INTERVAL).await;
+    }
+    true
 }
 
 /// Whether this node may lack records that are addressed to other sites, and whose signer is about to lose its rights.
