@@ -95,6 +95,11 @@ impl Scopes {
         }
     }
 
+    /// The cells that hold all records.
+    pub(super) fn complete(&self) -> impl Iterator<Item = &CellName> {
+        self.complete.iter()
+    }
+
     /// Whether any other cell than `cell` holds all records.
     pub(super) fn has_complete_besides(&self, cell: &CellName) -> bool {
         self.complete.iter().any(|other| other != cell)

@@ -4,7 +4,8 @@
 //! of them would use default values, the shared secret, or a version that its site does not run yet. So it waits until it
 //! has had all that a source had, which it finds out as a restored node does ([`super::catch_up`]). A source is
 //!
-//! - a node of another cell that holds all records, unless it announces that it may lack some itself,
+//! - a node of another cell that holds all records, unless it announces that it may lack some itself. A hub takes only
+//!   other hubs, since leaves become relays when their hub is away, and then lack its records,
 //! - any leaf, if this node is in the only hub and no other member of that could have more,
 //! - a neighbour that does not wait itself, which it shows by sending its real root, or
 //! - a bundle for the site, since each one has all records that are addressed to it.
@@ -31,6 +32,8 @@ pub(super) struct SiteWait {
     parts: [bool; 16],
     /// The parts in which it has had all that a node of another cell had, although that is no source by itself.
     remote_parts: [bool; 16],
+    /// The parts in which it has had all that any peer had.
+    peer_parts: [bool; 16],
     /// The members that have shown that they don't wait.
     settled: BTreeSet<NodeId>,
     /// The members that have shown that they may lack records, each until it is asked again.
@@ -62,9 +65,8 @@ impl Records {
     /// Begins to wait for the records of this node's site, unless it has had those of all sites at its `former` one.
     pub fn await_site_records(&mut self, former: Option<&CellName>) {
         // The only cell of a mesh has no summary that would say so.
-        let had_all = former.is_some_and(|cell| {
-            self.scope_of(cell) == RecordScope::All || !self.set.scopes.has_complete_besides(cell)
-        });
+        let had_all = former
+            .is_some_and(|cell| self.is_hub(cell) || !self.set.scopes.has_complete_besides(cell));
         if !had_all {
             self.site_wait = Some(SiteWait::default());
         }
@@ -87,8 +89,8 @@ impl Records {
         let may_have_more = |peer: NodeId| match self.leaves.cells.get(&peer) {
             Some(_) if self.has_site_records(wait, peer) && !wait.is_new(peer) => true,
             Some(_) => !wait.has_all_of_another_cell(),
-            // The founders of a mesh may all wait, and hearing that from each of them takes long.
-            None => wait.settled.contains(&peer) || wait.waiting.is_empty(),
+            // The founders of a mesh may all wait, and comparing with each of them takes long.
+            None => wait.settled.contains(&peer) || wait.peer_parts.contains(&false),
         };
         self.all_peers().next().is_some() && !self.all_peers().any(may_have_more)
     }
@@ -156,8 +158,8 @@ impl Records {
         theirs: &RangeHashes,
     ) {
         if theirs.range == ranges::ALL {
-            let parts = ours.parts.iter().zip(&theirs.parts);
-            self.note_parts_of(peer, parts.map(|(ours, theirs)| ours == theirs));
+            let is_equal = |part: usize| ours.parts.get(part) == theirs.parts.get(part);
+            self.note_parts_of(peer, std::array::from_fn(is_equal));
         }
     }
 
@@ -181,20 +183,24 @@ impl Records {
         peers.copied().chain(self.metered.peers())
     }
 
-    fn note_parts_of(&mut self, peer: NodeId, parts: impl IntoIterator<Item = bool>) {
+    fn note_parts_of(&mut self, peer: NodeId, parts: [bool; 16]) {
         let Some(wait) = &self.site_wait else { return };
         let is_source = !wait.lacking.contains(&peer) && self.has_site_records(wait, peer);
         let is_remote = self.leaves.cells.contains_key(&peer);
-        match &mut self.site_wait {
-            Some(wait) if is_source => add_parts(&mut wait.parts, parts),
+
+        let Some(wait) = &mut self.site_wait else { return };
+        add_parts(&mut wait.peer_parts, parts);
+        if is_source {
+            add_parts(&mut wait.parts, parts);
+        } else if is_remote {
             // A leaf may be waiting for this hub, so it counts whatever it lacks.
-            Some(wait) if is_remote => add_parts(&mut wait.remote_parts, parts),
-            _ => {}
+            add_parts(&mut wait.remote_parts, parts);
         }
     }
 
     fn has_site_records(&self, wait: &SiteWait, peer: NodeId) -> bool {
         match self.leaves.cells.get(&peer) {
+            Some(cell) if self.is_hub(&self.leaves.cell) => self.is_hub(cell),
             Some(cell) => self.scope_of(cell) == RecordScope::All,
             None => wait.settled.contains(&peer),
         }
@@ -207,7 +213,7 @@ impl Records {
 
     fn is_in_only_hub(&self) -> bool {
         let own = &self.leaves.cell;
-        self.is_hub(own) && !self.set.scopes.has_complete_besides(own)
+        self.is_hub(own) && !self.set.scopes.complete().any(|cell| cell != own && self.is_hub(cell))
     }
 
     /// The other members that may have the records of this node's site, also those that are off.
@@ -258,7 +264,7 @@ impl Records {
     }
 }
 
-fn add_parts(done: &mut [bool; 16], equal: impl IntoIterator<Item = bool>) {
+fn add_parts(done: &mut [bool; 16], equal: [bool; 16]) {
     for (is_done, is_equal) in done.iter_mut().zip(equal) {
         *is_done |= is_equal;
     }

@@ -8,6 +8,7 @@ use super::leaves::{Chain, cell, id};
 use super::rights::{came, mesh};
 use super::*;
 use crate::cells::role::CellRole;
+use crate::records::catch_up::NO_ROOT;
 
 /// The two nodes of the shop `b`.
 const FIRST: usize = 3;
@@ -63,6 +64,13 @@ fn a_new_node_has_exhausted_its_peers_only_if_all_of_them_wait_too() {
     }
     chain.run(3);
     assert!(chain.nodes[FIRST].has_exhausted_peers());
+    chain.nodes[FIRST].await_site_records(None);
+    let asks = RecordMessage::Root(NO_ROOT);
+    chain.nodes[FIRST].handle(chain.now, WALL, id(SECOND), asks, &mut chain.rng, &mut Vec::new());
+    assert!(!chain.nodes[FIRST].has_exhausted_peers(), "a neighbour that waits may have more too");
+    chain.run(3);
+    assert!(chain.nodes[FIRST].has_exhausted_peers());
+
     chain.nodes[FIRST].peer_down(id(SECOND));
     assert!(!chain.nodes[FIRST].has_exhausted_peers(), "it has no peers");
 }
@@ -136,7 +144,7 @@ fn a_new_machine_of_the_only_hub_waits_for_an_absent_member_unless_that_is_at_an
     const OFFICE: usize = 0;
     const THIRD_SHOP: usize = 5;
     let absent = NodeId::from_bytes(key(20).public());
-    for (moved, listed_by, waits) in [
+    let cases = [
         (None, &[][..], true),
         (None, &[FIRST], false),
         // After a move, the summary of the former site may be out of date.
@@ -146,7 +154,10 @@ fn a_new_machine_of_the_only_hub_waits_for_an_absent_member_unless_that_is_at_an
         (Some((OFFICE, FIRST)), &[], true),
         (Some((OFFICE, FIRST)), &[FIRST, OFFICE], false),
         (Some((FIRST, THIRD_SHOP)), &[], false),
-    ] {
+    ];
+    // Shops that reach each other become relays while the office is away.
+    let cases = [CellRole::Leaf, CellRole::Relay].map(|role| cases.map(|case| (role, case)));
+    for (shop, (moved, listed_by, waits)) in cases.into_iter().flatten() {
         let mut chain = Chain::new();
         chain.cut_off = [1, 2, SECOND, 5, 6].into();
         let admissions = push(vec![came(4, 1, 4), came(20, 2, 20)]);
@@ -157,7 +168,7 @@ fn a_new_machine_of_the_only_hub_waits_for_an_absent_member_unless_that_is_at_an
             chain.nodes[at].enforce_rights(mesh(), KeyRotationChain::default(), &mut Vec::new());
         }
 
-        for (at, role) in [(OFFICE, CellRole::Hub), (FIRST, CellRole::Leaf)] {
+        for (at, role) in [(OFFICE, CellRole::Hub), (FIRST, shop)] {
             chain.state_with(at, role, listed_by.contains(&at).then_some(absent).as_slice());
         }
         if let Some((from, to)) = moved {
@@ -171,7 +182,11 @@ fn a_new_machine_of_the_only_hub_waits_for_an_absent_member_unless_that_is_at_an
         assert!(!chain.nodes[OFFICE].has_exhausted_peers());
         chain.run(50);
         assert_eq!(chain.nodes[OFFICE].has_exhausted_peers(), waits);
-        assert_eq!(chain.nodes[OFFICE].awaits_site_records(), waits, "{moved:?} {listed_by:?}");
+        assert_eq!(
+            chain.nodes[OFFICE].awaits_site_records(),
+            waits,
+            "{shop:?} {moved:?} {listed_by:?}"
+        );
         assert_eq!(
             chain.nodes[OFFICE].awaited_members(),
             waits.then_some(absent).into_iter().collect()
@@ -202,6 +217,9 @@ fn a_node_with_another_label_waits_only_if_it_was_in_a_leaf() {
         chain.nodes[at].awaits_site_records()
     };
     assert!(waits(Chain::new(), FIRST));
+    let mut with_relay = Chain::new();
+    with_relay.state(FIRST, CellRole::Relay);
+    assert!(waits(with_relay, FIRST));
     assert!(!waits(Chain::new(), 0));
     assert!(!waits(Chain::without_summaries(), FIRST));
 }
