@@ -59,7 +59,8 @@ pub use outcome::{LATE_AFTER, Outcome, RolloutProgress, in_words};
 pub use plan::UpdateRequest;
 pub use probe::{ProbeError, ProbeRequest, StartupProbe};
 pub use report::{
-    LackingValues, SiteReport, SiteUpdate, SitesOverview, SitesPhase, UnitNode, UnitStatus,
+    LackingValues, LostValues, SiteReport, SiteUpdate, SitesOverview, SitesPhase, UnitNode,
+    UnitStatus,
 };
 use site::SiteTrial;
 pub use trial::replicas_on_trial;

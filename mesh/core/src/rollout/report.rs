@@ -1,12 +1,14 @@
 //! The state of an update with sites, for operators: at one site, and over all of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use wattle_contracts::id::{
     CellName, ComponentId, ConfigName, LabelCondition as _, Labels, LocalName, NodeId,
 };
-use wattle_contracts::record::{App, Hlc, RolloutUnit, SitePlan, TrialSubject, Update, Window};
+use wattle_contracts::record::{
+    App, Hlc, RolloutUnit, SitePlan, SiteVersion, TrialSubject, Update, Window,
+};
 use wattle_contracts::trust::UnixMillis;
 
 use super::Rollouts;
@@ -30,6 +32,8 @@ pub enum SiteUpdate {
     Stopped(String),
     /// The unit runs it, but its new values have failed for this reason, and it has the proven ones again.
     ValuesRolledBack(String),
+    /// The unit runs it, but the record of these values, with which it has run, is gone.
+    LostValues(LostValues),
     /// The unit keeps what it runs until it has these values.
     LacksValues(LackingValues),
     /// It can't start there for this reason, and the unit keeps trying.
@@ -76,10 +80,33 @@ impl fmt::Display for LackingValues {
     }
 }
 
+/// The values that a site has had, and that its record has never had. They were lost with the only machines that held
+/// them, or with the revocation of their signer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LostValues {
+    /// The site, as an argument of a command.
+    site: String,
+    names: BTreeSet<ConfigName>,
+}
+
+/// Continues a sentence that begins with the name of the site.
+impl fmt::Display for LostValues {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.names.iter().map(|name| format!("`{name}`")).collect();
+        write!(
+            f,
+            "has lost its own {}, and takes the default: wattle site set {}",
+            list(&names),
+            self.site
+        )?;
+        self.names.iter().try_for_each(|name| write!(f, " {name}=VALUE"))
+    }
+}
+
 impl SiteUpdate {
     /// Whether the unit runs the version, and has nothing left to try.
     pub fn runs(&self) -> bool {
-        matches!(self, Self::Done | Self::ValuesRolledBack(_))
+        matches!(self, Self::Done | Self::ValuesRolledBack(_) | Self::LostValues(_))
     }
 
     /// The error, which only the app's deployers may read.
@@ -109,6 +136,7 @@ impl fmt::Display for SiteUpdate {
             Self::RolledBack(_) => "rolled back",
             Self::Stopped(_) => "the update has stopped",
             Self::ValuesRolledBack(_) => "the new values were rolled back",
+            Self::LostValues(values) => return write!(f, "{values}"),
             Self::LacksValues(values) => return write!(f, "{values}"),
             Self::Obstructed(_) => "the new version can't start",
             Self::Updating => "updating",
@@ -319,14 +347,19 @@ impl SiteReport<'_> {
         let last = verdicts.last_trial(&self.id, plan.map_or(0, |plan| plan.retries_at(unit)));
         let (trial, subject) = (last.id.as_str(), last.subject());
         let current = supply.as_ref().map(|supply| supply.revisions_for(self.app));
-        let changed = supply.zip(current.as_ref()).map(|(supply, all)| supply.changed_by(all));
+        let changed =
+            supply.as_ref().zip(current.as_ref()).map(|(supply, all)| supply.changed_by(all));
         let changed = changed.unwrap_or(UnixMillis(0));
         let is_outdated = last.version.zip(current).is_some_and(|(tried, now)| tried.values != now);
         let is_manual = self.staged.is_some_and(|(update, _)| update.policy.is_manual);
         match (last.version.and_then(|tried| verdicts.failure_of(tried)), subject) {
             (Some(why), _) if is_manual => return SiteUpdate::Stopped(why.into()),
             (Some(why), TrialSubject::Version) => return SiteUpdate::RolledBack(why.into()),
-            _ if is_outdated => return self.before_trial(&verdicts, changed),
+            _ if is_outdated => {
+                // The verdict of a lost machine outranks every trial without its values.
+                let lost = self.lost_since(supply.as_ref(), last.version.cloned());
+                return lost.unwrap_or_else(|| self.before_trial(&verdicts, changed));
+            }
             (Some(why), TrialSubject::Values) => return SiteUpdate::ValuesRolledBack(why.into()),
             (Some(_), TrialSubject::Both) => return self.before_trial(&verdicts, changed),
             (None, _) => {}
@@ -335,7 +368,8 @@ impl SiteReport<'_> {
         let begun = verdicts.on(trial).filter(|(of, ..)| hosts.iter().any(|(node, _)| node == of));
         let begun: Vec<_> = begun.map(|(_, _, site)| site).collect();
         if verdicts.is_proven(trial) || (!begun.is_empty() && begun.iter().all(|one| one.is_idle)) {
-            return SiteUpdate::Done;
+            let held = verdicts.held().into_iter().map(|(_, version)| version);
+            return self.lost_since(supply.as_ref(), held).unwrap_or(SiteUpdate::Done);
         }
         if let Some(why) = begun.iter().find_map(|site| site.obstacle.clone()) {
             return SiteUpdate::Obstructed(why);
@@ -386,6 +420,25 @@ impl SiteReport<'_> {
         });
         let values: BTreeMap<_, _> = values.collect();
         (!values.is_empty()).then(|| LackingValues { site: supply.as_argument(), values })
+    }
+
+    /// The state of a unit that has had `versions`, if `supply` has never had some of their values.
+    fn lost_since(
+        &self,
+        supply: Option<&SiteSupply>,
+        versions: impl IntoIterator<Item = SiteVersion>,
+    ) -> Option<SiteUpdate> {
+        let supply = supply?;
+        let current = supply.revisions_for(self.app);
+        let versions: Vec<SiteVersion> = versions.into_iter().collect();
+        let is_lost = |name: &ConfigName| {
+            current.of(name) == UnixMillis(0)
+                && versions.iter().any(|version| version.values.of(name) != UnixMillis(0))
+        };
+        let used = self.app.site.uses.iter().filter(|one| !one.is_site_name());
+        let names: BTreeSet<_> = used.map(|one| one.value.clone()).filter(is_lost).collect();
+        (!names.is_empty())
+            .then(|| SiteUpdate::LostValues(LostValues { site: supply.as_argument(), names }))
     }
 
     /// The state of a unit that may take the version, and has not begun. Its values last `changed` at that time.
@@ -540,6 +593,9 @@ impl SitesOverview {
         parts.extend(silent.filter(|_| !is_named).map(|sites| format!("no contact with {sites}")));
         parts.extend(self.describe_windows(title).filter(|_| !is_named));
         parts.extend(self.describe_lacking(title));
+        let lost = self.units.iter().filter(|one| matches!(one.update, SiteUpdate::LostValues(_)));
+        let lost = named(lost.map(|one| title(&one.unit)).collect());
+        parts.extend(lost.map(|sites| format!("values are lost at {sites}")));
         let waits = |(name, labels)| format!("{name} waits for nodes with {labels}");
         parts.extend(self.unplaced.iter().map(waits));
         parts.retain(|part| !part.is_empty());

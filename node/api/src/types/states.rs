@@ -194,6 +194,8 @@ open_enum! {
         RolledBack = "went-back",
         /// The site runs it, but its new values have failed, and it has the previous ones again.
         ValuesRolledBack = "values-went-back",
+        /// The site runs it, but values that it had are gone, and it takes their defaults.
+        LostValues = "lost-values",
         /// The site keeps what it runs until it has the values that the version needs.
         LacksValues = "lacks-values",
         /// It has failed there, without a rollback.

@@ -54,6 +54,7 @@ pub(crate) fn describe_sites(
         site_name: status.unit.site().and_then(|site| titles.name(&label, site)).cloned(),
         state: state_of(&status.update),
         why: match &status.update {
+            SiteUpdate::LostValues(values) => Some(values.to_string()),
             SiteUpdate::LacksValues(values) => Some(values.to_string()),
             update => update.reason().or(status.failure.as_deref()).map(|why| {
                 if with_reasons { names.in_text(why) } else { "the new version has failed".into() }
@@ -122,7 +123,9 @@ pub(crate) fn site_findings(
             let finding = match state.reason() {
                 Some(why) => HealthFinding::new(FindingLevel::Warning, state.to_string())
                     .with_error(names.in_text(why)),
-                None if state.next_switch().is_some_and(NextSwitch::needs_attention) => {
+                None if matches!(state, SiteUpdate::LostValues(_))
+                    || state.next_switch().is_some_and(NextSwitch::needs_attention) =>
+                {
                     HealthFinding::new(FindingLevel::Warning, state.to_string())
                 }
                 None if matches!(state, SiteUpdate::LacksValues(_)) => {
@@ -155,6 +158,7 @@ fn state_of(update: &SiteUpdate) -> SiteUpdateState {
         SiteUpdate::RolledBack(_) => SiteUpdateState::RolledBack,
         SiteUpdate::Stopped(_) => SiteUpdateState::Stopped,
         SiteUpdate::ValuesRolledBack(_) => SiteUpdateState::ValuesRolledBack,
+        SiteUpdate::LostValues(_) => SiteUpdateState::LostValues,
         SiteUpdate::LacksValues(_) => SiteUpdateState::LacksValues,
         SiteUpdate::Obstructed(_) => SiteUpdateState::Failing,
         SiteUpdate::Updating => SiteUpdateState::Updating,

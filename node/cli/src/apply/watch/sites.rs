@@ -63,7 +63,7 @@ impl Watch {
             });
         }
         let lacking = sites().filter(|site| match site.state {
-            SiteUpdateState::Done | SiteUpdateState::ValuesRolledBack => !site.serves,
+            _ if runs_version(site) => !site.serves,
             _ => site.state == SiteUpdateState::Failing,
         });
         let lacking: Vec<_> = lacking.collect();
@@ -198,6 +198,7 @@ fn value_notes(all: &SitesUpdateInfo, version: &str) -> Vec<String> {
             SiteUpdateState::LacksValues => {
                 Some(format!("{title} does not run {version} yet, and {why}"))
             }
+            SiteUpdateState::LostValues => Some(format!("{title} {why}")),
             SiteUpdateState::ValuesRolledBack => Some(format!(
                 "{title} runs {version} with its previous values, because the new ones have failed: {why}"
             )),
@@ -214,7 +215,10 @@ fn value_notes(all: &SitesUpdateInfo, version: &str) -> Vec<String> {
 }
 
 fn runs_version(site: &SiteUpdateInfo) -> bool {
-    matches!(site.state, SiteUpdateState::Done | SiteUpdateState::ValuesRolledBack)
+    matches!(
+        site.state,
+        SiteUpdateState::Done | SiteUpdateState::ValuesRolledBack | SiteUpdateState::LostValues
+    )
 }
 
 fn lacks_values(site: &SiteUpdateInfo) -> bool {

@@ -219,6 +219,14 @@ impl Chain {
         }
     }
 
+    /// Removes a record from all nodes, as the revocation of its signer does.
+    pub(super) fn lose(&mut self, about: &RecordKey) {
+        for node in &mut self.nodes {
+            node.history.remove(about);
+            node.seen.clear();
+        }
+    }
+
     /// The record with this key, as the office has it.
     pub(super) fn given(&self, about: &RecordKey) -> Option<&Record> {
         self.nodes[0].history.get(about).map(Arc::as_ref)

@@ -287,6 +287,28 @@ fn a_site_without_a_required_value_keeps_its_version_and_blocks_nobody() {
 }
 
 #[test]
+fn a_site_whose_values_are_lost_says_so_until_they_are_set_again() {
+    // The verdict of a till that is off still has the lost value as its target.
+    for is_one_off in [false, true] {
+        let mut mesh = selling(8, LabelSelector::new());
+        set(&mut mesh, "north", ("tax", "20"), 15);
+        if is_one_off {
+            mesh.stop(2);
+        }
+        mesh.lose(&SiteValues::key(&"north".parse().unwrap()));
+        mesh.run(60);
+        assert_eq!(
+            mesh.state("north").to_string(),
+            "has lost its own `tax`, and takes the default: wattle site set north tax=VALUE"
+        );
+        assert_eq!(mesh.state("south"), SiteUpdate::Done);
+
+        set(&mut mesh, "north", ("tax", "20"), 60);
+        assert_eq!((mesh.versions()[1], mesh.state("north")), (2001, SiteUpdate::Done));
+    }
+}
+
+#[test]
 fn a_first_version_starts_once_its_site_has_the_required_value() {
     let mut mesh = Chain::new(9, LabelSelector::new());
     mesh.nodes.iter_mut().for_each(|node| _ = node.refuses.insert(LACKING));
