@@ -56,9 +56,11 @@ mod leaves;
 mod limits;
 mod metered_peers;
 mod output;
+mod peer_progress;
 mod ranges;
 mod read;
 mod reconcile;
+mod relay_proof;
 mod remote_peers;
 mod rights;
 mod round_trips;
@@ -74,6 +76,7 @@ pub use leaves::FOREIGN_REPORT_LIFETIME;
 pub use limits::Limits;
 pub use output::{Output, RecordRefusal, Stored, Write};
 pub use scopes::RecordScope;
+pub use site_wait::{Arrival, SiteWaitStatus};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -89,10 +92,12 @@ use wattle_contracts::trust::UnixMillis;
 use super::clock::Clock;
 use super::rights::{Rights, certificate_hlc};
 use super::time::Time;
-use catch_up::{CatchUp, NO_ROOT};
+use catch_up::CatchUp;
 use future::Corrections;
 use leaves::LeafState;
 use metered_peers::MeteredPeers;
+use peer_progress::{NO_ROOT, PeerProgress};
+use relay_proof::RelayProof;
 use round_trips::RoundTrips;
 use rumours::Rumours;
 use set::Set;
@@ -191,8 +196,10 @@ pub struct Records {
     next_round: Time,
     unproductive_rounds: u8,
     rumours: Rumours,
+    progress: BTreeMap<NodeId, PeerProgress>,
     catch_up: Option<CatchUp>,
     site_wait: Option<SiteWait>,
+    relay_proof: RelayProof,
     /// The number of invalid records from each peer, and the time since which they are counted.
     faults: BTreeMap<NodeId, (usize, Time)>,
 }
@@ -250,8 +257,10 @@ impl Records {
             next_round: Time::ZERO,
             unproductive_rounds: 0,
             rumours: Rumours::default(),
+            progress: BTreeMap::new(),
             catch_up: None,
             site_wait: None,
+            relay_proof: RelayProof::default(),
             faults: BTreeMap::new(),
         }
     }
@@ -304,10 +313,10 @@ impl Records {
         if let Err(why) = self.check_date(wall, &record) {
             return Err(RecordRefusal::TooFarAhead { key: record.key, why });
         }
-        let is_app = record.app().is_some();
+        let is_founding = self.is_founding_record(&record);
         let news = self.accept((now, wall), record, out)?;
-        if is_app {
-            self.note_declared_app();
+        if is_founding {
+            self.note_has_site_records();
         }
         self.spread(now, &news, None, rng, out);
         Ok(())
@@ -409,6 +418,7 @@ impl Records {
         self.leaves.peer_down(peer);
         self.metered.peer_down(peer);
         self.round_trips.forget(peer);
+        self.progress.remove(&peer);
         self.fresh.remove(&peer);
     }
 
@@ -437,6 +447,7 @@ impl Records {
         self.release((now, wall), rng, out);
         self.rumours.forget(now);
         self.compare_with_metered(now, out);
+        self.seek_relay_proof(rng, out);
         let is_late = self.asked.is_none_or(|(_, at)| {
             now.since(at) >= SYNC_EVERY_N_ROUNDS_WHILE_GOSSIPING * SYNC_INTERVAL
         });
@@ -444,8 +455,12 @@ impl Records {
         {
             return;
         }
-        let urgent = self.next_to_catch_up_with(rng).or_else(|| self.next_source_to_ask(rng));
-        if let Some(to) = urgent.or_else(|| self.next_to_compare(now, rng)) {
+        let mut peers = self.next_to_fetch_from();
+        if peers.is_empty() {
+            peers
+                .extend(self.next_to_catch_up_with(rng).or_else(|| self.next_to_compare(now, rng)));
+        }
+        for to in peers {
             self.fresh.remove(&to);
             if self.round_trips.begin_comparison(now, to) {
                 self.ask(now, to, out);
@@ -464,11 +479,15 @@ impl Records {
         if !self.is_leaf_peer(to) {
             self.asked = Some((to, now));
         }
-        self.note_asked(to);
-        let needs_response = self.is_catching_up() || self.awaits_site_records();
-        let root = if needs_response { NO_ROOT } else { self.root_within(&self.scope_with(to)) };
+        let root =
+            if self.awaits_records() { NO_ROOT } else { self.root_within(&self.scope_with(to)) };
         let message = RecordMessage::Root(root);
         out.push(Output::Send { to, message });
+    }
+
+    /// Whether this node is restored or new, and needs a response to each of its roots.
+    fn awaits_records(&self) -> bool {
+        self.is_catching_up() || self.awaits_site_records()
     }
 
     /// The next time at which [`Records::tick`] has work.

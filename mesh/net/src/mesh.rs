@@ -484,6 +484,32 @@ impl Mesh {
         self.inner.records.clone()
     }
 
+    /// Waits at most `patience` while this node is new at its site, and its peers may have records that it lacks. Returns
+    /// those that still may.
+    pub async fn fetch_records(&self, patience: Duration) -> Vec<NodeId> {
+        let mut records = self.watch_records();
+        let mut peers = self.inner.peers.watch();
+        let fetched = async {
+            while !self.unfetched_peers().is_empty() {
+                tokio::select! {
+                    Ok(()) = records.changed() => {}
+                    Ok(()) = peers.changed() => {}
+                    else => break,
+                }
+            }
+        };
+        _ = tokio::time::timeout(patience, fetched).await;
+        self.unfetched_peers()
+    }
+
+    /// The table of peers is ahead of the snapshot, so one that has just connected is among them.
+    fn unfetched_peers(&self) -> Vec<NodeId> {
+        let records = self.records();
+        let Some(wait) = records.site_wait() else { return Vec::new() };
+        let peers = self.inner.peers.for_records().into_iter().map(|(peer, _)| peer);
+        peers.filter(|peer| !wait.exhausted_peers.contains(peer)).collect()
+    }
+
     /// The peers that refuse to admit this node, with their reasons.
     pub fn refusals(&self) -> Vec<AdmissionRefusal> {
         self.inner.refusals.all()

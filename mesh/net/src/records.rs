@@ -264,24 +264,19 @@ impl Driver {
 
     fn show(&self, mut changed: Vec<RecordKey>) {
         let Some(set) = self.replicator.records() else { return };
-        let awaits_site_records = set.awaits_site_records();
-        let was_awaiting = self.shown.borrow().awaits_site_records;
-        if was_awaiting != awaits_site_records {
+        let site_wait = set.site_wait();
+        if self.shown.borrow().site_wait.is_some() != site_wait.is_some() {
             // Readers that follow the changes must read the apps that have waited.
             let apps = set.iter().filter(|record| record.app().is_some());
             changed.extend(apps.map(|record| record.key.clone()));
         }
 
         let held_back: Vec<Arc<Record>> = set.held_back().cloned().map(Arc::new).collect();
-        let awaited_members = set.awaited_members();
-        let has_exhausted_peers = set.has_exhausted_peers();
         let has_caught_up = set.has_caught_up();
         let has_synced_with_restored = set.has_synced_with_restored();
         let is_shown = |shown: &RecordSnapshot| {
             shown.held_back == held_back
-                && shown.awaits_site_records == awaits_site_records
-                && shown.awaited_members == awaited_members
-                && shown.has_exhausted_peers == has_exhausted_peers
+                && shown.site_wait.as_ref() == site_wait
                 && shown.has_caught_up == has_caught_up
                 && shown.has_synced_with_restored == has_synced_with_restored
         };
@@ -291,9 +286,7 @@ impl Driver {
         self.shown.send_modify(|shown| {
             let shown = Arc::make_mut(shown);
             shown.held_back = held_back;
-            shown.awaits_site_records = awaits_site_records;
-            shown.awaited_members = awaited_members;
-            shown.has_exhausted_peers = has_exhausted_peers;
+            shown.site_wait = site_wait.cloned();
             shown.has_caught_up = has_caught_up;
             shown.has_synced_with_restored = has_synced_with_restored;
             for key in changed {
@@ -323,7 +316,7 @@ impl Driver {
             let mut set = Records::load(me, limits, loaded.records, &mut out);
             set.enforce_rights(mesh, known_rotations, &mut out);
             if store.awaits_site_records() {
-                set.await_site_records(store.former_site().as_ref());
+                set.await_site_records(&store.arrival());
                 store.save_site_wait(set.awaits_site_records());
             }
             Ok((set, loaded.damaged, out))
@@ -359,8 +352,7 @@ impl Driver {
         let by_key = set.iter().map(|record| (record.key.clone(), record.clone())).collect();
         self.shown.send_modify(|shown| {
             let mut loaded = shown.replaced(by_key, lost);
-            loaded.awaits_site_records = set.awaits_site_records();
-            loaded.awaited_members = set.awaited_members();
+            loaded.site_wait = set.site_wait().cloned();
             *shown = Arc::new(loaded);
         });
         if let Some(rights) = set.rights() {

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncSeek};
 use wattle_contracts::call::{CallError, CallHeader};
-use wattle_contracts::id::{CellName, Digest, NodeId};
-use wattle_mesh_core::records::{Stored, Write};
+use wattle_contracts::id::{Digest, NodeId};
+use wattle_mesh_core::records::{Arrival, Stored, Write};
 
 use super::body::BodyStream;
 use super::error::StoreError;
@@ -86,9 +86,9 @@ pub trait RecordStore: Send + Sync + 'static {
         false
     }
 
-    /// The site whose records the node had until this start, if that is another one.
-    fn former_site(&self) -> Option<CellName> {
-        None
+    /// The way in which such a node has come to its site.
+    fn arrival(&self) -> Arrival {
+        Arrival::Joining
     }
 
     /// Notes for all later starts whether it still waits.

@@ -157,6 +157,73 @@ async fn a_new_office_waits_for_a_machine_that_was_off_when_it_was_moved_out() {
 }
 
 #[tokio::test]
+async fn a_new_machine_without_contact_revokes_no_unknown_signer() {
+    let mesh = TestMesh::new().await;
+    let mut hq = office(&mesh).await;
+    let signer = hq.id().to_owned();
+    hq.kill();
+
+    let invite = mesh.invite(["--labels", "cell=hq"]).await;
+    let new = mesh.node("new").invited(&invite.token).start().await;
+    let revoke = ["revoke", &signer, "--key", mesh.key().to_str().unwrap()];
+    let refused = new.verb(revoke).await.refused();
+    assert!(refused.contains("connect it to an older member"), "{refused}");
+
+    hq.restart().await;
+    new.sees(&[&hq], PATIENCE).await;
+    new.verb(revoke).await.ok();
+    assert!(holds_record(&new, "app/vault").await);
+}
+
+#[tokio::test]
+async fn a_new_office_names_the_values_that_were_lost_with_the_old_one() {
+    let mesh = TestMesh::new().await;
+    let everywhere = ManifestText::new(VAULT)
+        .with("{ required = true }", "{ default = \"19\" }")
+        .with("on = { role = \"till\" }\n", "")
+        .and("[provider.books]\ncontract = \"wasi:keyvalue\"\non = { cell = \"hq\" }\n");
+    let manifest = everywhere.write(&mesh, "vault.toml").await;
+    let mut first = mesh.node("first").label("cell", "hq").start().await;
+    let shop = mesh.node("shop").label("cell", "north").start().await;
+    first.sees(&[&shop], PATIENCE).await;
+    first.apply(&manifest).await.ok();
+    shop.has_logged("this site connects only to the central sites").await;
+
+    first.verb(["site", "set", "hq", "tax=7"]).await.ok();
+    eventually("only the office has its value, and the shop its verdict", PATIENCE, async || {
+        let verdict = format!("/v1/history/other/update-verdicts/member/latest/{}", first.id());
+        let (ours, theirs) = (first.api(&verdict).await, shop.api(&verdict).await);
+        let apps = first.api("/v1/apps").await;
+        let is_in_force = apps["apps"][0]["update"]["state"] == "done";
+        holds(
+            is_in_force && ours["current"].is_object() && ours["current"] == theirs["current"],
+            apps,
+        )
+    })
+    .await;
+
+    first.kill();
+    let address = shop.nodes().await.get(shop.id()).unwrap().addresses[0].clone();
+    let new = mesh.node("new").label("cell", "hq").discovery(["--no-mdns", "--join", &address]);
+    let new = new.start().await;
+    new.sees(&[&shop], PATIENCE).await;
+    let key = mesh.key().to_str().unwrap();
+    new.verb(["revoke", first.id(), "--abandon-stores", "--key", key]).await.ok();
+    new.has_logged("this node has the records of its site").await;
+
+    let said = new.verb(["apply", manifest.to_str().unwrap(), "--new-stores"]).await;
+    let advice = "hq has lost its own `tax`, and takes the default: wattle site set hq tax=VALUE";
+    assert!(said.code == Some(0) && said.stderr.contains(advice), "{said:?}");
+
+    new.verb(["site", "set", "hq", "tax=7"]).await.ok();
+    eventually("the warning has ended", PATIENCE, async || {
+        let apps = new.api("/v1/apps").await;
+        holds(apps["apps"][0]["update"]["state"] == "done", apps)
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn the_values_and_secrets_of_a_site_reach_only_the_machines_that_are_bound_to_it() {
     let mesh = TestMesh::new().await;
     let mut hq = office(&mesh).await;

@@ -120,6 +120,11 @@ impl Records {
         })
     }
 
+    /// Whether `peer` is in another cell, whose summary states that it is a hub.
+    pub(super) fn is_in_other_hub(&self, peer: NodeId) -> bool {
+        self.leaves.cells.get(&peer).is_some_and(|cell| self.is_hub(cell))
+    }
+
     /// Whether `peer` holds fewer records than this node.
     pub(super) fn is_leaf_peer(&self, peer: NodeId) -> bool {
         self.set.scopes.has_leaves()
@@ -198,7 +203,7 @@ impl Records {
         sites.any(|(site, declared)| [site, declared.via].contains(&self.leaves.cell))
     }
 
-    fn own_role(&self) -> Option<CellRole> {
+    pub(super) fn own_role(&self) -> Option<CellRole> {
         self.role_of(&self.leaves.cell)
     }
 

@@ -77,6 +77,11 @@ pub(super) fn contains(outer: ElementRange, inner: ElementRange) -> bool {
     outer.digits <= inner.digits && inner.path & mask(outer.digits) == outer.path
 }
 
+/// The position of `id` among the [`parts`] of [`ALL`].
+pub(super) fn part_of(id: &ElementId) -> usize {
+    digit(start(id), 0)
+}
+
 fn mask(digits: u8) -> u64 {
     // Avoid a shift by the full width.
     if digits == 0 { 0 } else { u64::MAX << (64 - 4 * u32::from(digits.min(16))) }

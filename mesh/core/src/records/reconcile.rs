@@ -17,7 +17,7 @@ use wattle_contracts::id::{Digest, NodeId};
 use wattle_contracts::record::Hlc;
 use wattle_contracts::trust::UnixMillis;
 
-use super::catch_up::{NO_ROOT, RESTORED_ROOT, Source};
+use super::peer_progress::{NO_ROOT, PROOF_ROOT, Parts, Standing};
 use super::ranges::{self, Element};
 use super::{
     FAST_ROUND_DELAY, FRESH_BYTES, MAX_UNPRODUCTIVE_ROUNDS, MAX_WANTED, Output,
@@ -77,21 +77,23 @@ impl Records {
         out: &mut Vec<Output>,
     ) {
         self.note_root(from, root);
-        if root == RESTORED_ROOT {
-            self.note_restored(from);
+        if let Some(standing) = Standing::announced_by(root) {
+            if standing == Standing::Lacking {
+                self.note_lacking(from);
+            }
             return;
         }
-        // Both nodes keep asking, so one that gave way to the other's request would never get a response.
-        if root == NO_ROOT && (self.is_catching_up() || self.may_lack_records_of(from)) {
-            Self::announce_restored(from, out);
-            self.describe_ranges(from, vec![ranges::ALL], rng, out);
-            return;
+        if [NO_ROOT, PROOF_ROOT].contains(&root) {
+            self.want_relay_proof();
+            // Both nodes keep asking, so one that gave way to the other's request would never get a response.
+            if self.awaits_records() {
+                return self.describe_ranges(from, vec![ranges::ALL], rng, out);
+            }
         }
 
         if root == self.set.compared_mut().root() {
             self.metered.agrees(now, from);
-            self.note_complete(Source::Current);
-            self.note_has_all_of(from);
+            self.note_fetched(from, Standing::Unstated, Parts::ALL);
             // The partition has healed, so the peers on its other side no longer need priority.
             if self.fresh.contains(&from) {
                 self.fresh.clear();
@@ -123,6 +125,10 @@ impl Records {
         rng: &mut impl Rng,
         out: &mut Vec<Output>,
     ) {
+        if differ.contains(&ranges::ALL) {
+            self.announce_standing(from, out);
+        }
+
         let (mut short, mut long) = (Vec::new(), Vec::new());
         for range in differ {
             let can_be_split = ranges::parts(range).next().is_some();
@@ -167,7 +173,6 @@ impl Records {
         for theirs in theirs {
             let ours = self.set.compared_mut().hashes(theirs.range);
             self.note_equal_parts(from, &ours, theirs);
-            self.note_has_parts_of(from, &ours, theirs);
             let parts = ranges::parts(theirs.range).zip(ours.parts.iter().zip(&theirs.parts));
             for (part, (ours, theirs)) in parts.filter(|(_, (ours, theirs))| ours != theirs) {
                 match *theirs {
@@ -235,13 +240,10 @@ impl Records {
         let (mut too_long, mut lines, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let (mut missing_there, mut room) = (Vec::new(), FRESH_BYTES);
         for theirs in theirs {
-            let source = (theirs.range == ranges::ALL).then(|| self.take_source(from));
+            let standing = (theirs.range == ranges::ALL).then(|| self.take_standing(from));
             if self.set.compared().count(theirs.range)
                 > MAX_COMPARED_TAGS.max(2 * theirs.tags.len())
             {
-                if source == Some(Source::Restored) && self.is_catching_up() {
-                    Self::announce_restored(from, out);
-                }
                 too_long.push(theirs.range);
                 continue;
             }
@@ -260,9 +262,8 @@ impl Records {
             }
             if !tags.is_empty() {
                 unknown.push(RangeTags { range: theirs.range, tags: tags.into_iter().collect() });
-            } else if let Some(source) = source {
-                self.note_complete(source);
-                self.note_has_all_of(from);
+            } else if let Some(standing) = standing {
+                self.note_fetched(from, standing, Parts::ALL);
             }
         }
         let is_equal = too_long.is_empty() && missing_there.is_empty() && unknown.is_empty();

@@ -100,11 +100,6 @@ impl Scopes {
         self.complete.iter()
     }
 
-    /// Whether any other cell than `cell` holds all records.
-    pub(super) fn has_complete_besides(&self, cell: &CellName) -> bool {
-        self.complete.iter().any(|other| other != cell)
-    }
-
     /// Whether the mesh may have leaves. If not, all scopes are equal.
     pub(super) fn has_leaves(&self) -> bool {
         !self.by_leaf.is_empty() || !self.hubs.is_empty()

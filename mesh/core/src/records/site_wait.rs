@@ -2,165 +2,177 @@
 //!
 //! Records arrive in any order, and a missing one looks like one that was never written. A node that acted on the first
 //! of them would use default values, the shared secret, or a version that its site does not run yet. So it waits until it
-//! has had all that a source had, which it finds out as a restored node does ([`super::catch_up`]). A source is
+//! has had all that a source had ([`super::peer_progress`]). A source is
 //!
-//! - a node of another cell that holds all records, unless it announces that it may lack some itself. A hub takes only
-//!   other hubs, since leaves become relays when their hub is away, and then lack its records,
-//! - any leaf, if this node is in the only hub and no other member of that could have more,
+//! - a node of another cell that is a hub, unless it announces that it may lack records itself,
+//! - a node of a relay that announces that it has those of a hub ([`super::relay_proof`]),
 //! - a neighbour that does not wait itself, which it shows by sending its real root, or
 //! - a bundle for the site, since each one has all records that are addressed to it.
 //!
-//! In a mesh whose first nodes all wait, there may be no source. The first app then comes from an operator, through a
-//! node that knows of no other cell to ask.
+//! There may be no source. After the loss of the office, a node of a hub is content with the records of any other cell,
+//! once no member is left that could have more. And the founders of a mesh may all wait: then the first app ends the wait
+//! of the node through which it is declared.
 
 use std::collections::BTreeSet;
 
-use rand::Rng;
-use rand::seq::IteratorRandom as _;
-use wattle_contracts::control::RangeHashes;
 use wattle_contracts::id::{CellName, NodeId};
-use wattle_contracts::record::{OfflineSite, Record, RecordBody, RecordKey};
+use wattle_contracts::record::{OfflineSite, Record, RecordBody, RecordKey, Site, SiteRecord as _};
 
-use super::catch_up::{EAGER_ROUNDS, NO_ROOT, RESTORED_ROOT};
-use super::{RecordScope, Records, ranges};
+use super::peer_progress::{EAGER_ROUNDS, Parts, Standing};
+use super::{RecordScope, Records};
 use crate::cells::listing;
+use crate::cells::role::CellRole;
+
+/// The way in which a node has come to its site.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Arrival {
+    /// It has an invitation, or the address of a member.
+    Joining,
+    /// It has only the mesh key, and so it is a founder unless its peers have an app.
+    Unguided,
+    /// It has had the records of this other site.
+    From(CellName),
+}
+
+/// The state of a node that waits for the records of its site.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SiteWaitStatus {
+    /// Whether nothing shows yet that the mesh existed before this node.
+    pub may_be_founder: bool,
+    /// The members that keep a node of a hub from being content with the records of another cell.
+    pub awaited_members: BTreeSet<NodeId>,
+    /// The connected peers that have no more records for this node.
+    pub exhausted_peers: BTreeSet<NodeId>,
+}
 
 /// The progress of the wait.
 #[derive(Debug, Default)]
 pub(super) struct SiteWait {
+    is_unguided: bool,
     /// The parts in which this node has had all that a source had.
-    parts: [bool; 16],
-    /// The parts in which it has had all that a node of another cell had, although that is no source by itself.
-    remote_parts: [bool; 16],
-    /// The parts in which it has had all that any peer had.
-    peer_parts: [bool; 16],
-    /// The members that have shown that they don't wait.
-    settled: BTreeSet<NodeId>,
-    /// The members that have shown that they may lack records, each until it is asked again.
-    lacking: BTreeSet<NodeId>,
-    /// The members that have shown that at any time.
-    waiting: BTreeSet<NodeId>,
-    rounds: u8,
+    parts: Parts,
+    /// The neighbours whose records it has had, and the other cells in which it has had those of a node.
+    fetched_neighbours: BTreeSet<NodeId>,
+    fetched_cells: BTreeSet<CellName>,
+    status: SiteWaitStatus,
 }
 
-impl SiteWait {
-    fn has_all_of_another_cell(&self) -> bool {
-        !self.remote_parts.contains(&false)
-    }
-
-    /// Whether `node` has only ever shown that it waits too.
-    fn is_new(&self, node: NodeId) -> bool {
-        self.waiting.contains(&node) && !self.settled.contains(&node)
-    }
-}
-
-/// The members in the summary of this node's cell, and in those of the others.
+/// The members in the summaries of the cells that may have a site's records, and in those of the others.
 #[derive(Default)]
 struct ListedMembers {
-    here: BTreeSet<NodeId>,
+    holding: BTreeSet<NodeId>,
     elsewhere: BTreeSet<NodeId>,
 }
 
 impl Records {
-    /// Begins to wait for the records of this node's site, unless it has had those of all sites at its `former` one.
-    pub fn await_site_records(&mut self, former: Option<&CellName>) {
+    /// Begins to wait for the records of this node's site, unless it has had those of all sites at its former one.
+    pub fn await_site_records(&mut self, arrival: &Arrival) {
         // The only cell of a mesh has no summary that would say so.
-        let had_all = former
-            .is_some_and(|cell| self.is_hub(cell) || !self.set.scopes.has_complete_besides(cell));
-        if !had_all {
-            self.site_wait = Some(SiteWait::default());
+        if let Arrival::From(former) = arrival
+            && (self.is_hub(former) || self.set.scopes.complete().all(|cell| cell == former))
+        {
+            return;
         }
+
+        self.progress.clear();
+        let is_unguided = *arrival == Arrival::Unguided;
+        self.site_wait = Some(SiteWait { is_unguided, ..SiteWait::default() });
+        self.review_site_wait();
     }
 
-    /// Whether this node may still lack values, secrets or verdicts of its site.
+    /// The state of the wait as of the last tick; `None` unless this node may lack values, secrets or verdicts of its site.
+    pub fn site_wait(&self) -> Option<&SiteWaitStatus> {
+        self.site_wait.as_ref().map(|wait| &wait.status)
+    }
+
+    /// Whether there is such a wait.
     pub fn awaits_site_records(&self) -> bool {
         self.site_wait.is_some()
     }
 
-    /// The members that keep a new machine of the only hub from taking a leaf as its source.
-    pub fn awaited_members(&self) -> BTreeSet<NodeId> {
-        let wait = self.site_wait.as_ref().filter(|_| self.is_in_only_hub());
-        wait.map(|wait| self.possible_holders(wait)).unwrap_or_default()
-    }
-
-    /// Whether this node waits although it has peers, because none of them has more records for it.
-    pub fn has_exhausted_peers(&self) -> bool {
-        let Some(wait) = &self.site_wait else { return false };
-        let may_have_more = |peer: NodeId| match self.leaves.cells.get(&peer) {
-            Some(_) if self.has_site_records(wait, peer) && !wait.is_new(peer) => true,
-            Some(_) => !wait.has_all_of_another_cell(),
-            // The founders of a mesh may all wait, and comparing with each of them takes long.
-            None => wait.settled.contains(&peer) || wait.peer_parts.contains(&false),
-        };
-        self.all_peers().next().is_some() && !self.all_peers().any(may_have_more)
-    }
-
-    /// Ends the wait once nothing is missing. A bundle's records may be held back for their date.
+    /// Updates the status, and ends the wait once nothing is missing.
     pub(super) fn review_site_wait(&mut self) {
-        let is_over = |wait: &SiteWait| {
-            !wait.parts.contains(&false)
-                || (wait.has_all_of_another_cell() && self.has_only_leaves(wait))
+        let Some(wait) = &self.site_wait else { return };
+        let may_do_without_source =
+            self.is_hub(&self.leaves.cell) && !wait.fetched_cells.is_empty();
+        let holders = may_do_without_source.then(|| self.possible_holders(wait));
+        let has_no_holders = holders.as_ref().is_some_and(BTreeSet::is_empty);
+        let status = SiteWaitStatus {
+            may_be_founder: wait.is_unguided && !self.has_apps(),
+            awaited_members: holders.unwrap_or_default(),
+            exhausted_peers: self.exhausted_peers(),
         };
-        if self.site_wait.as_ref().is_some_and(is_over)
-            && self.held_back.keys().all(|key| key.addressee().is_none())
-        {
-            self.site_wait = None;
+
+        let has_met_founders = status.may_be_founder
+            && !status.exhausted_peers.is_empty()
+            && self.all_peers().all(|peer| status.exhausted_peers.contains(&peer));
+        // A bundle's records may be held back for their date.
+        let is_over = (wait.parts.is_all() || has_no_holders || has_met_founders)
+            && self.held_back.keys().all(|key| key.addressee().is_none());
+        let wait = self.site_wait.take().filter(|_| !is_over);
+        self.site_wait = wait.map(|wait| SiteWait { status, ..wait });
+    }
+
+    /// The peers to ask in this round: those that may be sources, or may have more records.
+    pub(super) fn next_to_fetch_from(&mut self) -> Vec<NodeId> {
+        let Some(wait) = &self.site_wait else { return Vec::new() };
+        let requests = |peer: &NodeId| self.progress.get(peer).map_or(0, |it| it.requests);
+        let may_be_source = |peer: &NodeId| match self.leaves.cells.get(peer) {
+            Some(cell) => self.scope_of(cell) == RecordScope::All,
+            None => self.is_settled_peer(*peer),
+        };
+        let is_open = |peer: &NodeId| {
+            requests(peer) < EAGER_ROUNDS
+                && (may_be_source(peer) || !wait.status.exhausted_peers.contains(peer))
+        };
+        let mut open: Vec<NodeId> = self.all_peers().filter(is_open).collect();
+
+        // Until the bulk of the records is here, each peer would send it again.
+        let mut fetched = Parts::default();
+        self.progress.values().for_each(|progress| fetched.add(progress.parts));
+        if !fetched.is_all() {
+            open.sort_by_key(|peer| (requests(peer), !may_be_source(peer)));
+            open.truncate(1);
         }
+
+        for peer in &open {
+            self.progress.entry(*peer).or_default().requests += 1;
+        }
+        open
     }
 
-    /// The source to ask in this round.
-    pub(super) fn next_source_to_ask(&mut self, rng: &mut impl Rng) -> Option<NodeId> {
-        let wait = self.site_wait.as_ref().filter(|wait| wait.rounds < EAGER_ROUNDS)?;
-        let takes_leaves = self.is_hub(&self.leaves.cell) && !wait.has_all_of_another_cell();
-        let is_source = |peer: &NodeId| {
-            self.has_site_records(wait, *peer)
-                || (takes_leaves && self.leaves.cells.contains_key(peer))
+    /// Counts the `parts` that this node has had from `peer`.
+    pub(super) fn advance_site_wait(&mut self, peer: NodeId, standing: Standing, parts: Parts) {
+        let cell = self.leaves.cells.get(&peer);
+        let is_source = match standing {
+            Standing::Unstated if cell.is_some() => self.is_in_other_hub(peer),
+            Standing::Unstated => self.is_settled_peer(peer),
+            Standing::Lacking => false,
+            Standing::Complete => true,
         };
-        let peer = self.all_peers().filter(is_source).choose(rng)?;
-        self.site_wait.as_mut()?.rounds += 1;
-        Some(peer)
-    }
+        let has_fetched = self.has_fetched(peer);
 
-    /// Notes a root that `peer` has sent.
-    pub(super) fn note_root(&mut self, peer: NodeId, root: [u8; 32]) {
         let Some(wait) = &mut self.site_wait else { return };
-        if [NO_ROOT, RESTORED_ROOT].contains(&root) {
-            wait.lacking.insert(peer);
-            wait.waiting.insert(peer);
-        } else {
-            wait.lacking.remove(&peer);
-            wait.settled.insert(peer);
+        if is_source {
+            wait.parts.add(parts);
+        }
+        match cell {
+            Some(cell) if has_fetched => _ = wait.fetched_cells.insert(cell.clone()),
+            None if has_fetched => _ = wait.fetched_neighbours.insert(peer),
+            _ => {}
         }
     }
 
-    /// Notes that this node asks `peer`, whose response shows whether it still lacks records.
-    pub(super) fn note_asked(&mut self, peer: NodeId) {
-        if let Some(wait) = &mut self.site_wait {
-            wait.lacking.remove(&peer);
-        }
-    }
-
-    /// Whether this node may lack records that the leaf `peer` expects a hub to have.
-    pub(super) fn may_lack_records_of(&self, peer: NodeId) -> bool {
-        self.awaits_site_records() && self.is_leaf_peer(peer)
-    }
-
-    /// Notes that `peer` has no record that this node lacks.
-    pub(super) fn note_has_all_of(&mut self, peer: NodeId) {
-        self.note_parts_of(peer, [true; 16]);
-    }
-
-    /// Notes the parts in which this node's hashes equal those of `peer`.
-    pub(super) fn note_has_parts_of(
-        &mut self,
-        peer: NodeId,
-        ours: &RangeHashes,
-        theirs: &RangeHashes,
-    ) {
-        if theirs.range == ranges::ALL {
-            let is_equal = |part: usize| ours.parts.get(part) == theirs.parts.get(part);
-            self.note_parts_of(peer, std::array::from_fn(is_equal));
-        }
+    /// Whether this node waits, and must keep `peer` from taking it for a source by the role of its cell.
+    pub(super) fn may_lack_records_for(&self, peer: NodeId) -> bool {
+        let may_pass_for_source = || match self.own_role() {
+            Some(CellRole::Leaf) => false,
+            // The founders of several cells end each other's wait.
+            Some(CellRole::Plain) => self.has_apps(),
+            // Without its summary, this node can't tell what the peer takes it for.
+            Some(CellRole::Hub | CellRole::Relay) | None => true,
+        };
+        self.awaits_site_records() && self.leaves.cells.contains_key(&peer) && may_pass_for_source()
     }
 
     /// Notes the `records` of a bundle. One for this site has the site's declaration.
@@ -171,101 +183,87 @@ impl Records {
         }
     }
 
-    /// Notes that an app was declared through this node.
-    pub(super) fn note_declared_app(&mut self) {
-        if !self.set.scopes.has_complete_besides(&self.leaves.cell) {
-            self.note_has_site_records();
+    /// Whether writing `record` through this node shows that it is a founder, which has nothing to wait for.
+    pub(super) fn is_founding_record(&self, record: &Record) -> bool {
+        let Some(wait) = self.site_wait.as_ref().filter(|_| !self.has_apps()) else { return false };
+        if wait.is_unguided {
+            return record.app().is_some() || Site::site_of(&record.key).is_some();
+        }
+        record.app().is_some() && self.set.scopes.complete().all(|cell| *cell == self.leaves.cell)
+    }
+
+    /// Lets the next review end the wait.
+    pub(super) fn note_has_site_records(&mut self) {
+        if let Some(wait) = &mut self.site_wait {
+            wait.parts = Parts::ALL;
         }
     }
 
-    fn all_peers(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let peers = self.peers.iter().chain(&self.remote_peers).chain(&self.leaves.peers);
-        peers.copied().chain(self.metered.peers())
+    /// Whether any app was ever declared. Their keys sort first.
+    fn has_apps(&self) -> bool {
+        self.set.iter().next().is_some_and(|first| matches!(first.key, RecordKey::App(_)))
     }
 
-    fn note_parts_of(&mut self, peer: NodeId, parts: [bool; 16]) {
-        let Some(wait) = &self.site_wait else { return };
-        let is_source = !wait.lacking.contains(&peer) && self.has_site_records(wait, peer);
-        let is_remote = self.leaves.cells.contains_key(&peer);
-
-        let Some(wait) = &mut self.site_wait else { return };
-        add_parts(&mut wait.peer_parts, parts);
-        if is_source {
-            add_parts(&mut wait.parts, parts);
-        } else if is_remote {
-            // A leaf may be waiting for this hub, so it counts whatever it lacks.
-            add_parts(&mut wait.remote_parts, parts);
-        }
+    fn exhausted_peers(&self) -> BTreeSet<NodeId> {
+        let is_remote = |peer: NodeId| self.leaves.cells.contains_key(&peer);
+        // Any cell has the common records, so one leaf that is slow or has a wrong clock holds nothing up.
+        let has_common_records = self
+            .all_peers()
+            .any(|peer| is_remote(peer) && self.has_fetched(peer) && self.is_settled_peer(peer));
+        let is_in_leaf = |peer: NodeId| is_remote(peer) && !self.is_in_other_hub(peer);
+        let is_exhausted =
+            |peer: &NodeId| self.has_fetched(*peer) || (has_common_records && is_in_leaf(*peer));
+        self.all_peers().filter(is_exhausted).collect()
     }
 
-    fn has_site_records(&self, wait: &SiteWait, peer: NodeId) -> bool {
-        match self.leaves.cells.get(&peer) {
-            Some(cell) if self.is_hub(&self.leaves.cell) => self.is_hub(cell),
-            Some(cell) => self.scope_of(cell) == RecordScope::All,
-            None => wait.settled.contains(&peer),
-        }
-    }
-
-    /// Whether this node is in the only hub, whose other members are all revoked or new too, as after the loss of the office.
-    fn has_only_leaves(&self, wait: &SiteWait) -> bool {
-        self.is_in_only_hub() && self.possible_holders(wait).is_empty()
-    }
-
-    fn is_in_only_hub(&self) -> bool {
-        let own = &self.leaves.cell;
-        self.is_hub(own) && !self.set.scopes.complete().any(|cell| cell != own && self.is_hub(cell))
-    }
-
-    /// The other members that may have the records of this node's site, also those that are off.
+    /// The other members that may have the records of this node's site, also those that are off: its neighbours, and
+    /// the members of the hubs that it has not reached.
     fn possible_holders(&self, wait: &SiteWait) -> BTreeSet<NodeId> {
-        let Some(rights) = self.rights() else { return BTreeSet::new() };
         let own = &self.leaves.cell;
-        let listed = self.listed_members();
+        let is_unreached_hub =
+            |cell: &&CellName| self.is_hub(cell) && !wait.fetched_cells.contains(*cell);
+        let hubs = self.set.scopes.complete().filter(is_unreached_hub);
+        let holding: BTreeSet<&CellName> = hubs.chain([own]).collect();
+        let listed = self.listed_members(&holding);
+        let is_open = |node: &NodeId| {
+            *node != self.me
+                && !wait.fetched_neighbours.contains(node)
+                && self.leaves.cells.get(node).is_none_or(|cell| holding.contains(cell))
+        };
+        let Some(rights) = self.rights() else {
+            return listed.holding.into_iter().filter(is_open).collect();
+        };
+
         let is_elsewhere = |node: NodeId| {
             let bound = rights.bound_labels(node);
             match bound.site() {
+                Some(site) if holding.contains(&site) => false,
                 // Until its new site lists it, it may not have heard of its move.
-                Some(_) if bound.is_moved_from(own) => listed.elsewhere.contains(&node),
-                Some(site) => site != *own,
+                Some(_) if holding.iter().any(|cell| bound.is_moved_from(cell)) => {
+                    listed.elsewhere.contains(&node)
+                }
+                Some(_) => true,
                 // One that has come here may still be in the summary of its former site.
-                None => listed.elsewhere.contains(&node) && !listed.here.contains(&node),
+                None => listed.elsewhere.contains(&node) && !listed.holding.contains(&node),
             }
         };
-        let has_no_more = |node: NodeId| {
-            node == self.me
-                || rights.is_expelled(node)
-                || self.leaves.cells.contains_key(&node)
-                || is_elsewhere(node)
-                || wait.is_new(node)
-        };
-        let members = rights.recorded().map(|node| rights.present(node));
-        members.filter(|node| !has_no_more(*node)).collect()
+        let members = rights.recorded().chain(listed.holding.iter().copied());
+        let members = members.map(|node| rights.present(node)).filter(is_open);
+        members.filter(|node| !rights.is_expelled(*node) && !is_elsewhere(*node)).collect()
     }
 
-    fn listed_members(&self) -> ListedMembers {
+    fn listed_members(&self, holding: &BTreeSet<&CellName>) -> ListedMembers {
         let mut listed = ListedMembers::default();
         for record in self.set.iter() {
             if let RecordKey::Cell(cell) = &record.key
                 && let RecordBody::Cell(summary) = &record.body
             {
-                let is_own = *cell == self.leaves.cell;
-                let members = if is_own { &mut listed.here } else { &mut listed.elsewhere };
+                let is_holding = holding.contains(cell);
+                let members = if is_holding { &mut listed.holding } else { &mut listed.elsewhere };
                 let entries = listing::entries(summary, record.version.at.written());
                 members.extend(entries.iter().map(|(member, _)| member.node));
             }
         }
         listed
-    }
-
-    fn note_has_site_records(&mut self) {
-        if let Some(wait) = &mut self.site_wait {
-            wait.parts = [true; 16];
-        }
-    }
-}
-
-fn add_parts(done: &mut [bool; 16], equal: [bool; 16]) {
-    for (is_done, is_equal) in done.iter_mut().zip(equal) {
-        *is_done |= is_equal;
     }
 }

@@ -81,4 +81,17 @@ impl Rights {
             Some(Role::Deployer(granted.apps.clone()))
         }
     }
+
+    /// Whether any record has told of the operator or node that `revoked` names. Invitations and publishers have none.
+    pub fn knows(&self, revoked: &Revoked) -> bool {
+        match revoked {
+            Revoked::Operator(key) | Revoked::Admin(key) => {
+                self.admins.contains(key)
+                    || self.operators.contains_key(key)
+                    || self.is_of_authority(NodeId::from_bytes(*key.as_bytes()))
+            }
+            Revoked::Node(node) | Revoked::Renewer(node) => self.is_recorded(*node),
+            Revoked::Invitation(_) | Revoked::Publisher(_) => true,
+        }
+    }
 }

@@ -1,11 +1,12 @@
 //! The snapshot of the records that the rest of the node reads. It is replaced, so readers never wait.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use wattle_contracts::id::{AppName, NodeId};
+use wattle_contracts::id::AppName;
 use wattle_contracts::record::{App, Record, RecordKey, Site, SiteRecord as _};
 use wattle_mesh_core::app_versions::VersionHistory;
+use wattle_mesh_core::records::SiteWaitStatus;
 use wattle_mesh_core::sites::needs_site_records;
 
 /// Length of the log of changed keys.
@@ -19,9 +20,7 @@ pub struct RecordSnapshot {
     pub(super) held_back: Vec<Arc<Record>>,
     pub(super) has_caught_up: bool,
     pub(super) has_synced_with_restored: bool,
-    pub(super) awaits_site_records: bool,
-    pub(super) awaited_members: BTreeSet<NodeId>,
-    pub(super) has_exhausted_peers: bool,
+    pub(super) site_wait: Option<SiteWaitStatus>,
     changes: u64,
     /// The keys of the most recent changes, oldest first.
     changed: VecDeque<RecordKey>,
@@ -59,17 +58,12 @@ impl RecordSnapshot {
     /// Whether this node's site may have a secret of its own that has not arrived. The first secret of a site in a mesh
     /// comes with the name of a site.
     pub fn may_lack_site_secrets(&self) -> bool {
-        self.awaits_site_records && self.by_key.keys().any(|key| Site::site_of(key).is_some())
+        self.site_wait.is_some() && self.by_key.keys().any(|key| Site::site_of(key).is_some())
     }
 
-    /// Whether this node is new at its site, and a connected peer may have records that it lacks.
-    pub fn may_be_fetching(&self) -> bool {
-        self.awaits_site_records && !self.has_exhausted_peers
-    }
-
-    /// The members for whose records a new machine of the only central site waits. One that has just connected may still be listed.
-    pub fn awaited_members(&self) -> &BTreeSet<NodeId> {
-        &self.awaited_members
+    /// The state of the wait for the records of its site, while this node is new there.
+    pub fn site_wait(&self) -> Option<&SiteWaitStatus> {
+        self.site_wait.as_ref()
     }
 
     /// The records on which this node may act. An app that needs the records of the site counts as not arrived before them.
@@ -79,12 +73,12 @@ impl RecordSnapshot {
 
     /// The apps that wait for the records of the site. They are missing from the desired state, but not removed.
     pub fn withheld_apps(&self) -> impl Iterator<Item = &AppName> {
-        let all = self.iter().take_while(|_| self.awaits_site_records).filter_map(Record::app);
+        let all = self.iter().take_while(|_| self.site_wait.is_some()).filter_map(Record::app);
         all.filter(|app| self.withholds(app)).map(|app| &app.name)
     }
 
     fn withholds(&self, app: &App) -> bool {
-        self.awaits_site_records && needs_site_records(app)
+        self.site_wait.is_some() && needs_site_records(app)
     }
 
     /// The number of changes so far.

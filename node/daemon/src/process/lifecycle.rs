@@ -19,7 +19,7 @@ use wattle_contracts::wire;
 use wattle_mesh_core::drain::local_work_timeout;
 use wattle_mesh_core::names;
 use wattle_mesh_core::outbox::Config as OutboxConfig;
-use wattle_mesh_core::records::Write;
+use wattle_mesh_core::records::{Arrival, Write};
 use wattle_mesh_net::{
     About, HostDirectory, JoinTarget, LoadedRecords, Mesh, MeshConfig, MeshError, Proxy,
     RecordStore, StoreError, WallClock,
@@ -502,8 +502,8 @@ impl RecordStore for DiskRecords {
         self.site_wait.is_waiting()
     }
 
-    fn former_site(&self) -> Option<CellName> {
-        self.site_wait.former_site()
+    fn arrival(&self) -> Arrival {
+        self.site_wait.arrival()
     }
 
     fn save_site_wait(&self, is_waiting: bool) {

@@ -4,18 +4,20 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use wattle_contracts::id::CellName;
+use wattle_mesh_core::records::Arrival;
 use wattle_node_local::data_dir::{DataDir, replace_file};
 
 /// `site-records` in the data folder. It has the id of that site, and is empty while the node waits.
 pub(super) struct SiteWaitFile {
     path: PathBuf,
     site: CellName,
+    is_joining: bool,
     is_waiting: AtomicBool,
 }
 
 impl SiteWaitFile {
-    /// The state of a node that starts at `site`. `is_joining` tells whether it joins a mesh, and does not found one. Call
-    /// it before the database is created.
+    /// The state of a node that starts at `site`. `is_joining` tells whether it has an invitation or the address of a
+    /// member. Call it before the database is created.
     pub(super) fn open(data_dir: &DataDir, site: CellName, is_joining: bool) -> Self {
         let path = data_dir.root().join("site-records");
         let has_records = data_dir.database().exists();
@@ -23,10 +25,10 @@ impl SiteWaitFile {
         let saved = std::fs::read_to_string(&path).ok().filter(|_| has_records);
         let is_waiting = match &saved {
             Some(saved) => saved != site.as_str(),
-            None => is_joining && !has_records,
+            None => !has_records,
         };
 
-        let file = Self { path, site, is_waiting: AtomicBool::new(is_waiting) };
+        let file = Self { path, site, is_joining, is_waiting: AtomicBool::new(is_waiting) };
         // The name of a former site stays until the records have shown whether the node must wait.
         if saved.is_none() {
             file.save();
@@ -34,10 +36,14 @@ impl SiteWaitFile {
         file
     }
 
-    /// The site that the file still names, if the node has left it.
-    pub(super) fn former_site(&self) -> Option<CellName> {
-        let saved: CellName = std::fs::read_to_string(&self.path).ok()?.parse().ok()?;
-        (saved != self.site).then_some(saved)
+    /// The file still names a site that the node has left.
+    pub(super) fn arrival(&self) -> Arrival {
+        let saved = std::fs::read_to_string(&self.path).ok().and_then(|saved| saved.parse().ok());
+        match saved {
+            Some(former) if former != self.site => Arrival::From(former),
+            _ if self.is_joining => Arrival::Joining,
+            _ => Arrival::Unguided,
+        }
     }
 
     pub(super) fn is_waiting(&self) -> bool {
@@ -46,9 +52,12 @@ impl SiteWaitFile {
 
     /// Begins or ends the wait. Blocks.
     pub(super) fn set_waiting(&self, is_waiting: bool) {
+        let may_be_founder = self.arrival() == Arrival::Unguided;
         self.is_waiting.store(is_waiting, Ordering::Release);
         self.save();
-        if is_waiting {
+        if is_waiting && may_be_founder {
+            tracing::debug!("this node may be founding its mesh, or be new at its site");
+        } else if is_waiting {
             tracing::info!(
                 "this node is new at its site: apps with site values or a maintenance window start \
                  once it has the site's records"

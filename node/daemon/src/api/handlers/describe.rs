@@ -48,6 +48,8 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
     let failed_dials = failed_dials.filter(|dial| !is_offline || dial.misconfigured);
     let view = mesh.view();
     let is_absent = |node: &NodeId| !view.alive().any(|alive| alive.id == *node);
+    let records = mesh.records();
+    let awaited_members = records.site_wait().into_iter().flat_map(|wait| &wait.awaited_members);
     let mut reply = NodesReply {
         mesh: mesh.mesh_id().to_string(),
         ending_renewers: mesh.rights().ending_renewers(now).map(|(id, at)| (id, at.0)).collect(),
@@ -59,22 +61,11 @@ pub(super) fn nodes(state: &NodeState) -> Option<NodesReply> {
             .and_then(|rtt| rtt.as_millis().try_into().ok()),
         failed_dials: failed_dials.collect(),
         split_cells: mesh.split_cells().into_iter().map(|one| (one.cell, one.writers)).collect(),
-        offline_sites: mesh.records().iter().filter_map(OfflineSite::of).collect(),
-        site_names: mesh
-            .records()
-            .iter()
-            .filter_map(Site::of)
-            .map(|(id, site)| (id, site.name))
-            .collect(),
-        withheld_apps: mesh.records().withheld_apps().cloned().collect(),
-        withholds_secrets: mesh.records().may_lack_site_secrets(),
-        awaited_members: mesh
-            .records()
-            .awaited_members()
-            .iter()
-            .copied()
-            .filter(is_absent)
-            .collect(),
+        offline_sites: records.iter().filter_map(OfflineSite::of).collect(),
+        site_names: records.iter().filter_map(Site::of).map(|(id, site)| (id, site.name)).collect(),
+        withheld_apps: records.withheld_apps().cloned().collect(),
+        withholds_secrets: records.may_lack_site_secrets(),
+        awaited_members: awaited_members.copied().filter(is_absent).collect(),
         ..MeshSnapshot::describe_nodes(&view, state.id(), &certificate)
     };
     super::members::complete(&mut reply, mesh, &view, state.desired().closed_sites(), now);

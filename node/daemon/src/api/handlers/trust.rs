@@ -12,7 +12,6 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use http_body_util::BodyExt as _;
-use tokio::time::{Instant, sleep};
 use wattle_contracts::id::{AppName, Fingerprint, NodeId, OperatorKey};
 use wattle_contracts::record::{Record, RecordBody, RecordKey, Revoked, Site, SiteRecord as _};
 use wattle_contracts::trust::NodeCertificate;
@@ -31,10 +30,10 @@ use super::links::change_failure;
 use super::{Shared, apply_failure, failure};
 use crate::api::caller::Caller;
 use crate::deploy::{ApplyError, Deployer, Drafts, Signer};
+use crate::updates::NodeNamer;
 
-/// The time that a new node gets to fetch the records which must stay valid, and the interval between two checks.
+/// The time that a new node gets to fetch the records which must stay valid.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-const FETCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The routes for members and operators.
 pub(super) fn routes() -> Router<Shared> {
@@ -192,14 +191,13 @@ async fn causal_context(State(state): State<Arc<NodeState>>, Path(key): Path<Str
 /// were introduced, or those signed by a revoked key and the members that it admitted.
 async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> Response {
     let Some(mesh) = state.mesh() else { return starting() };
-    if !has_fetched_records(mesh).await {
-        let why = "this node is new at its site, and is still receiving records, which this change would \
-                   invalidate: repeat this command in a moment, or run it at another node";
+    let revoked = of.parse::<Revoked>();
+    if let Err(why) = check_has_records(mesh, revoked.as_ref().ok()).await {
         return failure(StatusCode::CONFLICT, why);
     }
 
     let (records, mut former) = (mesh.records(), Vec::new());
-    let prints = match (of.as_str(), of.parse::<Revoked>()) {
+    let prints = match (of.as_str(), revoked) {
         (_, revoked) if lacks_addressed(&state, mesh, revoked.as_ref().ok()) => {
             let why = "this node lacks the values and secrets of other sites, which this change \
                        would invalidate: run this command at a central site, such as the office. If that \
@@ -239,17 +237,24 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
     }
 }
 
-/// Waits while this node is new and may lack records that its peers have. Returns whether that has ended in time.
-async fn has_fetched_records(mesh: &Mesh) -> bool {
-    let has_peers = || mesh.view().nodes.values().any(|node| node.connected && !node.is_self);
-    let until = Instant::now() + FETCH_TIMEOUT;
-    while mesh.records().may_be_fetching() && has_peers() {
-        if Instant::now() >= until {
-            return false;
-        }
-        sleep(FETCH_POLL_INTERVAL).await;
+/// Waits while this node is new at its site and its peers have more records. Returns the reason if it can't tell which
+/// records stay valid after a change, which may be the end of `revoked`.
+async fn check_has_records(mesh: &Mesh, revoked: Option<&Revoked>) -> Result<(), String> {
+    if let Some(peer) = mesh.fetch_records(FETCH_TIMEOUT).await.first() {
+        return Err(format!(
+            "this node is new at its site, and is still receiving records from {}, which this change \
+             would invalidate: repeat this command in a moment, or run it at another node",
+            NodeNamer::new(&mesh.view()).in_text(&peer.short())
+        ));
     }
-    true
+
+    let is_joining = mesh.records().site_wait().is_some_and(|wait| !wait.may_be_founder);
+    if is_joining && revoked.is_some_and(|revoked| !mesh.rights().knows(revoked)) {
+        let why = "this node is new at its site, and has not had the records of that key or node, which \
+                   this change would invalidate: connect it to an older member, or run this command at one";
+        return Err(why.into());
+    }
+    Ok(())
 }
 
 /// Whether this node may lack records that are addressed to other sites, and whose signer is about to lose its rights.
