@@ -435,8 +435,10 @@ impl Records {
         if now < self.next_round {
             return;
         }
+        // Among founders that all ask each other, some comparison is always in progress.
         if let Some((_, at)) = self.comparing
             && now.since(at) < SYNC_RESTART_DELAY
+            && !self.awaits_further_peers()
         {
             self.next_round = at.plus(SYNC_RESTART_DELAY);
             return;

@@ -44,6 +44,19 @@ async fn office(mesh: &TestMesh) -> TestNode {
     hq
 }
 
+/// A new machine of the office, which has joined through `shop`.
+async fn new_office(mesh: &TestMesh, shop: &TestNode) -> TestNode {
+    let address = shop.nodes().await.get(shop.id()).unwrap().addresses[0].clone();
+    let new = mesh.node("new").label("cell", "hq").discovery(["--no-mdns", "--join", &address]);
+    let new = new.start().await;
+    eventually("it has joined", PATIENCE, async || {
+        let nodes = new.nodes().await;
+        holds(nodes.get(shop.id()).is_some_and(|node| node.connected), nodes)
+    })
+    .await;
+    new
+}
+
 #[tokio::test]
 async fn an_import_is_checked_whole_and_concurrent_changes_keep_each_other() {
     let mesh = TestMesh::new().await;
@@ -127,13 +140,7 @@ async fn a_new_office_waits_for_a_machine_that_was_off_when_it_was_moved_out() {
     .await;
 
     first.kill();
-    let address = shop.nodes().await.get(shop.id()).unwrap().addresses[0].clone();
-    let new = at_office("new").discovery(["--no-mdns", "--join", &address]).start().await;
-    eventually("it has joined", PATIENCE, async || {
-        let nodes = new.nodes().await;
-        holds(nodes.get(shop.id()).is_some_and(|node| node.connected), nodes)
-    })
-    .await;
+    let new = new_office(&mesh, &shop).await;
     // The lost machine has signed the apps, which must stay valid although they may not have arrived yet.
     new.verb(["revoke", first.id(), "--abandon-stores", "--key", key]).await.ok();
     let said = eventually("only the moved machine is awaited", PATIENCE, async || {
@@ -203,10 +210,7 @@ async fn a_new_office_names_the_values_that_were_lost_with_the_old_one() {
     .await;
 
     first.kill();
-    let address = shop.nodes().await.get(shop.id()).unwrap().addresses[0].clone();
-    let new = mesh.node("new").label("cell", "hq").discovery(["--no-mdns", "--join", &address]);
-    let new = new.start().await;
-    new.sees(&[&shop], PATIENCE).await;
+    let new = new_office(&mesh, &shop).await;
     let key = mesh.key().to_str().unwrap();
     new.verb(["revoke", first.id(), "--abandon-stores", "--key", key]).await.ok();
     new.has_logged("this node has the records of its site").await;

@@ -138,16 +138,17 @@ impl Records {
     }
 
     /// Notes the parts in which this node's hashes equal those of `peer`.
-    pub(super) fn note_equal_parts(
-        &mut self,
-        peer: NodeId,
-        ours: &RangeHashes,
-        theirs: &RangeHashes,
-    ) {
+    pub(super) fn note_hashes(&mut self, peer: NodeId, ours: &RangeHashes, theirs: &RangeHashes) {
         if theirs.range == ranges::ALL {
             let standing = self.take_standing(peer);
-            self.note_fetched(peer, standing, Parts::equal_in(ours, theirs));
+            self.note_equal(peer, standing, Parts::equal_in(ours, theirs));
         }
+    }
+
+    /// Notes that both nodes have the same records in these `parts`.
+    pub(super) fn note_equal(&mut self, peer: NodeId, standing: Standing, parts: Parts) {
+        self.note_fetched(peer, standing, parts);
+        self.advance_relay_proof(peer, standing, parts);
     }
 
     /// Notes that `peer` has no record in these `parts` that this node lacks.
@@ -155,6 +156,5 @@ impl Records {
         self.progress.entry(peer).or_default().parts.add(parts);
         self.advance_catch_up(standing, parts);
         self.advance_site_wait(peer, standing, parts);
-        self.advance_relay_proof(peer, standing, parts);
     }
 }

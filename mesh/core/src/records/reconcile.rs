@@ -93,7 +93,7 @@ impl Records {
 
         if root == self.set.compared_mut().root() {
             self.metered.agrees(now, from);
-            self.note_fetched(from, Standing::Unstated, Parts::ALL);
+            self.note_equal(from, Standing::Unstated, Parts::ALL);
             // The partition has healed, so the peers on its other side no longer need priority.
             if self.fresh.contains(&from) {
                 self.fresh.clear();
@@ -172,7 +172,7 @@ impl Records {
         let (mut differ, mut lines) = (Vec::new(), Vec::new());
         for theirs in theirs {
             let ours = self.set.compared_mut().hashes(theirs.range);
-            self.note_equal_parts(from, &ours, theirs);
+            self.note_hashes(from, &ours, theirs);
             let parts = ranges::parts(theirs.range).zip(ours.parts.iter().zip(&theirs.parts));
             for (part, (ours, theirs)) in parts.filter(|(_, (ours, theirs))| ours != theirs) {
                 match *theirs {
@@ -251,6 +251,7 @@ impl Records {
             let held = self.set.compared().elements(theirs.range);
             let ours: Vec<_> =
                 held.into_iter().filter(|(_, element)| !tags.remove(&tag(salt, element))).collect();
+            let has_more = !ours.is_empty();
             let bytes: usize = ours.iter().map(|(_, element)| self.cost(element)).sum();
             // Send the records at once if the peer has no other versions, so that ours can't be
             // older; or if they are so small that asking which are older would cost more.
@@ -263,7 +264,11 @@ impl Records {
             if !tags.is_empty() {
                 unknown.push(RangeTags { range: theirs.range, tags: tags.into_iter().collect() });
             } else if let Some(standing) = standing {
-                self.note_fetched(from, standing, Parts::ALL);
+                if has_more {
+                    self.note_fetched(from, standing, Parts::ALL);
+                } else {
+                    self.note_equal(from, standing, Parts::ALL);
+                }
             }
         }
         let is_equal = too_long.is_empty() && missing_there.is_empty() && unknown.is_empty();

@@ -34,7 +34,7 @@ impl Records {
         self.relay_proof.rounds.get_or_insert(0);
     }
 
-    /// Counts the `parts` that this node has had from `peer`.
+    /// Counts the `parts` in which this node has the same records as `peer`.
     pub(super) fn advance_relay_proof(&mut self, peer: NodeId, standing: Standing, parts: Parts) {
         let is_source = match standing {
             Standing::Unstated => self.is_in_other_hub(peer),
@@ -57,6 +57,11 @@ impl Records {
         if !self.is_relay() {
             self.relay_proof = RelayProof::default();
         }
+        // Such a node asks anyway, and this request would let it pass for one that waits for nothing.
+        if self.awaits_records() {
+            return;
+        }
+
         let RelayProof { parts, rounds: Some(round) } = self.relay_proof else { return };
         self.relay_proof.rounds = Some(round + 1);
 

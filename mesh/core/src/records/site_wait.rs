@@ -51,16 +51,16 @@ pub(super) struct SiteWait {
     is_unguided: bool,
     /// The parts in which this node has had all that a source had.
     parts: Parts,
-    /// The neighbours whose records it has had, and the other cells in which it has had those of a node.
-    fetched_neighbours: BTreeSet<NodeId>,
-    fetched_cells: BTreeSet<CellName>,
+    /// The members whose records it has had, connected or not, and whether one of them is in another cell.
+    fetched: BTreeSet<NodeId>,
+    has_fetched_other_cell: bool,
     status: SiteWaitStatus,
 }
 
-/// The members in the summaries of the cells that may have a site's records, and in those of the others.
+/// The members in the summaries of the hubs, and in those of the other cells.
 #[derive(Default)]
 struct ListedMembers {
-    holding: BTreeSet<NodeId>,
+    in_hubs: BTreeSet<NodeId>,
     elsewhere: BTreeSet<NodeId>,
 }
 
@@ -90,11 +90,15 @@ impl Records {
         self.site_wait.is_some()
     }
 
+    /// Whether this node waits, and has had the bulk of the records from some peer.
+    pub(super) fn awaits_further_peers(&self) -> bool {
+        self.site_wait.as_ref().is_some_and(|wait| !wait.fetched.is_empty())
+    }
+
     /// Updates the status, and ends the wait once nothing is missing.
     pub(super) fn review_site_wait(&mut self) {
         let Some(wait) = &self.site_wait else { return };
-        let may_do_without_source =
-            self.is_hub(&self.leaves.cell) && !wait.fetched_cells.is_empty();
+        let may_do_without_source = self.is_hub(&self.leaves.cell) && wait.has_fetched_other_cell;
         let holders = may_do_without_source.then(|| self.possible_holders(wait));
         let has_no_holders = holders.as_ref().is_some_and(BTreeSet::is_empty);
         let status = SiteWaitStatus {
@@ -143,9 +147,9 @@ impl Records {
 
     /// Counts the `parts` that this node has had from `peer`.
     pub(super) fn advance_site_wait(&mut self, peer: NodeId, standing: Standing, parts: Parts) {
-        let cell = self.leaves.cells.get(&peer);
+        let is_remote = self.leaves.cells.contains_key(&peer);
         let is_source = match standing {
-            Standing::Unstated if cell.is_some() => self.is_in_other_hub(peer),
+            Standing::Unstated if is_remote => self.is_in_other_hub(peer),
             Standing::Unstated => self.is_settled_peer(peer),
             Standing::Lacking => false,
             Standing::Complete => true,
@@ -156,10 +160,9 @@ impl Records {
         if is_source {
             wait.parts.add(parts);
         }
-        match cell {
-            Some(cell) if has_fetched => _ = wait.fetched_cells.insert(cell.clone()),
-            None if has_fetched => _ = wait.fetched_neighbours.insert(peer),
-            _ => {}
+        if has_fetched {
+            wait.fetched.insert(peer);
+            wait.has_fetched_other_cell |= is_remote;
         }
     }
 
@@ -189,7 +192,8 @@ impl Records {
         if wait.is_unguided {
             return record.app().is_some() || Site::site_of(&record.key).is_some();
         }
-        record.app().is_some() && self.set.scopes.complete().all(|cell| *cell == self.leaves.cell)
+        let is_only_cell = self.set.scopes.complete().all(|cell| *cell == self.leaves.cell);
+        record.app().is_some() && (is_only_cell || wait.has_fetched_other_cell)
     }
 
     /// Lets the next review end the wait.
@@ -216,50 +220,47 @@ impl Records {
         self.all_peers().filter(is_exhausted).collect()
     }
 
-    /// The other members that may have the records of this node's site, also those that are off: its neighbours, and
-    /// the members of the hubs that it has not reached.
+    /// The members of all hubs whose records this node has not had, also those that are off. A node that waits can't
+    /// speak for its neighbours.
     fn possible_holders(&self, wait: &SiteWait) -> BTreeSet<NodeId> {
-        let own = &self.leaves.cell;
-        let is_unreached_hub =
-            |cell: &&CellName| self.is_hub(cell) && !wait.fetched_cells.contains(*cell);
-        let hubs = self.set.scopes.complete().filter(is_unreached_hub);
-        let holding: BTreeSet<&CellName> = hubs.chain([own]).collect();
-        let listed = self.listed_members(&holding);
+        let listed = self.listed_members();
         let is_open = |node: &NodeId| {
             *node != self.me
-                && !wait.fetched_neighbours.contains(node)
-                && self.leaves.cells.get(node).is_none_or(|cell| holding.contains(cell))
+                && !wait.fetched.contains(node)
+                && self.leaves.cells.get(node).is_none_or(|cell| self.is_hub(cell))
         };
         let Some(rights) = self.rights() else {
-            return listed.holding.into_iter().filter(is_open).collect();
+            return listed.in_hubs.into_iter().filter(is_open).collect();
         };
 
+        let hubs: Vec<&CellName> =
+            self.set.scopes.complete().filter(|cell| self.is_hub(cell)).collect();
         let is_elsewhere = |node: NodeId| {
             let bound = rights.bound_labels(node);
             match bound.site() {
-                Some(site) if holding.contains(&site) => false,
+                Some(site) if self.is_hub(&site) => false,
                 // Until its new site lists it, it may not have heard of its move.
-                Some(_) if holding.iter().any(|cell| bound.is_moved_from(cell)) => {
+                Some(_) if hubs.iter().any(|hub| bound.is_moved_from(hub)) => {
                     listed.elsewhere.contains(&node)
                 }
                 Some(_) => true,
-                // One that has come here may still be in the summary of its former site.
-                None => listed.elsewhere.contains(&node) && !listed.holding.contains(&node),
+                // One that has come to a hub may still be in the summary of its former site.
+                None => listed.elsewhere.contains(&node) && !listed.in_hubs.contains(&node),
             }
         };
-        let members = rights.recorded().chain(listed.holding.iter().copied());
+        let members = rights.recorded().chain(listed.in_hubs.iter().copied());
         let members = members.map(|node| rights.present(node)).filter(is_open);
         members.filter(|node| !rights.is_expelled(*node) && !is_elsewhere(*node)).collect()
     }
 
-    fn listed_members(&self, holding: &BTreeSet<&CellName>) -> ListedMembers {
+    fn listed_members(&self) -> ListedMembers {
         let mut listed = ListedMembers::default();
         for record in self.set.iter() {
-            if let RecordKey::Cell(cell) = &record.key
+            if let RecordKey::Cell(_) = &record.key
                 && let RecordBody::Cell(summary) = &record.body
             {
-                let is_holding = holding.contains(cell);
-                let members = if is_holding { &mut listed.holding } else { &mut listed.elsewhere };
+                let is_leaf = CellRole::of(summary).is_leaf();
+                let members = if is_leaf { &mut listed.elsewhere } else { &mut listed.in_hubs };
                 let entries = listing::entries(summary, record.version.at.written());
                 members.extend(entries.iter().map(|(member, _)| member.node));
             }

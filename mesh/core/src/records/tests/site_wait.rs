@@ -173,11 +173,12 @@ fn a_neighbour_in_a_relay_ends_the_wait_while_the_hub_is_away() {
 }
 
 #[test]
-fn two_new_hubs_end_each_others_wait_only_if_no_third_hub_is_away() {
-    for is_third_a_hub in [false, true] {
+fn two_new_hubs_end_each_others_wait_only_if_no_member_of_a_hub_is_away() {
+    // The absent member is a neighbour of one of them, or in a third hub.
+    for absent in [None, Some(2), Some(5)] {
         let mut chain = Chain::new();
-        chain.state(1, CellRole::Hub);
-        if is_third_a_hub {
+        chain.state_with(1, CellRole::Hub, (absent == Some(2)).then(|| id(2)).as_slice());
+        if absent == Some(5) {
             chain.state(5, CellRole::Hub);
         }
         chain.run(10);
@@ -188,7 +189,7 @@ fn two_new_hubs_end_each_others_wait_only_if_no_third_hub_is_away() {
         chain.run(20);
         for at in [0, 1] {
             let awaited = chain.nodes[at].site_wait().map(|wait| wait.awaited_members.clone());
-            assert_eq!(awaited, is_third_a_hub.then(|| [id(5)].into()));
+            assert_eq!(awaited, absent.map(|absent| [id(absent)].into()));
         }
     }
 }
@@ -279,6 +280,21 @@ fn declaring_an_app_ends_the_wait_only_if_it_is_the_first_and_there_is_no_other_
         chain.run(1);
         assert_eq!(chain.nodes[FIRST].awaits_site_records(), !is_over);
     }
+}
+
+#[test]
+fn a_founder_that_has_had_the_records_of_another_cell_ends_its_wait_with_the_first_app() {
+    let mut chain = Chain::new();
+    chain.state(5, CellRole::Hub);
+    chain.run(5);
+    chain.cut_off = [5, 6].into();
+    chain.nodes[0].await_site_records(&Arrival::Joining);
+    chain.run(10);
+    assert!(chain.nodes[0].awaits_site_records());
+
+    chain.write(0, about(1), record(1, 1, 0).body, false);
+    chain.run(1);
+    assert!(!chain.nodes[0].awaits_site_records());
 }
 
 #[test]
