@@ -506,6 +506,11 @@ impl Mesh {
     fn unfetched_peers(&self) -> Vec<NodeId> {
         let records = self.records();
         let Some(wait) = records.site_wait() else { return Vec::new() };
+        // A peer of another cell is connected for a moment before records are exchanged with it.
+        if wait.exhausted_peers.is_empty() {
+            return self.inner.peers.connected();
+        }
+
         let peers = self.inner.peers.for_records().into_iter().map(|(peer, _)| peer);
         peers.filter(|peer| !wait.exhausted_peers.contains(peer)).collect()
     }

@@ -169,6 +169,11 @@ impl Peers {
         *self.changes.borrow()
     }
 
+    /// The connected peers.
+    pub(super) fn connected(&self) -> Vec<NodeId> {
+        self.read().peers.keys().copied().collect()
+    }
+
     /// The peers in this node's cell.
     pub(super) fn near(&self) -> Vec<NodeId> {
         self.read().peers.iter().filter(|(_, peer)| peer.near).map(|(node, _)| *node).collect()
