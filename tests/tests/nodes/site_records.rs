@@ -199,8 +199,9 @@ async fn a_new_office_names_the_values_that_were_lost_with_the_old_one() {
     first.verb(["site", "set", "hq", "tax=7"]).await.ok();
     eventually("only the office has its value, and the shop its verdict", PATIENCE, async || {
         let verdict = format!("/v1/history/other/update-verdicts/member/latest/{}", first.id());
-        let (ours, theirs) = (first.api(&verdict).await, shop.api(&verdict).await);
         let apps = first.api("/v1/apps").await;
+        let ours = first.api(&verdict).await;
+        let theirs = shop.api(&verdict).await;
         let is_in_force = apps["apps"][0]["update"]["state"] == "done";
         holds(
             is_in_force && ours["current"].is_object() && ours["current"] == theirs["current"],
@@ -213,11 +214,15 @@ async fn a_new_office_names_the_values_that_were_lost_with_the_old_one() {
     let new = new_office(&mesh, &shop).await;
     let key = mesh.key().to_str().unwrap();
     new.verb(["revoke", first.id(), "--abandon-stores", "--key", key]).await.ok();
-    new.has_logged("this node has the records of its site").await;
+    eventually("the new office no longer waits", PATIENCE, async || {
+        let nodes = new.api("/v1/nodes").await;
+        holds(nodes["withheld_apps"].is_null(), nodes)
+    })
+    .await;
 
-    let said = new.verb(["apply", manifest.to_str().unwrap(), "--new-stores"]).await;
+    let said = new.verb(["apply", manifest.to_str().unwrap(), "--new-stores"]).await.ok();
     let advice = "hq has lost its own `tax`, and takes the default: wattle site set hq tax=VALUE";
-    assert!(said.code == Some(0) && said.stderr.contains(advice), "{said:?}");
+    assert!(said.contains(advice), "{said}");
 
     new.verb(["site", "set", "hq", "tax=7"]).await.ok();
     eventually("the warning has ended", PATIENCE, async || {
