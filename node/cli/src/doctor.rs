@@ -129,7 +129,7 @@ fn site_wait(nodes: &NodesReply) -> impl Iterator<Item = Finding> {
     } else {
         format!(
             "connect a machine that may have them: {}. If those are gone for good, revoke them (wattle access \
-             revoke NODE), and set this site's values and secrets again",
+             revoke NODE), and set the values and secrets that only they had again",
             nodes.names().all(&nodes.awaited_members)
         )
     };

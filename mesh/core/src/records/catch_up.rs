@@ -65,9 +65,10 @@ impl Records {
     /// Counts the `parts` that this node has had from a peer with this `standing`.
     pub(super) fn advance_catch_up(&mut self, standing: Standing, parts: Parts) {
         let Some(progress) = &mut self.catch_up else { return };
-        match standing {
-            Standing::Lacking => progress.restored_parts.add(parts),
-            Standing::Unstated | Standing::Complete => progress.parts.add(parts),
+        if standing.is_lacking() {
+            progress.restored_parts.add(parts);
+        } else {
+            progress.parts.add(parts);
         }
     }
 }

@@ -19,9 +19,12 @@ use super::{Output, Records, ranges};
 pub(super) const NO_ROOT: [u8; 32] = [0xff; 32];
 pub(super) const PROOF_ROOT: [u8; 32] = [0xfc; 32];
 
-/// The roots that announce [`Standing::Lacking`] and [`Standing::Complete`].
-const LACKING_ROOT: [u8; 32] = [0xfe; 32];
-const COMPLETE_ROOT: [u8; 32] = [0xfd; 32];
+/// The roots that announce a standing.
+const ANNOUNCEMENTS: [(Standing, [u8; 32]); 3] = [
+    (Standing::Lacking, [0xfe; 32]),
+    (Standing::Complete, [0xfd; 32]),
+    (Standing::LackingWithCell, [0xfb; 32]),
+];
 
 /// The number of rounds in which a node keeps asking. The usual comparisons follow, which spare a metered line.
 pub(super) const EAGER_ROUNDS: u8 = 60;
@@ -59,6 +62,8 @@ pub(super) enum Standing {
     Unstated,
     /// They are from a backup, or of a node that is new at its site.
     Lacking,
+    /// They are of a node that is new at its site, and no other member of its cell has more.
+    LackingWithCell,
     /// It is in a relay, and has had all records of a hub.
     Complete,
 }
@@ -66,11 +71,11 @@ pub(super) enum Standing {
 impl Standing {
     /// The standing that `root` announces, unless it asks for a comparison.
     pub(super) fn announced_by(root: [u8; 32]) -> Option<Self> {
-        match root {
-            LACKING_ROOT => Some(Self::Lacking),
-            COMPLETE_ROOT => Some(Self::Complete),
-            _ => None,
-        }
+        ANNOUNCEMENTS.into_iter().find(|(_, known)| *known == root).map(|(standing, _)| standing)
+    }
+
+    pub(super) fn is_lacking(self) -> bool {
+        matches!(self, Self::Lacking | Self::LackingWithCell)
     }
 }
 
@@ -108,10 +113,10 @@ impl Records {
     /// Notes a root that `peer` has sent.
     pub(super) fn note_root(&mut self, peer: NodeId, root: [u8; 32]) {
         let progress = self.progress.entry(peer).or_default();
-        progress.is_settled = ![NO_ROOT, LACKING_ROOT].contains(&root);
-        progress.takes_announcements =
-            [NO_ROOT, PROOF_ROOT, LACKING_ROOT, COMPLETE_ROOT].contains(&root);
-        if let Some(standing) = Standing::announced_by(root) {
+        let announced = Standing::announced_by(root);
+        progress.is_settled = root != NO_ROOT && !announced.is_some_and(Standing::is_lacking);
+        progress.takes_announcements = [NO_ROOT, PROOF_ROOT].contains(&root) || announced.is_some();
+        if let Some(standing) = announced {
             progress.announced = standing;
         }
     }
@@ -121,14 +126,16 @@ impl Records {
         if self.progress.get(&to).is_none_or(|progress| !progress.takes_announcements) {
             return;
         }
-        let root = if self.is_catching_up() || self.may_lack_records_for(to) {
-            LACKING_ROOT
+        let standing = if self.is_catching_up() {
+            Standing::Lacking
         } else if self.is_complete_relay() {
-            COMPLETE_ROOT
+            Standing::Complete
         } else {
-            return;
+            self.standing_of_site_wait(to)
         };
-        out.push(Output::Send { to, message: RecordMessage::Root(root) });
+        if let Some((_, root)) = ANNOUNCEMENTS.into_iter().find(|(known, _)| *known == standing) {
+            out.push(Output::Send { to, message: RecordMessage::Root(root) });
+        }
     }
 
     /// The standing of a peer whose description of all its records has just arrived.

@@ -78,7 +78,7 @@ impl Records {
     ) {
         self.note_root(from, root);
         if let Some(standing) = Standing::announced_by(root) {
-            if standing == Standing::Lacking {
+            if standing.is_lacking() {
                 self.note_lacking(from);
             }
             return;

@@ -38,7 +38,7 @@ impl Records {
     pub(super) fn advance_relay_proof(&mut self, peer: NodeId, standing: Standing, parts: Parts) {
         let is_source = match standing {
             Standing::Unstated => self.is_in_other_hub(peer),
-            Standing::Lacking => false,
+            Standing::Lacking | Standing::LackingWithCell => false,
             Standing::Complete => true,
         };
         if !is_source || !self.is_relay() {

@@ -10,10 +10,12 @@
 //! - a bundle for the site, since each one has all records that are addressed to it.
 //!
 //! There may be no source. After the loss of the office, a node of a hub is content with the records of any other cell,
-//! once no member is left that could have more. And the founders of a mesh may all wait: then the first app ends the wait
-//! of the node through which it is declared.
+//! once no member of a hub is left that could have more. It reaches only some nodes of another hub, so those tell it when
+//! their own cell has no more.
+//!
+//! The founders of a mesh may all wait too. The first app then ends the wait of the node through which it is declared.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::{OfflineSite, Record, RecordBody, RecordKey, Site, SiteRecord as _};
@@ -54,13 +56,17 @@ pub(super) struct SiteWait {
     /// The members whose records it has had, connected or not, and whether one of them is in another cell.
     fetched: BTreeSet<NodeId>,
     has_fetched_other_cell: bool,
+    /// For other hubs that wait too: the parts in which it has had all that any of their members had.
+    hub_parts: BTreeMap<CellName, Parts>,
+    /// Whether it has had the records of all members of its own cell.
+    has_fetched_own_cell: bool,
     status: SiteWaitStatus,
 }
 
-/// The members in the summaries of the hubs, and in those of the other cells.
+/// The members in the summaries of the cells that may have more records, and in those of the others.
 #[derive(Default)]
 struct ListedMembers {
-    in_hubs: BTreeSet<NodeId>,
+    holding: BTreeSet<NodeId>,
     elsewhere: BTreeSet<NodeId>,
 }
 
@@ -100,6 +106,8 @@ impl Records {
         let Some(wait) = &self.site_wait else { return };
         let may_do_without_source = self.is_hub(&self.leaves.cell) && wait.has_fetched_other_cell;
         let holders = may_do_without_source.then(|| self.possible_holders(wait));
+        let has_fetched_own_cell = may_do_without_source
+            && self.unfetched_members(wait, &[&self.leaves.cell].into()).is_empty();
         let has_no_holders = holders.as_ref().is_some_and(BTreeSet::is_empty);
         let status = SiteWaitStatus {
             may_be_founder: wait.is_unguided && !self.has_apps(),
@@ -114,7 +122,7 @@ impl Records {
         let is_over = (wait.parts.is_all() || has_no_holders || has_met_founders)
             && self.held_back.keys().all(|key| key.addressee().is_none());
         let wait = self.site_wait.take().filter(|_| !is_over);
-        self.site_wait = wait.map(|wait| SiteWait { status, ..wait });
+        self.site_wait = wait.map(|wait| SiteWait { status, has_fetched_own_cell, ..wait });
     }
 
     /// The peers to ask in this round: those that may be sources, or may have more records.
@@ -147,11 +155,11 @@ impl Records {
 
     /// Counts the `parts` that this node has had from `peer`.
     pub(super) fn advance_site_wait(&mut self, peer: NodeId, standing: Standing, parts: Parts) {
-        let is_remote = self.leaves.cells.contains_key(&peer);
+        let cell = self.leaves.cells.get(&peer);
         let is_source = match standing {
-            Standing::Unstated if is_remote => self.is_in_other_hub(peer),
+            Standing::Unstated if cell.is_some() => self.is_in_other_hub(peer),
             Standing::Unstated => self.is_settled_peer(peer),
-            Standing::Lacking => false,
+            Standing::Lacking | Standing::LackingWithCell => false,
             Standing::Complete => true,
         };
         let has_fetched = self.has_fetched(peer);
@@ -162,20 +170,25 @@ impl Records {
         }
         if has_fetched {
             wait.fetched.insert(peer);
-            wait.has_fetched_other_cell |= is_remote;
+            wait.has_fetched_other_cell |= cell.is_some();
+        }
+        if let Some(cell) = cell.filter(|_| standing == Standing::LackingWithCell) {
+            wait.hub_parts.entry(cell.clone()).or_default().add(parts);
         }
     }
 
-    /// Whether this node waits, and must keep `peer` from taking it for a source by the role of its cell.
-    pub(super) fn may_lack_records_for(&self, peer: NodeId) -> bool {
-        let may_pass_for_source = || match self.own_role() {
-            Some(CellRole::Leaf) => false,
+    /// The standing that keeps `peer` from taking this node for a source by the role of its cell, while this one waits.
+    pub(super) fn standing_of_site_wait(&self, peer: NodeId) -> Standing {
+        let wait = self.site_wait.as_ref().filter(|_| self.leaves.cells.contains_key(&peer));
+        let Some(wait) = wait else { return Standing::Unstated };
+        match self.own_role() {
+            Some(CellRole::Leaf) => Standing::Unstated,
             // The founders of several cells end each other's wait.
-            Some(CellRole::Plain) => self.has_apps(),
-            // Without its summary, this node can't tell what the peer takes it for.
-            Some(CellRole::Hub | CellRole::Relay) | None => true,
-        };
-        self.awaits_site_records() && self.leaves.cells.contains_key(&peer) && may_pass_for_source()
+            Some(CellRole::Plain) if !self.has_apps() => Standing::Unstated,
+            _ if wait.has_fetched_own_cell => Standing::LackingWithCell,
+            // Also without its summary, since it can't tell then what the peer takes it for.
+            _ => Standing::Lacking,
+        }
     }
 
     /// Notes the `records` of a bundle. One for this site has the site's declaration.
@@ -220,47 +233,51 @@ impl Records {
         self.all_peers().filter(is_exhausted).collect()
     }
 
-    /// The members of all hubs whose records this node has not had, also those that are off. A node that waits can't
-    /// speak for its neighbours.
+    /// The members of the hubs that may have more records than this node has had.
     fn possible_holders(&self, wait: &SiteWait) -> BTreeSet<NodeId> {
-        let listed = self.listed_members();
+        let is_fetched = |cell: &CellName| wait.hub_parts.get(cell).is_some_and(|it| it.is_all());
+        let hubs = self.set.scopes.complete().filter(|cell| self.is_hub(cell) && !is_fetched(cell));
+        self.unfetched_members(wait, &hubs.collect())
+    }
+
+    /// The other members that may be in one of `cells`, also those that are off, unless this node has had their records.
+    fn unfetched_members(&self, wait: &SiteWait, cells: &BTreeSet<&CellName>) -> BTreeSet<NodeId> {
+        let listed = self.listed_members(cells);
         let is_open = |node: &NodeId| {
             *node != self.me
                 && !wait.fetched.contains(node)
-                && self.leaves.cells.get(node).is_none_or(|cell| self.is_hub(cell))
+                && self.leaves.cells.get(node).is_none_or(|cell| cells.contains(cell))
         };
         let Some(rights) = self.rights() else {
-            return listed.in_hubs.into_iter().filter(is_open).collect();
+            return listed.holding.into_iter().filter(is_open).collect();
         };
 
-        let hubs: Vec<&CellName> =
-            self.set.scopes.complete().filter(|cell| self.is_hub(cell)).collect();
         let is_elsewhere = |node: NodeId| {
             let bound = rights.bound_labels(node);
             match bound.site() {
-                Some(site) if self.is_hub(&site) => false,
+                Some(site) if cells.contains(&site) => false,
                 // Until its new site lists it, it may not have heard of its move.
-                Some(_) if hubs.iter().any(|hub| bound.is_moved_from(hub)) => {
+                Some(_) if cells.iter().any(|cell| bound.is_moved_from(cell)) => {
                     listed.elsewhere.contains(&node)
                 }
                 Some(_) => true,
-                // One that has come to a hub may still be in the summary of its former site.
-                None => listed.elsewhere.contains(&node) && !listed.in_hubs.contains(&node),
+                // One that has come here may still be in the summary of its former site.
+                None => listed.elsewhere.contains(&node) && !listed.holding.contains(&node),
             }
         };
-        let members = rights.recorded().chain(listed.in_hubs.iter().copied());
+        let members = rights.recorded().chain(listed.holding.iter().copied());
         let members = members.map(|node| rights.present(node)).filter(is_open);
         members.filter(|node| !rights.is_expelled(*node) && !is_elsewhere(*node)).collect()
     }
 
-    fn listed_members(&self) -> ListedMembers {
+    fn listed_members(&self, cells: &BTreeSet<&CellName>) -> ListedMembers {
         let mut listed = ListedMembers::default();
         for record in self.set.iter() {
-            if let RecordKey::Cell(_) = &record.key
+            if let RecordKey::Cell(cell) = &record.key
                 && let RecordBody::Cell(summary) = &record.body
             {
-                let is_leaf = CellRole::of(summary).is_leaf();
-                let members = if is_leaf { &mut listed.elsewhere } else { &mut listed.in_hubs };
+                let is_holding = cells.contains(cell);
+                let members = if is_holding { &mut listed.holding } else { &mut listed.elsewhere };
                 let entries = listing::entries(summary, record.version.at.written());
                 members.extend(entries.iter().map(|(member, _)| member.node));
             }

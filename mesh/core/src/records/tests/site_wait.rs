@@ -195,6 +195,24 @@ fn two_new_hubs_end_each_others_wait_only_if_no_member_of_a_hub_is_away() {
 }
 
 #[test]
+fn two_new_hubs_whose_nodes_are_linked_in_pairs_end_each_others_wait() {
+    let mut chain = Chain::new();
+    chain.state_with(1, CellRole::Hub, &[id(2)]);
+    chain.state_with(FIRST, CellRole::Hub, &[id(SECOND)]);
+    chain.run(10);
+    chain.state(0, CellRole::Leaf);
+    chain.run(10);
+    (1..7).for_each(|at| unlink(&mut chain, 0, at));
+    chain.cut_off = [0].into();
+
+    (1..=4).for_each(|at| chain.nodes[at].await_site_records(&Arrival::Joining));
+    link(&mut chain, 1, FIRST);
+    link(&mut chain, 2, SECOND);
+    chain.run(20);
+    assert!((1..=4).all(|at| !chain.nodes[at].awaits_site_records()));
+}
+
+#[test]
 fn a_node_with_only_the_mesh_key_waits_if_its_peers_have_an_app() {
     for apps in [0, 1] {
         let mut chain = chain(apps);
