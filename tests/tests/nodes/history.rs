@@ -55,7 +55,10 @@ async fn the_losing_change_of_a_partition_is_in_the_history_on_both_sides() {
     };
     colour(&a, "colour=white").await;
     const KEY: &str = "config/counter/counter/colour";
-    eventually("both know the first value", PATIENCE, async || {
+    // The app may arrive after its value, if it was sent before its writer's membership.
+    eventually("both know the app and the first value", PATIENCE, async || {
+        let apps = b.apps().await;
+        holds(apps.component("counter/counter").is_some(), apps)?;
         let known = history(&b, KEY).await;
         holds(known.current.as_ref().is_some_and(|change| change.says("white")), known)
     })
