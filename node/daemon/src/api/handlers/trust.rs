@@ -237,22 +237,31 @@ async fn prints(State(state): State<Arc<NodeState>>, Path(of): Path<String>) -> 
     }
 }
 
-/// Waits while this node is new at its site and its peers have more records. Returns the reason if it can't tell which
-/// records stay valid after a change, which may be the end of `revoked`.
-async fn check_has_records(mesh: &Mesh, revoked: Option<&Revoked>) -> Result<(), String> {
+/// The reason why a node that is new at its site can't tell which records stay valid after a change.
+#[derive(Debug, thiserror::Error)]
+enum LacksRecords {
+    #[error(
+        "this node is new at its site, and is still receiving records from {peer}, which this change \
+         would invalidate: repeat this command in a moment, or run it at another node"
+    )]
+    StillFetching { peer: String },
+    #[error(
+        "this node is new at its site, and has not had the records of that key or node, which \
+         this change would invalidate: connect it to an older member, or run this command at one"
+    )]
+    UnknownSigner,
+}
+
+/// Waits while this node is new at its site and its peers have more records. The change may be the end of `revoked`.
+async fn check_has_records(mesh: &Mesh, revoked: Option<&Revoked>) -> Result<(), LacksRecords> {
     if let Some(peer) = mesh.fetch_records(FETCH_TIMEOUT).await.first() {
-        return Err(format!(
-            "this node is new at its site, and is still receiving records from {}, which this change \
-             would invalidate: repeat this command in a moment, or run it at another node",
-            NodeNamer::new(&mesh.view()).in_text(&peer.short())
-        ));
+        let peer = NodeNamer::new(&mesh.view()).in_text(&peer.short());
+        return Err(LacksRecords::StillFetching { peer });
     }
 
     let is_joining = mesh.records().site_wait().is_some_and(|wait| !wait.may_be_founder);
     if is_joining && revoked.is_some_and(|revoked| !mesh.rights().knows(revoked)) {
-        let why = "this node is new at its site, and has not had the records of that key or node, which \
-                   this change would invalidate: connect it to an older member, or run this command at one";
-        return Err(why.into());
+        return Err(LacksRecords::UnknownSigner);
     }
     Ok(())
 }
