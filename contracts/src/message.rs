@@ -3,6 +3,7 @@
 //! A [`Delivery`] and its [`Receipt`] are the payloads of a call with
 //! [`crate::call::Encoding::Message`].
 
+mod address;
 mod request;
 mod site;
 mod stamp;
@@ -13,6 +14,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::address::Address;
 pub use self::request::{MessageRequestError, REQUEST_FUNCTION, RequestFailure, RequestOutcome};
 pub use self::site::GroupSite;
 pub use self::stamp::Stamp;

@@ -8,6 +8,7 @@ mod command;
 mod exports;
 mod handler_input;
 mod http;
+mod inbox;
 mod instances;
 mod key_value;
 mod latency;

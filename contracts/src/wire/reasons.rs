@@ -35,6 +35,8 @@ pub enum Reason<'a> {
     NodeFailed(NodeId),
     /// A component failed after one of its calls had found a dependency unreachable or overloaded.
     Outage,
+    /// A handler has asked that its message is never retried.
+    Rejected,
     /// A store fails because its data is damaged.
     Damaged,
     /// A replica of a store reaches no majority.
@@ -87,6 +89,7 @@ impl fmt::Display for Reason<'_> {
             Self::HostFailed(provider) => write!(f, "`{provider}`: "),
             Self::NodeFailed(node) => write!(f, "node {}: ", node.short()),
             Self::Outage => f.write_str("a dependency is unavailable: "),
+            Self::Rejected => f.write_str("rejected: "),
             Self::Damaged => f.write_str("damaged: "),
             Self::NoQuorum => f.write_str("no quorum: "),
             Self::NotLeading => f.write_str(
@@ -129,6 +132,7 @@ impl Reason<'_> {
             Self::HostFailed(_)
             | Self::NodeFailed(_)
             | Self::Outage
+            | Self::Rejected
             | Self::Damaged
             | Self::NoQuorum
             | Self::Degraded

@@ -39,6 +39,7 @@ mod directory;
 mod epoch;
 mod handling;
 mod inbox;
+mod inbox_entry;
 mod limits;
 mod parked;
 mod queue;
@@ -73,6 +74,7 @@ pub use self::directory::SiteDirectory;
 pub use self::epoch::Epoch;
 pub use self::handling::{Conditions, Handling, Next};
 pub use self::inbox::Inbox;
+pub use self::inbox_entry::inbox_entry;
 pub use self::limits::{Config, DISK_RETRY_DELAY, EXPIRY_CHECK_INTERVAL};
 use self::queue::Queue;
 pub use self::reach::{DeliveryCandidate, Reach, by_preference};
@@ -84,7 +86,7 @@ pub use self::space::{Full, PublishedThrough, is_within_share};
 use self::space::{Held, Space};
 pub use self::status::{GapStatus, GroupStatus, ParkedMessage};
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
-pub use self::transactional::{OutboxWriter, inbox_entry};
+pub use self::transactional::OutboxWriter;
 use super::time::Time;
 
 /// Estimated disk overhead of a message besides its body and its subject, in bytes.

@@ -18,6 +18,7 @@ mod inbound_calls;
 mod inference;
 mod internal_requests;
 mod keyvalue;
+mod message_handlers;
 pub(crate) mod messaging;
 pub(crate) mod messenger;
 mod migrations;

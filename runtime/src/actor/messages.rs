@@ -1,19 +1,16 @@
 //! Messages into a component: `wattle:messaging/incoming-handler`.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use futures::future::BoxFuture;
 use wasmtime::PoolConcurrencyLimitError;
 use wasmtime::component::{ComponentType, Lower};
-use wattle_contracts::call::{CallError, ErrorKind, Source};
+use wattle_contracts::call::{CallError, ErrorKind};
 use wattle_contracts::id::ContractId;
-use wattle_contracts::message::InboxEntry;
-use wattle_contracts::provider::SqlError;
 
 use super::handler_input::{Callee, Delivery, HandlerInput, MessageInterface};
 use super::{Actor, Export};
-use crate::host::inbox::InboxTransaction;
-use crate::host_services::{CallContext, IncomingMessage, OutageWatch, SqlTransaction as _};
+use crate::host_services::{CallContext, IncomingMessage, OutageWatch};
 use crate::state::State;
 
 /// The handler interface, in the version that is called.
@@ -50,7 +47,7 @@ impl Actor {
     ) -> BoxFuture<'_, Result<(), CallError>> {
         Box::pin(async move {
             let (interface, export) = self.message_handler()?;
-            let IncomingMessage { subject, body, id, inbox, reply } = message;
+            let IncomingMessage { subject, body, id, inbox, reply, .. } = message;
             let id = id
                 .map(|id| MessageId { publisher: id.publisher.to_string(), sequence: id.sequence });
             let reply_to = reply.as_ref().map(|slot| slot.subject().to_owned());
@@ -84,30 +81,6 @@ impl Actor {
             Some(found) => Ok(found),
             None => self.export(HANDLER.as_ref(), "handle").map(own),
         }
-    }
-
-    /// Handles a message in one transaction with its `entry` in the inbox, unless that exists.
-    async fn handle_once(
-        &self,
-        context: CallContext,
-        export: &Export,
-        message: Delivery,
-        entry: InboxEntry,
-    ) -> Result<(), CallError> {
-        let id = self.id();
-        let own = CallContext { source: Source::Component(id.clone()), ..context.clone() };
-        let failed = |error: SqlError| {
-            own.note_sql(&error);
-            let message = format!("{id} could not record the message in its inbox: {error}");
-            CallError::new(ErrorKind::Trapped, message)
-        };
-        let database = self.shared.host_services.sql(id, &entry.database).map_err(failed)?;
-        let opened = InboxTransaction::open(&*database, &own, entry).await;
-        let Some(inbox) = opened.map_err(failed)? else { return Ok(()) };
-        let joined = |state: &mut State| state.transactions().inbox = Some(Arc::clone(&inbox));
-        let handled = self.call_handler(context, export, message, "the message", joined).await;
-        let ended = inbox.end(&own, handled.is_ok()).await;
-        handled.and_then(|()| ended.map_err(failed))
     }
 
     /// Calls a handler that returns nothing or an error text. `what` names its input in the error,

@@ -44,6 +44,7 @@ fn message(subject: &str, body: &str) -> IncomingMessage {
         subject: subject.into(),
         body: body.into(),
         id: None,
+        site: None,
         inbox: None,
         reply: None,
     }

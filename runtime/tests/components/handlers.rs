@@ -15,6 +15,7 @@ fn message() -> IncomingMessage {
         subject: "orders.placed".into(),
         body: b"tea".to_vec(),
         id: Some(id),
+        site: None,
         inbox: None,
         reply: None,
     }

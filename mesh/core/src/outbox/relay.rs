@@ -195,7 +195,7 @@ impl Relay {
         let site = if site.is_empty() { None } else { Some(site.parse().ok()?) };
         let through = Some(PublishedThrough { provider, limits: spec.queue, relayed: Some(id) });
         let body = Stamp { id, floor: u64::try_from(*floor).unwrap_or_default() }.wrap(body);
-        let from = PublishedFrom { origin, site, through };
+        let from = PublishedFrom { origin, site, to: None, through };
         Some((id, RelayedMessage { position: *position, from, subject, body }))
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use wattle_contracts::id::{AppName, ComponentId, LabelCondition as _, NodeId, Subject};
-use wattle_contracts::message::{Group, GroupSite};
+use wattle_contracts::message::{Address, Group, GroupSite};
 use wattle_contracts::record::{Hlc, QueueLimits};
 
 use super::subscriptions::SiteRule;
@@ -24,6 +24,8 @@ pub struct PublishedFrom {
     pub origin: MessageOrigin,
     /// The site to whose instances it is confined; `None` for all sites.
     pub site: Option<GroupSite>,
+    /// The only site to which it travels, whatever `site` says.
+    pub to: Option<Address>,
     /// The provider that accepted it; `None` for an operator's message.
     pub through: Option<PublishedThrough>,
 }
@@ -60,7 +62,7 @@ pub enum SitePublishError {
 impl PublishedFrom {
     /// An operator's message, for one site or for all.
     pub fn operator(site: Option<GroupSite>) -> Self {
-        Self { origin: MessageOrigin::Mesh, site, through: None }
+        Self { origin: MessageOrigin::Mesh, site, to: None, through: None }
     }
 
     /// Whether the message comes from a database's outbox, and so has a stamp.
@@ -89,7 +91,7 @@ impl PublishedFrom {
             _ => Default::default(),
         };
         let through = Some(PublishedThrough { provider: provider.clone(), limits, relayed: None });
-        Ok(Self { origin, site: site.transpose()?, through })
+        Ok(Self { origin, site: site.transpose()?, to: None, through })
     }
 }
 

@@ -207,7 +207,7 @@ impl Messenger {
     ) -> Result<(), CallError> {
         if node == self.me() {
             self.check_site(group.site.as_ref(), target, message, node)?;
-            return self.handle_live(target, message.clone(), *trace).await;
+            return self.handle_live(self.me(), target, message.clone(), *trace).await;
         }
         let (payload, function) = (shared.payload()?, function_for(group, FUNCTION));
         let header = self.header(target, &function, LIVE_MESSAGE_TIMEOUT, *trace);
@@ -233,7 +233,8 @@ impl Messenger {
         payload: &[u8],
     ) -> Result<Bytes, CallError> {
         let message = self.accept_live(publisher, site, header, payload)?;
-        self.handle_live(&header.route.target, message, header.trace).await.map(|()| Bytes::new())
+        self.handle_live(publisher, &header.route.target, message, header.trace).await?;
+        Ok(Bytes::new())
     }
 
     /// Decodes a live message from another node, and checks that its target may be given it.
@@ -264,6 +265,7 @@ impl Messenger {
 
     async fn handle_live(
         &self,
+        publisher: NodeId,
         target: &ComponentId,
         message: LiveMessage,
         trace: TraceContext,
@@ -273,10 +275,9 @@ impl Messenger {
         if self.inner.deliveries.is_stopping() {
             return Err(CallError::new(ErrorKind::Unreachable, "this node is shutting down"));
         }
-        self.inner
-            .handler
-            .handle(target, DeliveredMessage { subject, body, id: None, queue: None, trace })
-            .await
+        let site = self.cell_of(publisher);
+        let message = DeliveredMessage { subject, body, id: None, site, queue: None, trace };
+        self.inner.handler.handle(target, message).await
     }
 }
 

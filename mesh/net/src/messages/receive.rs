@@ -127,6 +127,7 @@ impl Messenger {
         abandoned: &AtomicBool,
     ) -> DeliveryReply {
         let _active = self.inner.deliveries.enter();
+        let site = self.cell_of(delivery.remembered_as());
         let begun = Handling::begin(self.now(), delivery, &mut self.inbox());
         let mut active = match begun {
             Ok(handling) => ActiveHandling { messenger: self, handling },
@@ -152,7 +153,7 @@ impl Messenger {
             let (stamp, body) = handling.open(id, body);
             let (subject, queue) = (handling.subject().clone(), handling.group().clone());
             let (id, queue) = (Some(stamp.id), Some((queue, stamp.floor)));
-            let message = DeliveredMessage { subject, body, id, queue, trace };
+            let message = DeliveredMessage { subject, body, id, site: site.clone(), queue, trace };
             if let Err(error) = self.inner.handler.handle(component, message).await {
                 if handling.not_handled(&error) {
                     one_more(&self.inner.counters.failed);

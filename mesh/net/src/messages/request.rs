@@ -124,7 +124,9 @@ impl Messenger {
         let SharedMessage { message, trace, .. } = request;
         if node == self.me() {
             self.check_site(group.site.as_ref(), target, message, node).map_err(failed)?;
-            return self.handle_request(target, message.clone(), time_left, *trace).await;
+            return self
+                .handle_request(self.me(), target, message.clone(), time_left, *trace)
+                .await;
         }
         let header = self.header(target, &function_for(group, FUNCTION), time_left, *trace);
         let payload = request.payload().map_err(failed)?;
@@ -144,19 +146,23 @@ impl Messenger {
     ) -> Result<Bytes, CallError> {
         let message = self.accept_live(publisher, site, header, payload)?;
         let timeout = header.time_left.min(MAX_TIMEOUT);
-        let reply = self.handle_request(&header.route.target, message, timeout, header.trace).await;
+        let reply = self
+            .handle_request(publisher, &header.route.target, message, timeout, header.trace)
+            .await;
         let outcome = reply.map_or_else(RequestOutcome::Failed, RequestOutcome::Reply);
         wire::encode(&outcome).map(Bytes::from).map_err(internal)
     }
 
     async fn handle_request(
         &self,
+        publisher: NodeId,
         target: &ComponentId,
         LiveMessage { subject, body }: LiveMessage,
         timeout: Duration,
         trace: TraceContext,
     ) -> Reply {
-        let message = DeliveredMessage { subject, body, id: None, queue: None, trace };
+        let site = self.cell_of(publisher);
+        let message = DeliveredMessage { subject, body, id: None, site, queue: None, trace };
         let (reply, mut replied) = oneshot::channel();
         let (inner, component) = (Arc::clone(&self.inner), target.clone());
         // Spawned, so that the handler continues after its reply, and after its sender has given up.

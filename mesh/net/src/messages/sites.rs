@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use wattle_contracts::id::NodeId;
+use wattle_contracts::id::{CellName, NodeId};
 use wattle_contracts::record::RecordBody;
 use wattle_mesh_core::outbox::{SiteDirectory, Subscriptions};
 use wattle_mesh_core::rights::Rights;
@@ -65,6 +65,13 @@ impl Messenger {
     /// The last known labels of all members, if an app has per-site parts.
     pub fn sites(&self) -> Arc<SiteDirectory> {
         self.view_and_sites(&self.subscriptions()).1
+    }
+
+    /// The cell of a node, which may be across an air gap.
+    pub(super) fn cell_of(&self, node: NodeId) -> Option<CellName> {
+        let node = self.inner.mesh.present(node);
+        let known = self.inner.mesh.view().node(node).map(|node| node.cell.clone());
+        known.or_else(|| self.sites().labels(node).map(CellName::of))
     }
 
     /// The current view, and the directory as of that view.

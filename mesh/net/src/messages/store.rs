@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use wattle_contracts::call::{CallError, TraceContext};
-use wattle_contracts::id::{ComponentId, NodeId, Subject};
+use wattle_contracts::id::{CellName, ComponentId, NodeId, Subject};
 use wattle_contracts::message::{Group, MessageId, MessageRequestError, RequestFailure};
 use wattle_mesh_core::outbox::{
     ClockNote, Origin, OutboxTime, PublishedThrough, Settled, StoredGroup, StoredMessage, StreamRow,
@@ -127,6 +127,8 @@ pub struct DeliveredMessage {
     pub body: Vec<u8>,
     /// None for a live message.
     pub id: Option<MessageId>,
+    /// The cell in which it was published, if that is known.
+    pub site: Option<CellName>,
     /// The group of a durable message, and the sequence below which its publisher's messages are settled.
     pub queue: Option<(Group, u64)>,
     /// The trace of the call that published it, or the default if none is recorded.

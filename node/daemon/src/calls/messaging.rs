@@ -1,37 +1,26 @@
 //! `wattle:messaging` for components. If its link allows, a published message goes to the outbox of the component's
-//! node, and from there to subscribers or a broker. Subscribers receive their messages from an outbox.
+//! node, and from there to subscribers or a broker.
 
-use std::sync::{LazyLock, Weak};
-use std::time::Duration;
+use std::sync::LazyLock;
 
-use futures::future::BoxFuture;
-use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
-use tokio::sync::oneshot;
-use tokio::time::Instant;
-use wattle_contracts::call::{CallError, ErrorKind, Source, TraceContext};
+use wattle_contracts::call::{CallError, TraceContext};
 use wattle_contracts::id::{ComponentId, ContractId, Subject};
-use wattle_contracts::message::{GroupSite, MessageId, MessageRequestError, Published, Stamp};
+use wattle_contracts::message::{GroupSite, MessageId, Published};
 use wattle_contracts::provider::PublishRequest;
 use wattle_mesh_core::authorization::egress::{EgressCall, MessageSink};
 use wattle_mesh_core::desired_state::DesiredState;
 use wattle_mesh_core::links::ImportTarget;
-use wattle_mesh_core::outbox::request::handler_failure;
-use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom, inbox_entry};
-use wattle_mesh_net::{DeliveredMessage, MeshPublishError, MessageHandler, Messenger};
-use wattle_runtime::{CallContext, IncomingMessage, PublishError, ReplySlot};
+use wattle_mesh_core::outbox::{MessageOrigin, PublishedFrom};
+use wattle_mesh_net::{MeshPublishError, Messenger};
+use wattle_runtime::{CallContext, PublishError};
 
 use super::CallRouter;
-use crate::telemetry::{call_spans, end_span};
 
 /// The contract that a publisher imports.
 pub(super) static PRODUCER: LazyLock<ContractId> =
     LazyLock::new(|| ContractId::fixed("wattle", "messaging", "producer"));
 /// The contract that a subscriber exports.
 pub(crate) const HANDLER: &str = "wattle:messaging/incoming-handler";
-
-/// Timeout for handling one message, unless its component has a shorter limit.
-const HANDLER_TIMEOUT: Duration = Duration::from_secs(240);
 
 /// A message to be published.
 pub(crate) struct Publication {
@@ -158,83 +147,4 @@ fn refused(error: MeshPublishError) -> PublishError {
 
 fn subject(publication: &Publication) -> Result<Subject, PublishError> {
     publication.subject.parse().map_err(|error| PublishError::BadSubject(format!("{error}")))
-}
-
-/// Gives messages to the components of this node.
-pub(crate) struct LocalHandlers {
-    pub(crate) router: Weak<CallRouter>,
-}
-
-impl MessageHandler for LocalHandlers {
-    fn runs(&self, component: &ComponentId) -> bool {
-        self.router.upgrade().is_some_and(|router| {
-            router.running.actor(component).is_some() || router.providers.has_outlet(component)
-        })
-    }
-
-    fn handle<'a>(
-        &'a self,
-        component: &'a ComponentId,
-        message: DeliveredMessage,
-    ) -> BoxFuture<'a, Result<(), CallError>> {
-        Box::pin(self.deliver(component, message, None))
-    }
-
-    fn handle_request<'a>(
-        &'a self,
-        component: &'a ComponentId,
-        message: DeliveredMessage,
-        timeout: Duration,
-        reply: oneshot::Sender<Vec<u8>>,
-    ) -> BoxFuture<'a, Result<(), MessageRequestError>> {
-        Box::pin(async move {
-            if let Some(router) = self.router.upgrade()
-                && router.providers.is_outlet(component)
-            {
-                _ = reply
-                    .send(router.providers.request_at_broker(component, message, timeout).await?);
-                return Ok(());
-            }
-            let slot = ReplySlot::new(SmallRng::from_os_rng().random(), reply);
-            self.deliver(component, message, Some(slot)).await.map_err(handler_failure)
-        })
-    }
-}
-
-impl LocalHandlers {
-    async fn deliver(
-        &self,
-        component: &ComponentId,
-        message: DeliveredMessage,
-        reply: Option<ReplySlot>,
-    ) -> Result<(), CallError> {
-        let not_here = || {
-            let message = format!("`{component}` does not run on this node (any more)");
-            CallError::new(ErrorKind::Unreachable, message)
-        };
-        let router = self.router.upgrade().ok_or_else(not_here)?;
-        let mut trace = message.trace;
-        let start = || call_spans::handle_message(message.subject.as_str(), component);
-        let span = router.tracer.begin(&mut trace, start);
-        let Some(actor) = router.running.actor(component) else {
-            let given = if router.providers.has_outlet(component) {
-                router.providers.give_to_broker(component, message).await
-            } else {
-                Err(not_here())
-            };
-            end_span(span, &given);
-            return given;
-        };
-        let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
-        let context = CallContext { trace, ..context };
-        let DeliveredMessage { subject, body, id, queue, .. } = message;
-        let inbox = id.zip(queue).map_or(Ok(None), |(id, (group, floor))| {
-            inbox_entry(&router.state.desired(), component, &group, Stamp { id, floor })
-        })?;
-        let message = IncomingMessage { subject: subject.to_string(), body, id, inbox, reply };
-        let call = async move { actor.handle_message(context, message).await };
-        let handled = router.executor.run(component, call).await;
-        end_span(span, &handled);
-        handled
-    }
 }

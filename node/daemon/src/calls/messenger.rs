@@ -9,7 +9,7 @@ use wattle_mesh_net::{Mesh, Messenger, announce_backlog};
 use wattle_node_storage::state::MessageTables;
 
 use super::CallRouter;
-use super::messaging::LocalHandlers;
+use super::message_handlers::LocalHandlers;
 
 /// Loads the messages on disk, and delivers them until `stop`.
 pub(crate) fn start(

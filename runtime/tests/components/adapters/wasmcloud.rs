@@ -34,8 +34,14 @@ async fn a_handler_of_wasmcloud_gets_messages_links_and_secrets() {
         ("token", long.as_str(), Err("at most 63 characters")),
     ] {
         let body = link.as_bytes().to_vec();
-        let message =
-            IncomingMessage { subject: subject.into(), body, id: None, inbox: None, reply: None };
+        let message = IncomingMessage {
+            subject: subject.into(),
+            body,
+            id: None,
+            site: None,
+            inbox: None,
+            reply: None,
+        };
         let handled = handler.handle_message(context(), message).await;
         let published = node.published.lock().unwrap().pop();
         match expected {

@@ -93,6 +93,7 @@ impl Keeper {
             from: PublishedFrom {
                 origin: MessageOrigin::Broker { provider: provider.clone(), is_own: false },
                 site: self.purpose.site.clone(),
+                to: None,
                 // The messenger fills in the declared limits.
                 through: Some(PublishedThrough {
                     provider: provider.clone(),

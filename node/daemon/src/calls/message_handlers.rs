@@ -1,0 +1,104 @@
+//! Passes the messages that reach this node to its components and brokers.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use wattle_contracts::call::{CallError, ErrorKind, Source};
+use wattle_contracts::id::ComponentId;
+use wattle_contracts::message::{MessageRequestError, Stamp};
+use wattle_mesh_core::outbox::inbox_entry;
+use wattle_mesh_core::outbox::request::handler_failure;
+use wattle_mesh_net::{DeliveredMessage, MessageHandler};
+use wattle_runtime::{CallContext, IncomingMessage, ReplySlot};
+
+use super::CallRouter;
+use crate::telemetry::{call_spans, end_span};
+
+/// Timeout for handling one message, unless its component has a shorter limit.
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(240);
+
+/// Gives messages to the components of this node.
+pub(crate) struct LocalHandlers {
+    pub(crate) router: Weak<CallRouter>,
+}
+
+impl MessageHandler for LocalHandlers {
+    fn runs(&self, component: &ComponentId) -> bool {
+        self.router.upgrade().is_some_and(|router| {
+            router.running.actor(component).is_some() || router.providers.has_outlet(component)
+        })
+    }
+
+    fn handle<'a>(
+        &'a self,
+        component: &'a ComponentId,
+        message: DeliveredMessage,
+    ) -> BoxFuture<'a, Result<(), CallError>> {
+        Box::pin(self.deliver(component, message, None))
+    }
+
+    fn handle_request<'a>(
+        &'a self,
+        component: &'a ComponentId,
+        message: DeliveredMessage,
+        timeout: Duration,
+        reply: oneshot::Sender<Vec<u8>>,
+    ) -> BoxFuture<'a, Result<(), MessageRequestError>> {
+        Box::pin(async move {
+            if let Some(router) = self.router.upgrade()
+                && router.providers.is_outlet(component)
+            {
+                _ = reply
+                    .send(router.providers.request_at_broker(component, message, timeout).await?);
+                return Ok(());
+            }
+            let slot = ReplySlot::new(SmallRng::from_os_rng().random(), reply);
+            self.deliver(component, message, Some(slot)).await.map_err(handler_failure)
+        })
+    }
+}
+
+impl LocalHandlers {
+    async fn deliver(
+        &self,
+        component: &ComponentId,
+        message: DeliveredMessage,
+        reply: Option<ReplySlot>,
+    ) -> Result<(), CallError> {
+        let not_here = || {
+            let message = format!("`{component}` does not run on this node (any more)");
+            CallError::new(ErrorKind::Unreachable, message)
+        };
+        let router = self.router.upgrade().ok_or_else(not_here)?;
+        let mut trace = message.trace;
+        let start = || call_spans::handle_message(message.subject.as_str(), component);
+        let span = router.tracer.begin(&mut trace, start);
+        let Some(actor) = router.running.actor(component) else {
+            let given = if router.providers.has_outlet(component) {
+                router.providers.give_to_broker(component, message).await
+            } else {
+                Err(not_here())
+            };
+            end_span(span, &given);
+            return given;
+        };
+        let context = CallContext::new(Source::Messages, Instant::now() + HANDLER_TIMEOUT);
+        let context = CallContext { trace, ..context };
+        let DeliveredMessage { subject, body, id, site, queue, .. } = message;
+        let inbox = id.zip(queue).map_or(Ok(None), |(id, (group, floor))| {
+            inbox_entry(&router.state.desired(), component, &group, Stamp { id, floor })
+        })?;
+        let site = site.map(|cell| cell.to_string());
+        let message =
+            IncomingMessage { subject: subject.to_string(), body, id, site, inbox, reply };
+        let call = async move { actor.handle_message(context, message).await };
+        let handled = router.executor.run(component, call).await;
+        end_span(span, &handled);
+        handled
+    }
+}

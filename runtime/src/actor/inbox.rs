@@ -1,0 +1,39 @@
+//! Runs a message handler in the transaction of its inbox.
+
+use std::sync::Arc;
+
+use wattle_contracts::call::{CallError, ErrorKind, Source};
+use wattle_contracts::message::InboxEntry;
+use wattle_contracts::provider::SqlError;
+
+use super::handler_input::Delivery;
+use super::{Actor, Export};
+use crate::host::inbox::InboxTransaction;
+use crate::host_services::{CallContext, SqlTransaction as _};
+use crate::state::State;
+
+impl Actor {
+    /// Handles a message in one transaction with its `entry` in the inbox, unless that exists.
+    pub(super) async fn handle_once(
+        &self,
+        context: CallContext,
+        export: &Export,
+        message: Delivery,
+        entry: InboxEntry,
+    ) -> Result<(), CallError> {
+        let id = self.id();
+        let own = CallContext { source: Source::Component(id.clone()), ..context.clone() };
+        let failed = |error: SqlError| {
+            own.note_sql(&error);
+            let message = format!("{id} could not record the message in its inbox: {error}");
+            CallError::new(ErrorKind::Trapped, message)
+        };
+        let database = self.shared.host_services.sql(id, &entry.database).map_err(failed)?;
+        let opened = InboxTransaction::open(&*database, &own, entry).await;
+        let Some(inbox) = opened.map_err(failed)? else { return Ok(()) };
+        let joined = |state: &mut State| state.transactions().inbox = Some(Arc::clone(&inbox));
+        let handled = self.call_handler(context, export, message, "the message", joined).await;
+        let ended = inbox.end(&own, handled.is_ok()).await;
+        handled.and_then(|()| ended.map_err(failed))
+    }
+}
