@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use wattle_contracts::call::{CallError, CallHeader, ErrorKind};
-use wattle_contracts::id::{ComponentId, NodeId};
+use wattle_contracts::id::{CellName, ComponentId, NodeId};
 use wattle_contracts::message::{Delivery, DeliveryReply, MessageId};
 use wattle_mesh_core::outbox::{
     Conditions, Handling, Inbox, Next, SendOutcome, Sending, check_delivery, inbox_entry,
@@ -153,7 +153,8 @@ impl Machine {
             Ok(inbox) => inbox,
             Err(error) => return self.handled_with(id, Err(error), cx),
         };
-        let message = Message { subject, body, id: Some(stamp.id), inbox, reply: None };
+        let site = Some(CellName::of(self.node.labels(message.publisher)).to_string());
+        let message = Message { subject, body, id: Some(stamp.id), site, inbox, reply: None };
         if !self.begin_handling(id, &component, message, cx) {
             cx.wake(cx.now.plus(self.behaviour_of(&component).takes), Wake::Handle(id));
         }

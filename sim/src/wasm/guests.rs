@@ -258,8 +258,8 @@ fn call(actor: Arc<Actor>, component: &Component, job: &Job<'_>) -> Result<CallF
         }
         Input::Message(message) => Box::pin(async move {
             let (subject, body) = (message.subject.clone(), message.body.clone());
-            let (id, inbox) = (message.id, message.inbox.clone());
-            let message = Message { subject, body, id, inbox, reply: None };
+            let (id, site, inbox) = (message.id, message.site.clone(), message.inbox.clone());
+            let message = Message { subject, body, id, site, inbox, reply: None };
             actor.handle_message(context, message).await.map(|()| Vec::new())
         }),
         Input::Timer(firing) => Box::pin(async move {
