@@ -18,6 +18,7 @@ mod queue_limits;
 mod raw;
 mod replicas;
 mod replication;
+mod retries;
 mod route;
 mod schema;
 mod site;
@@ -126,6 +127,8 @@ pub struct ManifestProvider {
     pub migrations: Option<ManifestMigrations>,
     /// The retention and size of a messaging provider's queue.
     pub queue: crate::record::QueueLimits,
+    /// The time for which a messaging provider keeps a handled message, in milliseconds.
+    pub retain_millis: Option<u64>,
     /// The SQL provider whose transactions publish a messaging provider's durable messages.
     pub outbox: Option<LocalName>,
     /// The replicas of an embedded store.
@@ -144,6 +147,7 @@ impl ManifestProvider {
             per: None,
             migrations: None,
             queue: Default::default(),
+            retain_millis: None,
             outbox: None,
             replication: None,
             office_copy: false,

@@ -4,6 +4,7 @@ use super::bridge::broker;
 use super::parse::{Names, parsed};
 use super::position::{ManifestError, Text};
 use super::raw::{RawManifest, RawProvider};
+use super::retries;
 use super::spanned::Spanned;
 use crate::id::{ContractId, LocalName, SubjectPattern};
 use crate::record::{ProviderKind, SubscriptionSpec};
@@ -59,7 +60,11 @@ pub(super) fn subscriptions(
         let from = raw_subscription.from.as_ref();
         let provider = from.map(|from| broker(names, from)).transpose()?;
         let inbox = raw_subscription.inbox.as_ref().map(|name| parsed(at, name)).transpose()?;
-        all.push(SubscriptionSpec { component, subjects, group, provider, inbox });
+        let retries = retries::parse(at, raw_subscription)?;
+        if let Some(earlier) = all.iter().find(|other| other.group == group) {
+            retries::check_same(at, raw_subscription, retries, earlier)?;
+        }
+        all.push(SubscriptionSpec { component, subjects, group, provider, inbox, retries });
     }
     Ok(all)
 }

@@ -235,6 +235,11 @@ fn provider(at: Text<'_>, raw: &RawProvider) -> Result<ManifestProvider, Manifes
         per,
         migrations,
         queue,
+        retain_millis: raw
+            .retain
+            .as_ref()
+            .map(|text| super::queue_limits::retain(at, text))
+            .transpose()?,
         outbox,
         replication,
         office_copy: raw.office_copy.as_ref().is_some_and(|copy| *copy.get_ref()),

@@ -165,6 +165,8 @@ pub(super) struct RawProvider {
     pub(super) outbox: Option<Text>,
     /// For messaging: how long an unhandled durable message is kept, such as "30d", or "until-handled".
     pub(super) keep: Option<Text>,
+    /// For messaging: how long a handled durable message stays, such as "30d", or "none". Default: "7d".
+    pub(super) retain: Option<Text>,
     /// For messaging: the number of messages that may wait on each node.
     pub(super) max_messages: Option<Spanned<u32>>,
     /// For messaging: their total size, such as "1GiB".
@@ -265,6 +267,13 @@ pub(super) struct RawSubscription {
     pub(super) group: Option<Text>,
     /// An SQL provider that records the handled messages, so that each takes effect once.
     pub(super) inbox: Option<Text>,
+    /// The number of failures after which a durable message is parked. Default: the node's, 16.
+    #[schemars(range(min = 1, max = crate::record::Retries::MAX_ATTEMPTS))]
+    pub(super) attempts: Option<Spanned<u32>>,
+    /// The delay after the first failure, which doubles with each further one. Default: "200ms".
+    pub(super) backoff: Option<Text>,
+    /// The longest delay between two attempts. Default: "60s".
+    pub(super) max_backoff: Option<Text>,
 }
 
 #[derive(Deserialize, JsonSchema)]

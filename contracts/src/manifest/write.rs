@@ -115,7 +115,7 @@ impl Manifest {
             if let Some(outbox) = &provider.outbox {
                 writeln!(out, "outbox = {}", quoted(outbox.as_str()))?;
             }
-            super::queue_limits::write(out, &provider.queue)?;
+            super::queue_limits::write(out, provider)?;
             provider.replication.iter().try_for_each(|one| super::replication::write(out, one))?;
             if provider.office_copy {
                 writeln!(out, "office_copy = true")?;
@@ -161,6 +161,7 @@ impl Manifest {
             if let Some(inbox) = &subscription.inbox {
                 writeln!(out, "inbox = {}", quoted(inbox.as_str()))?;
             }
+            super::retries::write(out, &subscription.retries)?;
         }
         for BridgeSpec { provider, direction, subjects } in &self.bridges {
             let end = match direction {
@@ -269,7 +270,7 @@ mod tests {
     use crate::manifest::{ManifestComponent, ManifestProvider};
     use crate::record::{
         Backend, CatchUp, ComponentSpec, DuringPartition, FromNode, HttpRoute, LinkSpec,
-        ReplicaRange, SubscriptionSpec, TimerSpec, UpdatePolicy,
+        ReplicaRange, Retries, SubscriptionSpec, TimerSpec, UpdatePolicy,
     };
 
     /// Formats and parses the manifest, and clears its positions.
@@ -499,7 +500,10 @@ mod tests {
                     component: name("back"),
                     subjects: vec!["a.>".parse().unwrap()],
                     group: name("back"),
-                    provider: is_of_broker.then(|| name("broker")), inbox: None }],
+                    provider: is_of_broker.then(|| name("broker")),
+                    inbox: None,
+                    retries: Retries { max_backoff_millis: Some(millis / 2), ..Retries::default() },
+                }],
                 bridges: [BridgeDirection::Out, BridgeDirection::In]
                     .map(|direction| BridgeSpec {
                         provider: name("broker"),

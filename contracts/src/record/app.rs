@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AdapterSpec, Backend, BridgeSpec, FromNode, HttpRoute, LinkOptions, Migrations, ReplicaRange,
-    SiteInputs, TimerSpec, Update,
+    Retries, SiteInputs, TimerSpec, Update,
 };
 use crate::id::{
     AppName, ContractId, Digest, LabelSelector, LinkName, LocalName, NodeId, PublisherKey, Subject,
@@ -137,6 +137,9 @@ pub struct ProviderSpec {
         with = "super::in_text"
     )]
     pub queue: super::QueueLimits,
+    /// The time for which a messaging provider keeps a handled message, in milliseconds; 0 keeps none. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
+    pub retain_millis: Option<u64>,
     /// The SQL provider whose transactions publish a messaging provider's durable messages. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub outbox: Option<LocalName>,
@@ -158,6 +161,7 @@ impl ProviderSpec {
             per: None,
             migrations: None,
             queue: Default::default(),
+            retain_millis: None,
             outbox: None,
             replication: None,
             office_copy: false,
@@ -318,6 +322,9 @@ pub struct SubscriptionSpec {
     /// The SQL provider that records each durable message with its handler's changes. Needs Wattle 0.3.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::in_text")]
     pub inbox: Option<LocalName>,
+    /// The attempts and the backoff of its group's durable messages. Needs Wattle 0.4.
+    #[serde(default, skip_serializing_if = "Retries::is_empty", with = "super::in_text")]
+    pub retries: Retries,
 }
 
 impl SubscriptionSpec {

@@ -125,6 +125,7 @@ mod tests {
             group: "books".parse().unwrap(),
             provider: Some("news".parse().unwrap()),
             inbox: None,
+            retries: Default::default(),
         });
         assert_eq!(RecordBody::of_app(app.clone()).app().as_deref(), Some(&app));
         let RecordBody::Open(open) = RecordBody::of_app(plain) else { panic!("a new form") };

@@ -216,6 +216,8 @@ impl App {
     /// Whether the app uses anything that a node of version 0.3 would misread or ignore.
     pub fn needs_release_0_4(&self) -> bool {
         !self.site.is_empty()
+            || self.providers.values().any(|spec| spec.retain_millis.is_some())
+            || self.subscriptions.iter().any(|spec| !spec.retries.is_empty())
             || self.update.as_ref().is_some_and(|update| update.previous.needs_release_0_4())
             || self.update.as_ref().is_some_and(|update| update.policy.window.is_some())
     }
@@ -544,6 +546,26 @@ mod tests {
         assert_eq!(known.collect::<Vec<_>>(), [true, false, false]);
         assert_eq!(says(&body)["timers"][1]["catch_up"], "all");
         assert_eq!(says(&body.with_app(read)), says(&body));
+    }
+
+    #[test]
+    fn retries_and_retention_need_release_0_4_and_leave_other_apps_as_they_were() {
+        let mut plain = shop(&embedded());
+        let subscription = r#"{"component":"till","subjects":[">"],"group":"shop"}"#;
+        plain.subscriptions.push(serde_json::from_str(subscription).unwrap());
+        assert_eq!(serde_json::to_string(&plain.subscriptions[0]).unwrap(), subscription);
+        assert!(matches!(RecordBody::of_app(plain.clone()), RecordBody::App(_)));
+
+        let mut retrying = plain.clone();
+        retrying.subscriptions[0].retries.backoff_millis = Some(5);
+        let mut retaining = plain.clone();
+        retaining.providers.values_mut().last().unwrap().retain_millis = Some(0);
+        for app in [retrying, retaining] {
+            assert!(app.needs_release_0_4());
+            let body = RecordBody::of_app(app.clone());
+            assert!(matches!(body, RecordBody::Open(_)));
+            assert_eq!(body.app().as_deref(), Some(&app));
+        }
     }
 
     #[test]

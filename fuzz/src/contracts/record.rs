@@ -140,6 +140,7 @@ fn app() -> App {
             group: "shop".parse().unwrap(),
             provider: None,
             inbox: None,
+            retries: Default::default(),
         }],
         bridges: Vec::new(),
         timers: Vec::new(),

@@ -211,6 +211,7 @@ pub(crate) mod tests {
             per: None,
             migrations: None,
             queue: Default::default(),
+            retain_millis: None,
             outbox: None,
             replication: None,
             office_copy: false,

@@ -62,6 +62,7 @@ pub fn app(
                 per: declared.per.clone(),
                 migrations: declared.migrations.as_ref().and_then(|one| one.signed.clone()),
                 queue: declared.queue,
+                retain_millis: declared.retain_millis,
                 outbox: declared.outbox.clone(),
                 replication: declared.replication.clone(),
                 office_copy: declared.office_copy,

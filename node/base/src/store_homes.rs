@@ -108,6 +108,7 @@ mod tests {
             per: None,
             migrations: None,
             queue: Default::default(),
+            retain_millis: None,
             outbox: None,
             replication: None,
             office_copy: false,

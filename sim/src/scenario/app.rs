@@ -126,6 +126,7 @@ pub(super) fn declared(manifest: Manifest, nodes: &[NodePlan]) -> Result<App, Ap
                 per: provider.per,
                 migrations,
                 queue: provider.queue,
+                retain_millis: provider.retain_millis,
                 outbox: provider.outbox,
                 replication: provider.replication.clone(),
                 office_copy: provider.office_copy,

@@ -28,6 +28,8 @@ pub(super) struct OpenProvider {
     #[serde(default, skip_serializing_if = "QueueLimits::is_empty")]
     queue: QueueLimits,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    retain_millis: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     outbox: Option<LocalName>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     replication: Option<Box<Replication>>,
@@ -44,6 +46,7 @@ impl From<ProviderSpec> for OpenProvider {
             per,
             migrations,
             queue,
+            retain_millis,
             outbox,
             replication,
             office_copy,
@@ -74,6 +77,7 @@ impl From<ProviderSpec> for OpenProvider {
             per,
             migrations,
             queue,
+            retain_millis,
             outbox,
             replication,
             office_copy,
@@ -95,6 +99,7 @@ impl From<OpenProvider> for ProviderSpec {
             per,
             migrations,
             queue,
+            retain_millis,
             outbox,
             replication,
             office_copy,
@@ -112,6 +117,17 @@ impl From<OpenProvider> for ProviderSpec {
                 secrets,
             })),
         };
-        Self { kind, node, on, per, migrations, queue, outbox, replication, office_copy }
+        Self {
+            kind,
+            node,
+            on,
+            per,
+            migrations,
+            queue,
+            retain_millis,
+            outbox,
+            replication,
+            office_copy,
+        }
     }
 }

@@ -90,6 +90,7 @@ impl Chain {
             group,
             provider: None,
             inbox: None,
+            retries: Default::default(),
         });
         let mut chain = Self {
             app,

@@ -158,6 +158,7 @@ mod tests {
             group: target.name.clone(),
             provider: None,
             inbox: None,
+            retries: Default::default(),
         });
         let (subscriptions, nothing) = (Subscriptions::new([&app]), Subscriptions::default());
         let other: ComponentId = "shop/web".parse().unwrap();

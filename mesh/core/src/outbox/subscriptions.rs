@@ -359,6 +359,7 @@ mod tests {
                 group: "ledger".parse().unwrap(),
                 provider: None,
                 inbox: None,
+                retries: Default::default(),
             });
             app
         };
@@ -393,6 +394,7 @@ mod tests {
                 group: group.parse().unwrap(),
                 provider: None,
                 inbox: None,
+                retries: Default::default(),
             });
         }
         let all = Subscriptions::new([&app]);
@@ -433,6 +435,7 @@ mod tests {
                 group: component.parse().unwrap(),
                 provider: provider.map(|name| name.parse().unwrap()),
                 inbox: None,
+                retries: Default::default(),
             });
         }
         app.bridges = [BridgeDirection::Out, BridgeDirection::In]

@@ -147,6 +147,7 @@ pub(crate) fn manifest_of(app: &App) -> Manifest {
                 per: spec.per.clone(),
                 migrations,
                 queue: spec.queue,
+                retain_millis: spec.retain_millis,
                 outbox: spec.outbox.clone(),
                 replication: spec.stated_replication(),
                 office_copy: spec.office_copy,
@@ -303,6 +304,23 @@ mod tests {
              + route /shop\n      component: \"web\"\n";
         assert_eq!(plan.to_string(), expected);
         assert!(!plan.is_harmless(), "a route and a value are gone");
+    }
+
+    #[test]
+    fn retries_and_retention_are_compared() {
+        let text = |provider: &str, subscription: &str| {
+            format!(
+                "{MANIFEST}[provider.news]\ncontract = \"wattle:messaging\"\nsubjects = [\">\"]\n{provider}\n\
+                 [[subscribe]]\ncomponent = \"web\"\nsubjects = [\">\"]\n{subscription}"
+            )
+        };
+        let before = read(&text("retain = \"1d\"", "attempts = 3"));
+        let without_code = wattle_node_api::from_manifest::app(&before, [].into(), &[].into());
+        let declared = App { components: app().components, ..without_code };
+        let after = read(&text("retain = \"0\"", "backoff = \"1s\""));
+        let expected = "  ~ provider news\n      retain: \"1d\" -> \"none\"\n  ~ subscription of web\n      \
+             attempts: 3 -> not set\n      backoff: \"1s\"\n";
+        assert_eq!(Plan::new(Some(&declared), &after, &digests("old")).to_string(), expected);
     }
 
     #[test]

@@ -290,6 +290,7 @@ impl Draft {
                     group: named(&group, "a group", &mut Vec::new())?,
                     provider: None,
                     inbox: None,
+                    retries: Default::default(),
                 });
             }
         }

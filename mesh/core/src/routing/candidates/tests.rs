@@ -105,6 +105,7 @@ fn a_provider_is_served_by_its_home_or_by_all_that_carry_its_labels() {
         per: None,
         migrations: None,
         queue: Default::default(),
+        retain_millis: None,
         outbox: None,
         replication: None,
         office_copy: false,

@@ -115,6 +115,7 @@ pub(super) fn chain(subject: &str) -> App {
             group: name.parse().unwrap(),
             provider: None,
             inbox: None,
+            retries: Default::default(),
         });
     }
     app

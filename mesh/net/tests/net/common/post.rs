@@ -272,6 +272,7 @@ pub async fn subscribe_to(mesh: &Mesh, pattern: &str) {
         group: id.name.clone(),
         provider: None,
         inbox: None,
+        retries: Default::default(),
     });
     let body = RecordBody::App(Box::new(app));
     mesh.put_record(RecordKey::App(id.app), body).await.unwrap();
