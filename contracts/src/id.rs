@@ -21,7 +21,7 @@ pub use name::{AppName, CellName, ComponentId, LinkName, LocalName};
 pub use node_value::NodeValueName;
 pub use selector::{LabelCondition, LabelSelector, split_selector};
 pub use site_name::SiteName;
-pub use subject::{Subject, SubjectPattern};
+pub use subject::{Subject, SubjectPattern, pattern_intersection};
 
 /// Key-value labels that nodes carry and placement selects by: `region = "north"`.
 pub type Labels = std::collections::BTreeMap<String, String>;

@@ -41,7 +41,28 @@ impl SubjectPattern {
 
     /// Whether `subject` matches the pattern.
     pub fn matches(&self, subject: &Subject) -> bool {
-        let (mut wanted, mut tokens) = (self.0.split('.'), subject.0.split('.'));
+        self.matches_tokens(subject.0.split('.'))
+    }
+
+    /// The pattern of the subjects that match both patterns, if there are any.
+    pub fn intersection(&self, other: &Self) -> Option<Self> {
+        pattern_intersection(&self.0, &other.0)?.parse().ok()
+    }
+
+    /// Whether each of its subjects matches one of `others`.
+    pub fn is_covered_by<'a>(&self, others: impl IntoIterator<Item = &'a Self> + Clone) -> bool {
+        // As a token, a wildcard stands for one that no pattern names: only another wildcard matches it. If those
+        // subjects are covered, all others of the same length are too.
+        let shortest = self.0.split('.').count();
+        let longest = if self.0.ends_with('>') { MAX_TOKENS } else { shortest };
+        (shortest..=longest).all(|length| {
+            let tokens = || self.0.split('.').chain(std::iter::repeat("*")).take(length);
+            others.clone().into_iter().any(|other| other.matches_tokens(tokens()))
+        })
+    }
+
+    fn matches_tokens<'a>(&self, mut tokens: impl Iterator<Item = &'a str>) -> bool {
+        let mut wanted = self.0.split('.');
         loop {
             match (wanted.next(), tokens.next()) {
                 (None, None) => return true,
@@ -57,6 +78,26 @@ impl SubjectPattern {
     pub fn first_token(&self) -> Option<&str> {
         self.0.split('.').next().filter(|token| !matches!(*token, "*" | ">"))
     }
+}
+
+/// The pattern of the subjects that match both patterns, if there are any. It takes text, since a broker's subjects
+/// may have other characters than ours.
+pub fn pattern_intersection(one: &str, other: &str) -> Option<String> {
+    let (mut one, mut other) = (one.split('.'), other.split('.'));
+    let mut tokens = Vec::new();
+    loop {
+        match (one.next(), other.next()) {
+            (None, None) => break,
+            (Some(">"), Some(token)) | (Some(token), Some(">")) => {
+                tokens.extend([token].into_iter().chain(one).chain(other));
+                break;
+            }
+            (Some("*"), Some(token)) | (Some(token), Some("*")) => tokens.push(token),
+            (Some(a), Some(b)) if a == b => tokens.push(a),
+            _ => return None,
+        }
+    }
+    Some(tokens.join("."))
 }
 
 fn check_token(token: &str) -> Result<(), String> {
@@ -207,6 +248,33 @@ mod tests {
             if let Ok(subject) = text.parse::<Subject>() {
                 prop_assert!(text.parse::<SubjectPattern>().unwrap().matches(&subject));
             }
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn intersection_and_cover_agree_with_matching(
+            one in "([ab*]\\.){0,2}[ab*>]",
+            others in proptest::collection::vec("([ab*]\\.){0,2}[ab*>]", 1..8),
+        ) {
+            let one: SubjectPattern = one.parse().unwrap();
+            let others: Vec<SubjectPattern> = others.iter().map(|text| text.parse().unwrap()).collect();
+
+            // No pattern names `c`, or has four tokens.
+            let mut texts: Vec<String> = ["a", "b", "c"].map(Into::into).into();
+            for at in 0..3 + 9 + 27 {
+                texts.extend(["a", "b", "c"].map(|token| format!("{}.{token}", texts[at])));
+            }
+            let subjects: Vec<Subject> = texts.iter().map(|text| text.parse().unwrap()).collect();
+
+            let common = one.intersection(&others[0]);
+            for subject in &subjects {
+                let is_common = common.as_ref().is_some_and(|common| common.matches(subject));
+                assert_eq!(is_common, one.matches(subject) && others[0].matches(subject));
+            }
+            let mut own = subjects.iter().filter(|subject| one.matches(subject));
+            let is_covered = own.all(|subject| others.iter().any(|other| other.matches(subject)));
+            assert_eq!(one.is_covered_by(&others), is_covered);
         }
     }
 }

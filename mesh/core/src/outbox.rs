@@ -51,6 +51,7 @@ mod router;
 mod sequence_map;
 mod space;
 mod status;
+mod stranded;
 mod subscriptions;
 mod transactional;
 
@@ -85,6 +86,7 @@ use self::sequence_map::SequenceMap;
 pub use self::space::{Full, PublishedThrough, is_within_share};
 use self::space::{Held, Space};
 pub use self::status::{GapStatus, GroupStatus, ParkedMessage};
+pub use self::stranded::receiver_warnings;
 pub use self::subscriptions::{MessageOrigin, Subscriptions};
 pub use self::transactional::OutboxWriter;
 use super::time::Time;

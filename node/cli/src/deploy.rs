@@ -2,6 +2,7 @@
 
 mod flat;
 mod plan;
+mod receivers;
 pub(super) mod urls;
 
 use std::io::{IsTerminal as _, Write as _};
@@ -18,9 +19,11 @@ use wattle_node_local::data_dir;
 use wattle_project::Project;
 
 pub(super) use self::plan::{CODE, ChangeKind, Plan, manifest_of};
+pub(super) use self::receivers::lost_receivers;
 pub(super) use self::urls::Url;
 use super::apply::{Declare, SignedApp, State, command_line, refused_migrations};
-use super::output::{print, print_json};
+use super::output::{notes, print, print_json};
+use super::plan::without_code;
 use super::{NodeArgs, build, sign, versions};
 use crate::user_keys::UserKeys;
 
@@ -81,14 +84,20 @@ impl Deploy {
         let name = app.manifest().app.clone();
         let declared = versions::in_force(&client, &name).await?;
         let plan = Plan::new(declared.as_ref(), app.manifest(), &app.code());
+        let asks = !self.dry_run && !plan.is_harmless() && !self.yes && is_interactive();
+        let warnings = if self.dry_run || asks {
+            lost_receivers(&client, declared.as_ref(), &without_code(app.manifest())).await?
+        } else {
+            Vec::new()
+        };
         if !self.node.json {
-            print(&summary(&name, &plan))?;
+            print(&(summary(&name, &plan) + &notes(&warnings)))?;
         }
         if self.dry_run && !self.declare.has_new_stores() {
             let refusals = refused_migrations(&app, &versions::of(&client, &name).await?)?;
             ensure!(refusals.is_empty(), "this would be refused: {}", refusals.join("\n"));
         }
-        if !self.dry_run && !plan.is_harmless() && !self.yes && is_interactive() {
+        if asks {
             confirm()?;
             ensure!(
                 versions::in_force(&client, &name).await? == declared,
@@ -106,7 +115,7 @@ impl Deploy {
         if self.node.json {
             let (state, notes) = applied.map(|applied| (applied.state, applied.notes)).unzip();
             let applied = state.is_some() && !plan.changes.is_empty();
-            let notes = notes.unwrap_or_default();
+            let notes = notes.unwrap_or(warnings);
             return print_json(&Deployed { app: name, applied, state, plan, notes, urls });
         }
         let Some(applied) = applied else { return Ok(()) };

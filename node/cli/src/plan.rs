@@ -86,7 +86,8 @@ struct Planned {
     unplaced: Vec<Unplaced>,
     /// The reasons why the manifest would be refused.
     refusals: Vec<String>,
-    /// Data that it would share with other apps, and parts that work differently at offline sites.
+    /// Messages that would lose their receiver, data that it would share with other apps, and parts that work differently
+    /// at offline sites.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
     /// The times at which the sites would switch, if the manifest has a maintenance window.
@@ -169,7 +170,12 @@ impl PlanVerb {
                 refused_migrations(&app, &history)?,
             ]
             .concat(),
-            warnings: [shared_data(&client, manifest, &apps).await?, offline_warnings].concat(),
+            warnings: [
+                deploy::lost_receivers(&client, declared.as_ref(), &outline).await?,
+                shared_data(&client, manifest, &apps).await?,
+                offline_warnings,
+            ]
+            .concat(),
             switches,
             unfinished: unfinished.map(|update| update.text.clone()),
             rehearsal: None,
@@ -245,7 +251,7 @@ impl PlanVerb {
 }
 
 /// The app of `manifest` without its code, for questions about its placement.
-fn without_code(manifest: &Manifest) -> App {
+pub(super) fn without_code(manifest: &Manifest) -> App {
     let blank = || ArtifactProperties {
         digest: Digest::of(b""),
         publisher: PublisherKey::from_bytes([0; 32]),

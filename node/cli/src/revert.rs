@@ -71,17 +71,25 @@ impl Revert {
         let app = app
             .as_ref()
             .with_context(|| format!("version {to} of `{name}` was too large to be kept"))?;
-        let plan = Plan::between(versions::in_force(&client, &name).await?.as_ref(), app);
+        let declared = versions::in_force(&client, &name).await?;
+        let plan = Plan::between(declared.as_ref(), app);
+        let asks = !self.dry_run && !plan.is_harmless() && !self.yes && is_interactive();
+        let warnings = if self.dry_run || asks {
+            deploy::lost_receivers(&client, declared.as_ref(), app).await?
+        } else {
+            Vec::new()
+        };
         if !self.node.json {
             let (at, by) = (output::rfc3339(version.at_millis), shown(&version.by));
             let summary = deploy::summary(&name, &plan);
             let summary: String = summary.lines().map(|line| shown(line) + "\n").collect();
-            print(&format!("back to version {to}, of {at} by {by}\n{summary}"))?;
+            let notes = output::notes(&warnings);
+            print(&format!("back to version {to}, of {at} by {by}\n{summary}{notes}"))?;
         }
         let applied = if self.dry_run {
             None
         } else {
-            if !plan.is_harmless() && !self.yes && is_interactive() {
+            if asks {
                 confirm()?;
             }
             let update = policy(app, all.iter().filter_map(|(_, app)| app.as_ref()));
@@ -97,7 +105,7 @@ impl Revert {
         if self.node.json {
             let (state, notes) = applied.map(|applied| (applied.state, applied.notes)).unzip();
             let applied = state.is_some() && !plan.changes.is_empty();
-            let notes = notes.unwrap_or_default();
+            let notes = notes.unwrap_or(warnings);
             return print_json(&Reverted { app: name, to, applied, state, plan, notes });
         }
         applied.map_or(Ok(()), |applied| print(&applied.text()))

@@ -65,6 +65,7 @@ mod lifecycle;
 mod limits;
 mod links;
 mod logs;
+mod lost_receivers;
 mod machine;
 mod manifests;
 mod manual;

@@ -16,6 +16,7 @@ use wattle_mesh_core::authorization::sockets::SOCKETS;
 use wattle_mesh_core::cells::hub_limit::TooManyHubs;
 use wattle_mesh_core::declare::Preconditions;
 use wattle_mesh_core::links::Links;
+use wattle_mesh_core::outbox::receiver_warnings;
 use wattle_mesh_core::stores::keep_groups;
 use wattle_node_api::ApplyRequest;
 use wattle_node_api::from_manifest::{self, ArtifactProperties};
@@ -227,6 +228,7 @@ impl Deployer {
             notes.extend(app.timers.iter().filter_map(|timer| timer.change_from(earlier)));
         }
         notes.extend(self.providers.left_at_brokers(&app.name, Some(&app)));
+        notes.extend(self.lost_receivers(&app.name, Some(&app)));
         // Loading its components may have taken minutes.
         let _one_by_one = self.declaring.lock().await;
         self.check_preconditions(&preconditions, &app.http).await?;
@@ -288,9 +290,17 @@ impl Deployer {
         let mut notes = self.check_stores_for_removal(name)?;
         notes.extend(self.overrides_left_by(name));
         notes.extend(self.providers.left_at_brokers(name, None));
+        notes.extend(self.lost_receivers(name, None));
         self.keep_version(signer, name, None).await;
         self.put(signer, RecordKey::App(name.clone()), RecordBody::Tombstone).await?;
         Ok(notes)
+    }
+
+    /// Warnings about messages that lose their receiver if `next` replaces the app `name`, or that is removed.
+    fn lost_receivers(&self, name: &AppName, next: Option<&App>) -> Notes {
+        let desired = self.state.desired();
+        let Some(before) = desired.unlocalized(name) else { return Notes::new() };
+        receiver_warnings(before, next, desired.apps())
     }
 
     /// The links of `app` and all overrides, as they are once it is declared.

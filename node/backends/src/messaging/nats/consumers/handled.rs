@@ -3,6 +3,8 @@
 //! A consumer has one filter and one position. The successor of several starts at the earliest of their positions, and
 //! skips what the others had already delivered. Its description holds this table, so all nodes skip the same messages.
 
+pub(super) use wattle_contracts::id::pattern_intersection as intersection;
+
 /// The start of a consumer's description, before the table in JSON.
 const DESCRIPTION: &str = "Wattle, skips up to these sequence numbers: ";
 /// The server's limit for a description, in bytes.
@@ -64,25 +66,6 @@ impl Handled {
     pub(super) fn from_description(description: &str) -> Option<Self> {
         serde_json::from_str(description.strip_prefix(DESCRIPTION)?).ok().map(Self)
     }
-}
-
-/// The pattern of the subjects that match both patterns, if there are any.
-pub(super) fn intersection(one: &str, other: &str) -> Option<String> {
-    let (mut one, mut other) = (one.split('.'), other.split('.'));
-    let mut tokens = Vec::new();
-    loop {
-        match (one.next(), other.next()) {
-            (None, None) => break,
-            (Some(">"), Some(token)) | (Some(token), Some(">")) => {
-                tokens.extend([token].into_iter().chain(one).chain(other));
-                break;
-            }
-            (Some("*"), Some(token)) | (Some(token), Some("*")) => tokens.push(token),
-            (Some(a), Some(b)) if a == b => tokens.push(a),
-            _ => return None,
-        }
-    }
-    Some(tokens.join("."))
 }
 
 fn covers(wide: &str, narrow: &str) -> bool {

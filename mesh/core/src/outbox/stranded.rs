@@ -1,0 +1,239 @@
+//! Warns about a change of an app that leaves messages without a receiver.
+//!
+//! A message waits in the queue of a group, so each group of the declared app is compared with its successor of the same
+//! name. Another group that takes the same subjects is no successor: it has a queue of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use wattle_contracts::id::{LabelSelector, LocalName, SubjectPattern};
+use wattle_contracts::message::Group;
+use wattle_contracts::record::{App, BridgeDirection, ProviderKind};
+
+/// Maximum number of patterns that a warning lists.
+const MAX_LISTED: usize = 5;
+
+/// The warnings if `after` replaces the app `before`, or if that is removed. `apps` are all declared apps, with or
+/// without it.
+pub fn receiver_warnings<'a>(
+    before: &App,
+    after: Option<&App>,
+    apps: impl IntoIterator<Item = &'a App>,
+) -> Vec<String> {
+    let others: Vec<&App> = apps.into_iter().filter(|app| app.name != before.name).collect();
+    let continuing = Publishers::of(others.iter().copied().chain(after));
+    // The messages of a removed app are expected to go with it.
+    let all = Publishers::of(others.iter().copied().chain(after).chain(after.and(Some(before))));
+
+    let previous = Receiver::all(before);
+    let next = after.map(Receiver::all).unwrap_or_default();
+    let mut warnings = Vec::new();
+    for (name, receiver) in &previous {
+        let group = Group::new(before.name.clone(), name.clone());
+        let successor = next.get(name);
+        let mut lost = receiver.lost(&all, successor);
+        if after.is_some() {
+            lost.extend(receiver.brokered.iter().filter(|one| !takes(successor, one)).cloned());
+        }
+        if !lost.is_empty() {
+            // A group that took these subjects before has its own copies of the messages.
+            let is_heir = |(name, heir): &(&LocalName, &Receiver<'_>)| {
+                lost.iter().all(|one| takes(Some(heir), one) && !takes(previous.get(*name), one))
+            };
+            let heir = next.iter().find(is_heir).map(|(name, _)| name.clone());
+            let loss = LostSubjects {
+                group: &group,
+                heir: heir.map(|name| Group::new(before.name.clone(), name)),
+                is_removed: successor.is_none(),
+                is_published: !receiver.lost(&continuing, successor).is_empty(),
+                kept: successor.into_iter().flat_map(Receiver::patterns).collect(),
+                lost: &lost,
+            };
+            warnings.push(loss.to_string());
+        }
+        if let Some(successor) = successor {
+            warnings.extend(left_sites(&group, receiver, successor));
+            warnings.extend(changed_inbox(&group, receiver, successor));
+        }
+    }
+    warnings
+}
+
+/// The subjects that may enter the mesh.
+#[derive(Default)]
+struct Publishers<'a> {
+    /// Those of the mesh's own providers.
+    published: BTreeSet<&'a SubjectPattern>,
+    /// Those that bridges bring from brokers.
+    bridged: BTreeSet<&'a SubjectPattern>,
+}
+
+impl<'a> Publishers<'a> {
+    fn of(apps: impl Iterator<Item = &'a App>) -> Self {
+        let mut all = Self::default();
+        for app in apps {
+            for provider in app.providers.values() {
+                if let ProviderKind::Messaging { subjects } = &provider.kind {
+                    all.published.extend(subjects);
+                }
+            }
+            let inward = app.bridges.iter().filter(|one| one.direction == BridgeDirection::In);
+            all.bridged.extend(inward.flat_map(|bridge| &bridge.subjects));
+        }
+        all
+    }
+}
+
+/// A group of subscriptions, or the bridges to one broker.
+#[derive(Default)]
+struct Receiver<'a> {
+    /// Its patterns on the mesh's own subjects.
+    mesh: Vec<SubjectPattern>,
+    /// Its patterns on brokers.
+    brokered: Vec<SubjectPattern>,
+    /// Whether it is a bridge, which gets nothing that came by a bridge.
+    is_bridge: bool,
+    /// The label that defines its sites, unless it is shared.
+    per: Option<&'a str>,
+    on: LabelSelector,
+    inbox: Option<&'a LocalName>,
+}
+
+impl<'a> Receiver<'a> {
+    /// The receivers of `app`, by the name of their group.
+    fn all(app: &'a App) -> BTreeMap<LocalName, Self> {
+        let mut all = BTreeMap::<LocalName, Self>::new();
+        for spec in &app.subscriptions {
+            let receiver = all.entry(spec.group.clone()).or_default();
+            match spec.provider {
+                Some(_) => receiver.brokered.extend_from_slice(&spec.subjects),
+                None => receiver.mesh.extend_from_slice(&spec.subjects),
+            }
+            receiver.inbox = spec.inbox.as_ref();
+            if let Some(component) = app.components.get(&spec.component) {
+                receiver.per = component.per.as_deref();
+                receiver.on = component.on.clone();
+            }
+        }
+        for (name, outlet) in app.outlets().filter(|(_, outlet)| outlet.is_bridge) {
+            let Some(provider) = app.providers.get(outlet.provider) else { continue };
+            let bridges = app.bridges.iter().filter(|bridge| {
+                bridge.direction == BridgeDirection::Out && bridge.provider == *outlet.provider
+            });
+            let receiver = Self {
+                mesh: bridges.flat_map(|bridge| &bridge.subjects).cloned().collect(),
+                is_bridge: true,
+                per: provider.per.as_deref(),
+                on: provider.on.clone(),
+                ..Self::default()
+            };
+            all.insert(name, receiver);
+        }
+        all
+    }
+
+    fn patterns(&self) -> impl Iterator<Item = &SubjectPattern> + Clone {
+        self.mesh.iter().chain(&self.brokered)
+    }
+
+    /// The patterns of `publishers` that this receiver gets, and of which its `successor` misses some subjects.
+    fn lost(
+        &self,
+        publishers: &Publishers<'_>,
+        successor: Option<&Self>,
+    ) -> BTreeSet<SubjectPattern> {
+        let kept = successor.map(|next| next.mesh.as_slice()).unwrap_or_default();
+        let mut lost = BTreeSet::new();
+        for own in self.mesh.iter().filter(|own| !own.is_covered_by(kept)) {
+            let published = publishers.published.iter().filter_map(|one| one.intersection(own));
+            lost.extend(published.filter(|common| !common.is_covered_by(kept)));
+
+            // The successor may subscribe at the broker instead.
+            let bridged = publishers.bridged.iter().filter_map(|one| one.intersection(own));
+            lost.extend(bridged.filter(|common| !self.is_bridge && !takes(successor, common)));
+        }
+        lost
+    }
+}
+
+/// Whether `receiver` takes all subjects of `pattern`, from any source.
+fn takes(receiver: Option<&Receiver<'_>>, pattern: &SubjectPattern) -> bool {
+    receiver.is_some_and(|receiver| pattern.is_covered_by(receiver.patterns()))
+}
+
+/// The subjects that a group would no longer take.
+struct LostSubjects<'a> {
+    group: &'a Group,
+    lost: &'a BTreeSet<SubjectPattern>,
+    /// The patterns that the group would have.
+    kept: Vec<&'a SubjectPattern>,
+    is_removed: bool,
+    /// Whether such messages can still be published afterwards.
+    is_published: bool,
+    /// A group that would begin to take all of them.
+    heir: Option<Group>,
+}
+
+impl fmt::Display for LostSubjects<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { group, lost, kept, is_removed, is_published, heir } = self;
+        write!(f, "the group `{group}` stops receiving {}", listed(lost.iter()))?;
+        let is_partly_kept = |kept: &&SubjectPattern| {
+            lost.iter().any(|one| one.intersection(kept).is_some() && !one.is_covered_by([*kept]))
+        };
+        let exceptions: Vec<_> = kept.iter().copied().filter(is_partly_kept).collect();
+        if !exceptions.is_empty() {
+            write!(f, " (except {})", listed(exceptions.into_iter()))?;
+        }
+
+        let which = match (is_published, is_removed) {
+            (true, false) => ", which can still be published. Waiting and new messages stay",
+            (true, true) => ", which can still be published. Waiting messages stay",
+            (false, _) => ". Waiting messages stay",
+        };
+        let to = heir.as_ref().map_or("TO_GROUP".into(), ToString::to_string);
+        write!(
+            f,
+            "{which} in its queue for as long as `keep` says, and a later subscription that matches \
+             gets them. To hand them to an existing one: wattle message outbox move {group} {to}; to \
+             delete them: wattle message outbox drop {group} --waiting --everywhere"
+        )
+    }
+}
+
+fn listed<'a>(patterns: impl ExactSizeIterator<Item = &'a SubjectPattern>) -> String {
+    let more = patterns.len().saturating_sub(MAX_LISTED);
+    let listed: Vec<String> = patterns.take(MAX_LISTED).map(|one| format!("`{one}`")).collect();
+    let listed = listed.join(", ");
+    if more == 0 { listed } else { format!("{listed} and {more} more") }
+}
+
+/// The warning about the queues of sites at which `next` may have no instance.
+fn left_sites(group: &Group, previous: &Receiver<'_>, next: &Receiver<'_>) -> Option<String> {
+    let is_narrower = previous.on.and(&next.on) != previous.on;
+    let change = match (previous.per, next.per) {
+        (None, None) => return None,
+        (Some(one), Some(other)) if one == other && !is_narrower => return None,
+        (Some(one), Some(other)) if one == other => "gets another `on`".into(),
+        (_, Some(label)) => format!("gets an instance for each `{label}`"),
+        (Some(label), None) => format!("no longer has an instance for each `{label}`"),
+    };
+    Some(format!(
+        "the subscriber of the group `{group}` {change}. Messages that wait for a site at which it \
+         does not run stay in their queue for as long as `keep` says. To list them: wattle message \
+         outbox; to hand them to another subscription: wattle message outbox move {group} TO_GROUP"
+    ))
+}
+
+/// The warning about the record of handled messages, which stays in the previous inbox.
+fn changed_inbox(group: &Group, previous: &Receiver<'_>, next: &Receiver<'_>) -> Option<String> {
+    let inbox = previous.inbox.filter(|_| previous.inbox != next.inbox)?;
+    Some(format!(
+        "the group `{group}` stops using the inbox `{inbox}`, which records the messages that it has \
+         handled. One that is delivered again then takes effect again: keep `inbox = \"{inbox}\"`, or \
+         make sure that the handler tolerates this"
+    ))
+}
+
+#[cfg(test)]
+mod tests;
